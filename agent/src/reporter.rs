@@ -9,9 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_engine::{End, StatusView, sync::RETRYING};
 use windlass_protocol::{
+    checks::CHECKS_CAPABILITY,
     ids::{Digest, NamespacedName, ReceiptSeq},
-    message::{AssignmentReceipt, CHUNK_BYTES, OperationReport, RECEIPT_MESSAGE_MAX, Receipt, ReceiptUpload},
-    status::{HealthStatus, SyncStatus},
+    message::{
+        AssignmentReceipt, CHUNK_BYTES, OperationReport, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY, Receipt,
+        ReceiptUpload,
+    },
+    status::SyncStatus,
     time::Millis,
 };
 
@@ -48,13 +52,19 @@ struct Waiting {
 /// What is known to have been told about one assignment.
 #[derive(Debug, Default)]
 struct Entry {
-    /// The newest receipt made, without times.
-    told: Option<AssignmentReceipt>,
+    /// The newest receipt made.
+    told: Option<Receipt>,
     /// Its number, while it waits.
     waiting: Option<ReceiptSeq>,
     detail: Option<Digest>,
     detail_at: Option<Millis>,
     end: Option<EndTold>,
+}
+
+impl Entry {
+    fn told(&self) -> Option<&AssignmentReceipt> {
+        self.told.as_ref()?.assignment()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,11 +79,17 @@ pub(crate) struct Cursor {
     sent: Option<ReceiptSeq>,
     /// The hub knows what a check is.
     takes_checks: bool,
+    takes_release_health: bool,
 }
 
 impl Cursor {
-    pub(crate) const fn new(takes_checks: bool) -> Self {
-        Self { sent: None, takes_checks }
+    /// For a hub that knows these capabilities.
+    pub(crate) fn new(knows: impl Fn(&str) -> bool) -> Self {
+        Self {
+            sent: None,
+            takes_checks: knows(CHECKS_CAPABILITY),
+            takes_release_health: knows(RELEASE_HEALTH_CAPABILITY),
+        }
     }
 }
 
@@ -100,38 +116,36 @@ impl Reporter {
     /// Takes the state of an assignment. Gives when it wants to be offered again, for a detail that is not due yet.
     pub(crate) fn offer(&mut self, view: &StatusView, now: Millis) -> Option<Millis> {
         let entry = self.assignments.entry(view.application.clone()).or_default();
-        if entry.told.as_ref().is_some_and(|told| told.uid != view.uid) {
+        if entry.told().is_some_and(|told| told.uid != view.uid) {
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
         for ended in view.ended.iter().filter(|ended| view.operation.as_ref() != Some(ended)) {
             // Who asked for it waits for this, whatever has begun since.
             let told = StatusView { operation: Some(ended.clone()), ..view.clone() };
-            self.push(Receipt::V1(told.receipt(now, None)), None);
+            self.push(told.receipt(now, None), None);
         }
         let (detail, due) = self.due_detail(view, now);
         let entry = self.assignments.entry(view.application.clone()).or_default();
         let digest = detail.as_ref().map_or(entry.detail, |(digest, _)| Some(*digest));
-        let mut receipt = view.receipt(Millis::default(), digest);
-        let unheard = entry.waiting.and_then(|seq| match &self.waiting.get(&seq)?.receipt {
-            Receipt::V1(receipt) if receipt.uid == view.uid => Some(receipt.worst_health),
-            _ => None,
-        });
-        receipt.worst_health = receipt.worst_health.max(unheard.unwrap_or(HealthStatus::Healthy)).max(receipt.health);
-        if !entry.told.as_ref().is_none_or(|told| differs(told, &receipt)) {
+        let mut receipt = view.receipt(now, digest);
+        let unheard = entry.waiting.and_then(|seq| self.waiting.get(&seq)).map(|waiting| &waiting.receipt);
+        if let Some(unheard) = unheard.filter(|it| it.assignment().is_some_and(|it| it.uid == view.uid)) {
+            receipt.inherit_worst(unheard);
+        }
+        if entry.told.as_ref().is_some_and(|told| !receipt.is_news_after(told)) {
             return due;
         }
         let previous = entry.waiting.take();
         entry.told = Some(receipt.clone());
-        receipt.observed_at = now;
         if let Some((digest, _)) = &detail {
             entry.detail = Some(*digest);
             entry.detail_at = Some(now);
         }
         // A detail that the replaced receipt was to bring along is not with the hub yet.
-        let replaced = previous.filter(|seq| !self.tells_an_end(*seq, &receipt));
+        let replaced = previous.filter(|seq| !self.tells_an_end(*seq, view));
         let inherited = replaced.and_then(|seq| self.remove(seq)).and_then(|waiting| waiting.detail);
         let detail = detail.or_else(|| inherited.filter(|(inherited, _)| Some(*inherited) == digest));
-        let seq = self.push(Receipt::V1(receipt), detail);
+        let seq = self.push(receipt, detail);
         if let Some(entry) = self.assignments.get_mut(&view.application) {
             entry.waiting = Some(seq);
         }
@@ -139,8 +153,10 @@ impl Reporter {
     }
 
     /// Whether a waiting receipt has the end of an operation that somebody asked for, and the newer one is about another.
-    fn tells_an_end(&self, seq: ReceiptSeq, newer: &AssignmentReceipt) -> bool {
-        let Some(Receipt::V1(receipt)) = self.waiting.get(&seq).map(|waiting| &waiting.receipt) else { return false };
+    fn tells_an_end(&self, seq: ReceiptSeq, newer: &StatusView) -> bool {
+        let Some(receipt) = self.waiting.get(&seq).and_then(|waiting| waiting.receipt.assignment()) else {
+            return false;
+        };
         let Some(told) = receipt.operation.as_ref().filter(|told| told.id.is_some() && told.phase.is_final()) else {
             return false;
         };
@@ -196,7 +212,7 @@ impl Reporter {
             let Some(waiting) = self.remove(seq) else { continue };
             match waiting.receipt {
                 Receipt::Ended { application, uid } => ended.push((application, uid)),
-                Receipt::V1(receipt) => {
+                Receipt::V1(receipt) | Receipt::V2(receipt, _) => {
                     if let Some(entry) = self.assignments.get_mut(&receipt.application)
                         && entry.waiting == Some(seq)
                     {
@@ -227,7 +243,8 @@ impl Reporter {
                 uploads.extend(chunks(*digest, content));
                 bytes = bytes.saturating_add(content.len());
             }
-            receipts.push((*seq, waiting.receipt.clone()));
+            let receipt = waiting.receipt.clone();
+            receipts.push((*seq, if cursor.takes_release_health { receipt } else { receipt.without_release_health() }));
             cursor.sent = Some(*seq);
             if bytes >= BATCH_DETAILS {
                 break;
@@ -250,7 +267,7 @@ impl Reporter {
     fn due_detail(&self, view: &StatusView, now: Millis) -> (Option<(Digest, Vec<u8>)>, Option<Millis>) {
         let entry = self.assignments.get(&view.application);
         let before = entry.and_then(|entry| entry.detail);
-        let told = entry.and_then(|entry| entry.told.as_ref()).and_then(|told| told.operation.as_ref());
+        let told = entry.and_then(Entry::told).and_then(|told| told.operation.as_ref());
         let ended = view.operation.as_ref().is_some_and(|operation| {
             operation.phase.is_final()
                 && told.is_none_or(|told| !told.phase.is_final() || told.started_at != operation.started_at)
@@ -262,7 +279,7 @@ impl Reporter {
                 && told.is_none_or(|told| !has_failed(told) || told.started_at != operation.started_at)
         });
         // What stands below a new verdict must not contradict it.
-        let told = entry.and_then(|entry| entry.told.as_ref());
+        let told = entry.and_then(Entry::told);
         let judged = told.is_some_and(|told| told.health != view.health || told.sync != view.sync);
         if before.is_none() && is_blank(view) {
             return (None, None);
@@ -291,7 +308,8 @@ impl Reporter {
         if self.waiting.len() >= Limits::count(self.limits.receipt_queue)
             && let Some(oldest) = self.waiting.keys().next().copied()
         {
-            if let Some(Receipt::V1(receipt)) = self.remove(oldest).map(|waiting| waiting.receipt)
+            if let Some(Receipt::V1(receipt) | Receipt::V2(receipt, _)) =
+                self.remove(oldest).map(|waiting| waiting.receipt)
                 && let Some(entry) = self.assignments.get_mut(&receipt.application)
                 && entry.waiting == Some(oldest)
             {
@@ -320,17 +338,6 @@ impl Reporter {
         let receipts = u64::try_from(self.waiting.len()).unwrap_or(u64::MAX).saturating_mul(RECEIPT_COST);
         receipts.saturating_add(self.detail_bytes)
     }
-}
-
-/// Whether a receipt says something that the one before did not. That the worst is over is no news: every receipt says
-/// how it is now.
-fn differs(told: &AssignmentReceipt, new: &AssignmentReceipt) -> bool {
-    let comparable = |receipt: &AssignmentReceipt| AssignmentReceipt {
-        worst_health: HealthStatus::Healthy,
-        observed_at: Millis::default(),
-        ..receipt.clone()
-    };
-    new.worst_health > told.worst_health.max(told.health) || comparable(told) != comparable(new)
 }
 
 /// Nothing is observed yet and nothing wrong: such a first detail would only hold back the one that says something.

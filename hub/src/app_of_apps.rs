@@ -31,7 +31,7 @@ use windlass_hub_core::{Command, Effect, State, app_of_apps, command::ENVELOPE_O
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
     ids::{Incarnation, NamespacedName, ReceiptSeq},
-    message::Receipt,
+    message::{AssignmentReceipt, Receipt},
     time::Millis,
 };
 
@@ -246,7 +246,8 @@ impl Syncer {
             tracing::warn!(%error, "the state of syncs cannot be told");
         }
         for receipt in receipts {
-            let (Receipt::V1(windlass_protocol::message::AssignmentReceipt { application, uid, .. })
+            let (Receipt::V1(AssignmentReceipt { application, uid, .. })
+            | Receipt::V2(AssignmentReceipt { application, uid, .. }, _)
             | Receipt::Ended { application, uid }
             | Receipt::Orphaned { application, uid }
             | Receipt::Checked { application, uid, .. }

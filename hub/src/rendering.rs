@@ -19,7 +19,7 @@ use std::{
 };
 
 use tokio::sync::Semaphore;
-use windlass_hub_core::planner::{self, Observed, Repetition, Suspicion, ToRender};
+use windlass_hub_core::planner::{self, Observed, ToRender};
 use windlass_protocol::ids::Digest;
 use windlass_render::{ChartDependency, Limits, Mounted, RenderError};
 
@@ -224,16 +224,6 @@ impl Renderer {
     /// [`BundleError`] names the hubs that did not answer.
     pub async fn secure<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
         self.bundles.secure(leases).await
-    }
-
-    /// How much of what others went back from a new target still has. Where nobody can tell, its Rollout will.
-    pub(crate) async fn repeats(&self, suspicion: &Suspicion) -> Repetition {
-        let good = suspicion.good;
-        let bundles = [suspicion.failed, suspicion.candidate].into_iter().chain(good).collect();
-        let Some(found) = self.bundles.indexes(bundles).await else { return Repetition::Nothing };
-        let mut found = found.iter().map(|resources| resources.as_slice());
-        let (failed, candidate) = (found.next().unwrap_or_default(), found.next().unwrap_or_default());
-        planner::repeats(found.next().unwrap_or_default(), failed, candidate, suspicion.failed_in_sync)
     }
 
     /// Answers what Rollouts have to know of the contents of bundles.

@@ -3,11 +3,11 @@
 use crate::{
     ask,
     checks::CHECKS_CAPABILITY,
-    message::{ENDED_CAPABILITY, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN},
+    message::{ENDED_CAPABILITY, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY},
 };
 
 /// Capabilities that this build offers; each gates messages that older peers do not know.
-pub const CAPABILITIES: &[&str] = &[ask::CAPABILITY, ENDED_CAPABILITY, CHECKS_CAPABILITY];
+pub const CAPABILITIES: &[&str] = &[ask::CAPABILITY, ENDED_CAPABILITY, CHECKS_CAPABILITY, RELEASE_HEALTH_CAPABILITY];
 
 /// The hello of this build.
 #[must_use]

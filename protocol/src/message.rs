@@ -11,16 +11,16 @@
 //! Rules: a variant is never removed, reordered or changed; a new meaning is a new variant behind a capability of the handshake.
 //! Manifests travel as bytes. Golden bytes are in `protocol/tests/golden.rs`.
 
+mod receipt;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::receipt::{AssignmentReceipt, OperationReport, RELEASE_HEALTH_CAPABILITY, Receipt, ReleaseHealth};
 use crate::{
-    checks::CheckAnswer,
-    codec,
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, OperationId, Ordinal, ReceiptSeq},
     json::Json,
     manifest::ResourceKey,
     resource::CONTROL_NAMESPACE,
-    status::{HealthStatus, OperationPhase, SyncStatus},
     time::Millis,
 };
 
@@ -389,75 +389,6 @@ pub enum ReceiptReply {
     Committed { up_to: ReceiptSeq },
     /// The hub cannot commit now; keep the receipts and send them again later.
     Busy,
-}
-
-/// What an agent proves about one assignment, at most [`RECEIPT_BYTES_MAX`] encoded.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::large_enum_variant, reason = "nearly every receipt is the large one: a box would only cost")]
-pub enum Receipt {
-    /// State of an assignment.
-    V1(AssignmentReceipt),
-    /// A tombstone is carried out: the assignment is gone from the cluster.
-    Ended { application: NamespacedName, uid: String },
-    /// The agent has an assignment that the hub's epoch does not know.
-    Orphaned { application: NamespacedName, uid: String },
-    /// A tombstone cannot be carried out; why.
-    EndFailed { application: NamespacedName, uid: String, message: String },
-    /// What came of a check of this release. Only for hubs that know [`CHECKS_CAPABILITY`](crate::checks::CHECKS_CAPABILITY).
-    Checked { application: NamespacedName, uid: String, ordinal: Ordinal, check: String, answer: CheckAnswer },
-}
-
-impl Receipt {
-    /// Its size in the log; one that cannot be encoded has none that fits.
-    #[must_use]
-    pub fn encoded_len(&self) -> usize {
-        codec::to_bytes(self, RECEIPT_BYTES_MAX).map_or(usize::MAX, |bytes| bytes.len())
-    }
-}
-
-/// State of an assignment, bound to exact digests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AssignmentReceipt {
-    /// Namespace and name of the Application.
-    pub application: NamespacedName,
-    pub uid: String,
-    /// Of what the agent works on.
-    pub ordinal: Ordinal,
-    /// What it compared against.
-    pub target: Option<Digest>,
-    /// The bundle of the last successful sync.
-    pub applied: Option<Digest>,
-    /// Compared with `target`.
-    pub sync: SyncStatus,
-    /// Worst of all resources, now.
-    pub health: HealthStatus,
-    /// Worst since the last acknowledged receipt: a short failure still breaks a soak.
-    pub worst_health: HealthStatus,
-    /// Why the health or the comparison is as it is; cut at [`RECEIPT_MESSAGE_MAX`].
-    pub message: String,
-    /// The newest operation.
-    pub operation: Option<OperationReport>,
-    /// Address of the detail: [`Detail`] as JSON.
-    pub detail: Option<Digest>,
-    /// The agent's clock, for display only.
-    pub observed_at: Millis,
-}
-
-/// How far an operation is.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OperationReport {
-    /// The number of the asked operation; `None` for one that the agent started by itself (automated, self-heal).
-    pub id: Option<OperationId>,
-    /// What it applies.
-    pub bundle: Digest,
-    pub phase: OperationPhase,
-    /// Cut at [`RECEIPT_MESSAGE_MAX`].
-    pub message: String,
-    /// The agent's clock, for display only.
-    pub started_at: Millis,
-    /// Set once the phase is final.
-    pub finished_at: Option<Millis>,
-    pub retries: u32,
 }
 
 /// Resource tree and messages of an assignment; a JSON blob, its digest enters Raft at most once per 10 s.

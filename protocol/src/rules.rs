@@ -100,6 +100,9 @@ pub struct LastWord {
     /// Its newest operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationReport>,
+    /// All that was sick had been so before that bundle.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_sick_before: bool,
 }
 
 /// Whom syncs act as.

@@ -17,8 +17,8 @@ use windlass_protocol::{
     message::{
         AgentControl, Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BlobReply, BlobRequest, BundleIndex,
         BundleRef, Cascade, Delta, EnrolReply, EnrolRequest, Enrolled, GoAway, Hello, HubControl, KindPattern,
-        Operation, OperationReport, Permitted, Receipt, ReceiptReply, ReceiptUpload, ResourceRef, Retry, StreamOpen,
-        Tombstone,
+        Operation, OperationReport, Permitted, Receipt, ReceiptReply, ReceiptUpload, ReleaseHealth, ResourceRef, Retry,
+        StreamOpen, Tombstone,
     },
     status::{HealthStatus, OperationPhase, SyncStatus},
     time::Millis,
@@ -263,6 +263,10 @@ fn added(lines: &mut Lines) {
             &ReceiptUpload::Receipts { receipts: vec![(ReceiptSeq(1), receipt)] },
         );
     }
+    let (health, new_health) = (HealthStatus::Degraded, HealthStatus::Healthy);
+    let release = ReleaseHealth { health, worst_health: health, new_health, message: text("why") };
+    let receipt = Receipt::of(receipt().assignment().cloned().expect("it is of an assignment"), Some(release));
+    lines.add("receipts.v2", &ReceiptUpload::Receipts { receipts: vec![(ReceiptSeq(1), receipt)] });
 }
 
 #[test]

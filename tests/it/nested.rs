@@ -18,6 +18,7 @@ use windlass_tests::{Binaries, GitRepo, WAIT_DEADLINE, scenario, skip, wait_unti
 
 const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 const PROJECTS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
+const OWN: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd";
 /// Stands in the fixture for the repository.
 const URL: &str = "https://git.example.com/platform";
 
@@ -169,6 +170,37 @@ fn waves_wait_for_real_health_and_survive_the_leader() -> Result<()> {
         tree(&setting).await?;
         changes(&setting).await?;
         end(&setting).await
+    })
+}
+
+#[test]
+fn a_child_that_left_git_stays_while_the_rollout_of_its_parent_can_go_back() -> Result<()> {
+    scenario(async {
+        let setting = Setting::start(23).await?;
+        setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
+        setting.group.must(Method::POST, APPLICATIONS, Some(&parent(&setting.url()))).await?;
+        setting.settled("platform").await?;
+        let policy = json!({"metadata": {"name": "slow"}, "spec": {"soak": "1h"}});
+        setting.group.must(Method::POST, &format!("{OWN}/rolloutpolicies"), Some(&policy)).await?;
+        let annotate = |name: &'static str, value: &'static str| {
+            move |object: &mut Value| json::set(object, &["metadata", "annotations", name], json!(value))
+        };
+        setting.edit(&format!("{APPLICATIONS}/platform"), annotate("windlass.io/rollout-policy", "slow")).await?;
+        std::fs::remove_file(setting.repository.path().join("apps/web.yaml"))?;
+        let commit = setting.repository.commit("without web")?;
+        setting.until("platform", |platform| is(platform, "/status/history/1/revision", &commit)).await?;
+        let web = setting.application("web").await?.context("the child is gone")?;
+        is(&web, "/metadata/deletionTimestamp", "")?;
+
+        let rollouts = setting.group.must(Method::GET, &format!("{OWN}/rollouts"), None).await?;
+        let mut all = rollouts["items"].as_array().into_iter().flatten();
+        let rollout = all.find(|it| text(it, "/spec/revision") == commit).context("its rollout")?;
+        let path = format!("{OWN}/rollouts/{}", text(rollout, "/metadata/name"));
+        setting.edit(&path, annotate("windlass.io/decision", "promote")).await?;
+        wait_until(Duration::from_secs(120), "the child to go", async || {
+            Ok(setting.application("web").await?.is_none().then_some(()))
+        })
+        .await
     })
 }
 

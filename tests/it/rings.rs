@@ -97,17 +97,7 @@ impl Fleet {
     }
 
     fn commit(&self, tag: &str) -> Result<()> {
-        let deployment = json!({
-            "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
-            "spec": {
-                "selector": {"matchLabels": {"app": "web"}},
-                "template": {
-                    "metadata": {"labels": {"app": "web"}},
-                    "spec": {"containers": [{"name": "web", "image": format!("shop/web:{tag}")}]},
-                },
-            },
-        });
-        self.repository.write("web/web.yaml", &deployment.to_string())?;
+        self.repository.write("web/web.yaml", &workload("web", &format!("shop/web:{tag}")).to_string())?;
         self.repository.commit(tag).map(drop)
     }
 
@@ -187,6 +177,16 @@ async fn join(group: &Group, plane: ControlPlane) -> Result<Real> {
     Ok(site)
 }
 
+fn workload(name: &str, image: &str) -> Value {
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+        "spec": {
+            "selector": {"matchLabels": {"app": name}},
+            "template": {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": name, "image": image}]}},
+        },
+    })
+}
+
 async fn deployment(site: &Real) -> Result<Value> {
     Ok(site.look.find("deployments", "web", "web").await?.unwrap_or_default())
 }
@@ -226,6 +226,36 @@ fn a_bad_image_stays_in_its_ring_and_goes_back_without_the_leader() -> Result<()
         fleet.commit("2")?;
         fleet.rollout_is("Succeeded").await?;
         fleet.all_run("2").await?;
-        Ok(())
+        what_was_sick_hides_nothing(&fleet).await
     })
+}
+
+/// Something that no rollout has brought is Degraded everywhere: good commits pass, and bad ones go back.
+async fn what_was_sick_hides_nothing(fleet: &Fleet) -> Result<()> {
+    let follow = async |annotations: Value| {
+        let mut set = fleet.group.must(Method::GET, &format!("{SETS}/web"), None).await?;
+        json::set(&mut set, &["metadata", "annotations"], annotations);
+        json::remove(&mut set, &["metadata", "resourceVersion"]);
+        fleet.group.must(Method::PUT, &format!("{SETS}/web"), Some(&set)).await
+    };
+    follow(json!({})).await?;
+    // It crashes on both kinds of clusters, and its name comes first.
+    let mut sick = workload("ancient", "bad:broken");
+    json::set(&mut sick, &["spec", "progressDeadlineSeconds"], json!(2));
+    fleet.repository.write("web/ancient.yaml", &sick.to_string())?;
+    fleet.repository.commit("ancient")?;
+    wait_until(DEADLINE, "all to be Degraded", async || {
+        let list = fleet.group.must(Method::GET, APPLICATIONS, None).await?;
+        let all = list["items"].as_array().into_iter().flatten();
+        Ok((all.filter(|it| it["status"]["health"]["status"] == "Degraded").count() == 4).then_some(()))
+    })
+    .await?;
+    follow(json!({"windlass.io/rollout-policy": "rings"})).await?;
+    for (tag, phase) in [("3", "Succeeded"), ("broken", "RolledBack")] {
+        fleet.commit(tag)?;
+        let rollout = fleet.rollout_is(phase).await?;
+        fleet.all_run("3").await?;
+        ensure!(!json::text(&rollout, &["status", "message"]).contains("ancient"), "{rollout}");
+    }
+    Ok(())
 }

@@ -8,6 +8,7 @@ use windlass_protocol::{
     ids::{Digest, OperationId},
     manifest::ResourceKey,
     message::{BundleRef, Cascade, Operation, OperationReport},
+    status::HealthStatus,
     time::Millis,
 };
 
@@ -47,6 +48,36 @@ pub struct ResumePoint {
     /// What was not pruned because a rollout could still go back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<ResourceKey>,
+    /// What was sick before the newest release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sickness: Option<Sickness>,
+}
+
+/// The objects that were sick when the first release after a proven one came.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Sickness {
+    /// The release that the excuses are about.
+    pub release: Digest,
+    /// The last good bundle then. While it stays, what falls sick may have done so by a release.
+    pub good: Option<Digest>,
+    /// Nothing of an unproven release is left: the next one looks afresh.
+    pub is_settled: bool,
+    /// Sorted.
+    pub objects: Vec<(ResourceKey, Excuse)>,
+}
+
+/// How far a release does not answer for an object that was sick before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Excuse {
+    /// It has touched the object.
+    Void,
+    /// While the object stays as it was: suspended, or without an address.
+    While(HealthStatus),
+    /// The object was on its way.
+    UntilHealthy,
+    /// The object was broken; one that crashes again and again is healthy in between.
+    Lasting,
 }
 
 /// What unproven releases did that applying the bundle of before does not take back.

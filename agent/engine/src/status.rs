@@ -5,7 +5,9 @@ use std::borrow::Cow;
 use serde::Serialize;
 use windlass_protocol::{
     ids::{Digest, NamespacedName, Ordinal},
-    message::{Assignment, AssignmentReceipt, OperationReport, RECEIPT_MESSAGE_MAX, SyncResultResource},
+    message::{
+        Assignment, AssignmentReceipt, OperationReport, RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth, SyncResultResource,
+    },
     status::{Condition, DRY_RUN, HealthStatus, ResourceStatus, SyncStatus, conditions},
     time::Millis,
 };
@@ -30,6 +32,8 @@ pub struct StatusView {
     pub worst_health: HealthStatus,
     /// Why health or comparison is as it is; whole.
     pub message: String,
+    /// How it is but for what was sick before its release, if anything was.
+    pub release: Option<ReleaseHealth>,
     /// The newest operation.
     pub operation: Option<OperationReport>,
     /// Operations that were asked for and have ended since [`crate::Reconciler::acknowledge_report`], oldest first.
@@ -71,6 +75,7 @@ impl StatusView {
             health: HealthStatus::Unknown,
             worst_health: HealthStatus::Unknown,
             message: reason.to_owned(),
+            release: None,
             operation: None,
             ended: Vec::new(),
             resources: Vec::new(),
@@ -83,8 +88,9 @@ impl StatusView {
 
     /// The receipt for the hub; long messages are cut.
     #[must_use]
-    pub fn receipt(&self, observed_at: Millis, detail: Option<Digest>) -> AssignmentReceipt {
-        AssignmentReceipt {
+    pub fn receipt(&self, observed_at: Millis, detail: Option<Digest>) -> Receipt {
+        let release = self.release.clone().map(|release| ReleaseHealth { message: cut(&release.message), ..release });
+        let receipt = AssignmentReceipt {
             application: self.application.clone(),
             uid: self.uid.clone(),
             ordinal: self.ordinal,
@@ -100,7 +106,8 @@ impl StatusView {
                 .map(|operation| OperationReport { message: cut(&operation.message), ..operation }),
             detail,
             observed_at,
-        }
+        };
+        Receipt::of(receipt, release)
     }
 
     /// What the detail blob is made of.

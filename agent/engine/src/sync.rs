@@ -20,6 +20,7 @@
 //! | `build`, `plan`, `trial` | the tasks of an attempt, and what is tried before the first change |
 //! | `run`, `outcome`, `hooks` | their order, what became of them, and how hooks are cleaned up |
 //! | `back` | what is kept for the way back of a rollout, and what that undoes |
+//! | `sickness` | what was sick before a release, and what the release answers for |
 //! | `end` | tombstones |
 //! | `report` | status |
 //! | `pods`, `endpoints` | why workloads do not start, and whether anything answers behind Services |
@@ -41,6 +42,7 @@ mod recall;
 mod report;
 mod run;
 mod shown;
+mod sickness;
 mod succession;
 mod trial;
 mod walk;
@@ -132,6 +134,10 @@ pub struct Reconciler {
     looked: Option<u64>,
     look_at: Option<Millis>,
     worst: Option<HealthStatus>,
+    /// The same of what the release answers for, where that is not everything.
+    worst_of_release: Option<HealthStatus>,
+    /// The hub remembers that this bundle had made nothing sick.
+    blameless: Option<Digest>,
     timeout: Option<Millis>,
 }
 
@@ -199,6 +205,8 @@ impl Reconciler {
             looked: None,
             look_at: None,
             worst: None,
+            worst_of_release: None,
+            blameless: None,
             timeout: None,
         }
     }
@@ -420,6 +428,7 @@ impl Reconciler {
                     EndStep::Operate => {}
                 }
             } else {
+                self.note_sickness();
                 self.decide(now);
             }
             match self.step(now) {
@@ -442,7 +451,7 @@ impl Reconciler {
     /// The last reported status is acknowledged by the hub: `worst_health` starts anew from the current health.
     pub fn acknowledge_report(&mut self) {
         self.ended.clear();
-        self.worst = None;
+        (self.worst, self.worst_of_release) = (None, None);
         self.note_health();
     }
 

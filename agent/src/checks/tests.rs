@@ -82,8 +82,8 @@ async fn what_is_asked_is_told_once_for_each_application() {
         vec![question("prometheus", "rate(a[5m])", ""), question("shop", "", "/ok"), question("mimir", "a", "")];
     shared.wanted.send_replace(wanted(&rules(&["a", "b"], questions)));
     shared.reports.notified().await;
-    assert!(shared.reporter().next_upload(&mut Cursor::new(false)).is_none(), "an older hub cannot read them");
-    let uploads = shared.reporter().next_upload(&mut Cursor::new(true)).unwrap();
+    assert!(shared.reporter().next_upload(&mut Cursor::new(|_| false)).is_none(), "an older hub cannot read them");
+    let uploads = shared.reporter().next_upload(&mut Cursor::new(|_| true)).unwrap();
     let [ReceiptUpload::Receipts { receipts }] = uploads.as_slice() else { panic!("{uploads:?}") };
     let told = receipts.iter().map(|(_, receipt)| match receipt {
         Receipt::Checked { application, ordinal: Ordinal(7), check, answer, .. } => {

@@ -2,7 +2,7 @@
 
 use windlass_protocol::{
     ids::Ordinal,
-    status::{Condition, OperationPhase, SyncStatus},
+    status::{Condition, HealthStatus, OperationPhase, SyncStatus},
 };
 
 use super::*;
@@ -18,6 +18,7 @@ fn view(health: HealthStatus) -> StatusView {
         health,
         worst_health: health,
         message: String::new(),
+        release: None,
         operation: None,
         ended: Vec::new(),
         resources: Vec::new(),

@@ -13,7 +13,6 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use windlass_protocol::{
-    checks::CHECKS_CAPABILITY,
     handshake,
     ids::ReceiptSeq,
     json::{self, Json},
@@ -231,7 +230,7 @@ impl Session<'_> {
                 AgentAction::Control(message) => self.control.send(&message).await?,
                 AgentAction::Blobs(request) => self.blobs.send(&request).await?,
                 AgentAction::Connected { hub, agreed } => {
-                    let takes_checks = agreed.knows(CHECKS_CAPABILITY);
+                    let cursor = Cursor::new(|capability| agreed.knows(capability));
                     tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected");
                     self.connected = true;
                     if self.uplink.disk_error.is_some() {
@@ -242,8 +241,7 @@ impl Session<'_> {
                     let answers = Answers::new(Arc::clone(port), commands.clone(), Arc::clone(shared));
                     self.answers = Some(AbortOnDropHandle::new(tokio::spawn(answers.serve(self.connection.clone()))));
                     if let Some(sender) = self.receipts.take() {
-                        self.uploads =
-                            Some(Uploads::start(sender, Arc::clone(&self.uplink.shared), Cursor::new(takes_checks)));
+                        self.uploads = Some(Uploads::start(sender, Arc::clone(&self.uplink.shared), cursor));
                     }
                 }
                 AgentAction::Load(digest) => {

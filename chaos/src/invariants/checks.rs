@@ -56,7 +56,8 @@ impl Checks {
 
     fn hear(&mut self, cluster: &str, receipt: &Receipt, before: &State, state: &State) -> Result<(), Finding> {
         match receipt {
-            Receipt::V1(receipt) => self.hear_health(receipt, before),
+            Receipt::V1(receipt) => self.hear_health(receipt, receipt.health, before),
+            Receipt::V2(receipt, release) => self.hear_health(receipt, release.health, before),
             Receipt::Checked { application, uid, ordinal, check, answer } => {
                 let record = before.assignment(application);
                 if record.is_none_or(|it| it.cluster != cluster || it.uid != *uid || it.ordinal != *ordinal) {
@@ -80,11 +81,12 @@ impl Checks {
     }
 
     /// Who is not healthy any more is asked anew once it is; what it says of its health may begin that.
-    fn hear_health(&mut self, receipt: &AssignmentReceipt, before: &State) {
+    fn hear_health(&mut self, receipt: &AssignmentReceipt, health: HealthStatus, before: &State) {
         let record = before.assignment(&receipt.application).filter(|record| record.ordinal == receipt.ordinal);
-        let Some(name) = record.and_then(|record| record.rollout.as_ref()) else { return };
-        let is_tolerated = before.gates(name).is_some_and(|gates| gates.tolerated.contains_key(&receipt.application));
-        let is_well = receipt.health == HealthStatus::Healthy || is_tolerated;
+        if record.is_none_or(|record| record.rollout.is_none()) {
+            return;
+        }
+        let is_well = health == HealthStatus::Healthy;
         let own = self.heard.iter_mut().filter(|((application, ..), _)| *application == receipt.application);
         for (_, heard) in own {
             *heard = Heard { is_good: heard.is_good && is_well, bad: 0 };

@@ -27,7 +27,7 @@ impl Rings {
             let is_proven = |application| rollout.done.get(application) == Some(MemberState::Proven);
             let mut proven = members
                 .filter(|member| crashing.contains(&member.digest) && is_proven(&member.application) && has_it(member));
-            if let Some(member) = proven.find(|member| !gates.tolerated.contains_key(&member.application)) {
+            if let Some(member) = proven.find(|member| !gates.excused.contains_key(&member.application)) {
                 return Err(finding(format!("{} is proven by what crashes in {name}", member.application)));
             }
             let Some(earlier) = before.rollout(name).filter(|_| rollout.step > 0) else { continue };

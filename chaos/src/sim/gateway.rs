@@ -324,12 +324,7 @@ impl World {
     /// The cluster that receipts are about, for [`Plant::BelievesReceipts`].
     fn believed(&self, hub: u64, receipts: &[Receipt]) -> Option<String> {
         let state = &self.hubs.get(&hub).filter(|_| self.plant == Some(Plant::BelievesReceipts))?.state;
-        receipts.iter().find_map(|receipt| match receipt {
-            Receipt::V1(receipt) => Some(state.assignment(&receipt.application)?.cluster.clone()),
-            Receipt::Ended { .. } | Receipt::Orphaned { .. } | Receipt::EndFailed { .. } | Receipt::Checked { .. } => {
-                None
-            }
-        })
+        receipts.iter().find_map(|receipt| Some(state.assignment(&receipt.assignment()?.application)?.cluster.clone()))
     }
 
     pub(crate) fn receipts_answered(&mut self, id: u64, up_to: ReceiptSeq, is_taken: bool) {

@@ -434,6 +434,9 @@ fn describe_receipts(batch: &ReceiptBatch) -> String {
     let ReceiptBatch { cluster, incarnation, up_to, receipts } = batch;
     let names = receipts.iter().map(|receipt| match receipt {
         Receipt::V1(receipt) => format!("{} {:?} {:?}", receipt.application.name, receipt.sync, receipt.health),
+        Receipt::V2(receipt, release) => {
+            format!("{} {:?} {:?} by its release", receipt.application.name, receipt.sync, release.health)
+        }
         Receipt::Ended { application, uid } => {
             format!("{}/{} ended", application.name, uid.get(..4).unwrap_or_default())
         }

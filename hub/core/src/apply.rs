@@ -237,7 +237,6 @@ impl Transaction {
             Command::Proceed { plan, part } => self.proceed(plan, *part).map(done),
             Command::Tried { tried } => self.tried(tried).map(done),
             Command::Compared { compared } => self.note_compared(compared).map(done),
-            Command::Repeats { repeated } => self.hold_repeated(repeated).map(done),
             Command::Join { joined } => self.join(joined).map(done),
             Command::Silence { changes } => self.silence(changes).map(done),
             Command::Begin { owner, rollout, rollout_uid, taken } => {
@@ -301,7 +300,6 @@ impl Transaction {
             | Command::Proceed { .. }
             | Command::Tried { .. }
             | Command::Compared { .. }
-            | Command::Repeats { .. }
             | Command::Join { .. }
             | Command::Silence { .. }
             | Command::Begin { .. }

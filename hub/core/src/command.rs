@@ -333,11 +333,6 @@ pub enum Command {
         /// At most [`ENVELOPE_OBJECTS_MAX`].
         members: Vec<(NamespacedName, Millis)>,
     },
-    /// Newer candidates that still hold what others went back from: told before they are anybody's target.
-    Repeats {
-        /// At most [`ENVELOPE_OBJECTS_MAX`].
-        repeated: Vec<Repeated>,
-    },
     /// Applications that have nothing yet get what the others of their set have completed; each is left out where that is another commit
     /// by now.
     Join {
@@ -401,37 +396,18 @@ impl Command {
             | Self::Opening { .. }
             | Self::Closed { .. }
             | Self::Compared { .. }
-            | Self::Repeats { .. }
             | Self::Join { .. }
             | Self::Audit { .. } => 6,
         }
     }
 }
 
-/// A newer candidate that still holds what others went back from.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Repeated {
-    pub application: NamespacedName,
-    pub uid: String,
-    pub candidate: BundleRef,
-    /// Some of it was mended.
-    pub is_partial: bool,
-}
-
-/// What the bundles of an Application have in common.
+/// How much of a failed change a candidate has that waited behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compared {
     pub application: NamespacedName,
-    pub likeness: Likeness,
-}
-
-/// Stored: it grows at its end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Likeness {
-    /// How much of a failed change a candidate has that waited behind it.
-    Repeats { candidate: Digest, repetition: Repetition },
-    /// Whether the change of a Rollout touches what was sick before it.
-    Touches { rollout: NamespacedName, is_touched: bool },
+    pub candidate: Digest,
+    pub repetition: Repetition,
 }
 
 /// The bundle that an Application gets while the newest commit waits.

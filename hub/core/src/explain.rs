@@ -2,6 +2,8 @@
 //!
 //! Computed when somebody asks. The sentence of the whole is the one that the Rollout's status has.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use windlass_protocol::{
     application,
@@ -111,6 +113,9 @@ pub struct MemberReport {
     /// Name of its step.
     pub step: String,
     pub state: Place,
+    /// `skip` would go on without it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stuck: bool,
     #[serde(flatten)]
     pub wait: Wait,
 }
@@ -149,6 +154,11 @@ pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Opti
         gates,
         own: state.wait(name),
         exits: exits.into_iter().filter(|_| moves).fold(Wait::default(), offer),
+        stuck: gates
+            .filter(|_| state.is_of_use(name, Decision::Skip))
+            .into_iter()
+            .flat_map(|gates| state.stuck(name, gates, rollout))
+            .collect(),
         held: state.held().remove(name),
         moment,
         has_windows,
@@ -183,6 +193,7 @@ struct Explainer<'a> {
     own: Wait,
     /// The commands that go on without a member that is on its way; none where there are no steps.
     exits: Wait,
+    stuck: BTreeSet<&'a NamespacedName>,
     held: Option<Held>,
     moment: Moment<'a>,
     /// Whether any project has sync windows: thousands of members need not be looked at for them.
@@ -332,6 +343,7 @@ impl Explainer<'_> {
             cluster: cluster.to_owned(),
             step: self.step_name(step),
             state,
+            stuck: self.stuck.contains(&member.application),
             wait,
         }
     }
@@ -348,6 +360,7 @@ impl Explainer<'_> {
                 cluster: cluster.to_owned(),
                 step: String::new(),
                 state: Place::Waiting,
+                stuck: false,
                 wait: Wait::new(format!("commit {revision} {}", self.state.why_waiting(application))),
             })
         })
@@ -369,6 +382,13 @@ impl Explainer<'_> {
         // One that was deleted and made again has its step yet.
         let is_ahead = step > self.rollout.step;
         let stands = self.rollout.done.get(application).filter(|stands| *stands != MemberState::Gone || !is_ahead);
+        if self.state.is_overridden(self.name, member) {
+            let how = self.state.standing(application, &record.uid).health();
+            return (
+                Place::Superseded,
+                look(Wait::new(format!("a person has synced the change all the same; it is {how}"))),
+            );
+        }
         let is_back = self.goes_back() && stands == Some(MemberState::Proven);
         if let Some(words) = self.gates.and_then(|gates| gates.failed.get(application)) {
             let open = self.gates.and_then(|gates| gates.open.get(application)).filter(|_| self.goes_back());
@@ -391,7 +411,7 @@ impl Explainer<'_> {
         let keeps_it = record.released.as_ref().is_some_and(|released| released.digest == member.digest);
         match stands {
             None if keeps_it && self.rollout.phase == RolloutPhase::Aborted => {
-                (Place::Progressing, look(Wait::new(format!("it keeps the change: {}", words(record)))))
+                (Place::Progressing, look(Wait::new(format!("it keeps the change: {}", self.words(member, record)))))
             }
             Some(MemberState::Proven) if is_back => (Place::Returned, Wait::default()),
             Some(MemberState::Proven) => (Place::Proven, Wait::default()),
@@ -400,7 +420,7 @@ impl Explainer<'_> {
                 let wait = Wait::new("it is synced by hand").or(format!("windlass app sync {application}"), "");
                 (Place::Waiting, wait)
             }
-            Some(MemberState::Failed) => (Place::Failed, look(Wait::new(words(record)))),
+            Some(MemberState::Failed) => (Place::Failed, look(Wait::new(self.words(member, record)))),
             Some(MemberState::Unreached) => {
                 let silence = self.silence(member).unwrap_or_else(|| "its agent could not be reached".to_owned());
                 let has_it = record.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(member.digest));
@@ -413,7 +433,8 @@ impl Explainer<'_> {
                 (Place::Unreachable, Wait::new(format!("{silence}{what}")))
             }
             Some(MemberState::Skipped) => {
-                let why = if keeps_it { words(record) } else { "it waits for the next rollout".to_owned() };
+                let why =
+                    if keeps_it { self.words(member, record) } else { "it waits for the next rollout".to_owned() };
                 (Place::Skipped, Wait::new(format!("a person went on without it; {why}")))
             }
             None if self.gates.is_none() => (Place::Progressing, self.on_way(step, record, member, None)),
@@ -465,13 +486,8 @@ impl Explainer<'_> {
         let is_paused = self.gates.is_some_and(|gates| !gates.paused_by.is_empty());
         let patience = open.zip(self.rules(step)).filter(|_| !is_paused).map(|(open, rules)| {
             let meta = self.state.meta();
-            let tolerated = self.gates.and_then(|gates| gates.tolerated.get(&member.application)).copied();
-            let ends =
-                open.patience_ends(rules.deadline, meta).min(open.fails_at(tolerated).unwrap_or(Millis(u64::MAX)));
-            let at = meta.wall.plus(ends.since(meta.now));
-            // Who was sick before may stay so.
-            let ends = if tolerated.is_some() { "it is waited for until" } else { "it fails at" };
-            format!("; {ends} {}", at.rfc3339())
+            let ends = open.patience_ends(rules.deadline, meta).min(open.fails_at().unwrap_or(Millis(u64::MAX)));
+            format!("; it fails at {}", meta.wall.plus(ends.since(meta.now)).rfc3339())
         });
         let patience = patience.unwrap_or_default();
         if let Some(silence) = self.silence(member) {
@@ -489,10 +505,17 @@ impl Explainer<'_> {
         let why = match (receipt, running) {
             (_, Some(operation)) if operation.message.is_empty() => format!("its sync is {}", operation.phase.as_str()),
             (_, Some(operation)) => format!("its sync is {}: {}", operation.phase.as_str(), operation.message),
-            (Some(receipt), None) if receipt.applied == released => words(record),
+            (Some(receipt), None) if receipt.applied == released => self.words(member, record),
             _ => "its agent has not begun".to_owned(),
         };
         Wait::new(format!("{why}{patience}")).and(&self.exits)
+    }
+
+    /// What its agent says of a member.
+    fn words(&self, member: &RolloutMember, record: &AssignmentRecord) -> String {
+        let Some(receipt) = &record.receipt else { return "its agent has not said anything".to_owned() };
+        let charged = self.gates.map(|gates| gates.charged(&member.application, receipt));
+        complaint(charged.as_deref().unwrap_or(receipt), record.released.as_ref().map(|bundle| bundle.digest))
     }
 
     /// Why nothing is heard of a member, if that is so.
@@ -524,13 +547,6 @@ impl Explainer<'_> {
         let object = self.state.object(&ObjectKey::application(application)).map(|object| object.value());
         application::project(&object.unwrap_or_default()).to_owned()
     }
-}
-
-/// What its agent says of a member.
-fn words(record: &AssignmentRecord) -> String {
-    let released = record.released.as_ref().map(|bundle| bundle.digest);
-    let receipt = record.receipt.as_ref();
-    receipt.map_or_else(|| "its agent has not said anything".to_owned(), |receipt| complaint(receipt, released))
 }
 
 /// What a step holds, as it is written in a policy.

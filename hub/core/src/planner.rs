@@ -25,7 +25,7 @@ pub use self::{
     comparisons::{Comparison, comparisons},
     operations::{Asked, asked, asked_of, asks_refresh, asks_to_go_back, may_ask, operation, termination},
     plans::{PlanLimits, Plans, begin, groups, proceed},
-    repeats::{Repetition, Suspicion, repeats, suspicion},
+    repeats::Repetition,
     silence::Listener,
     tried::{Found, looked_at, tried},
 };

@@ -26,6 +26,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    app_of_apps,
     effect::Change,
     gating::{Failure, StepRules},
     state::{ObjectKey, ObjectRecord, Stage, State},
@@ -123,7 +124,8 @@ impl CommonRules {
             let Some(receipt) = &record.receipt else { continue };
             let said = rules.applications.entry(name.to_string()).or_default();
             said.uid.clone_from(&record.uid);
-            said.last = Some(Box::new(LastWord { applied: receipt.applied, operation: receipt.operation.clone() }));
+            let (operation, was_sick_before) = (receipt.operation.clone(), state.is_blameless(name, record));
+            said.last = Some(Box::new(LastWord { applied: receipt.applied, operation, was_sick_before }));
         }
         rules.document()
     }
@@ -170,11 +172,12 @@ pub fn is_skipped(application: &ObjectRecord) -> bool {
     application.body.contains(SKIP_RECONCILE_ANNOTATION) && application::is_skipped(&application.value())
 }
 
-/// What there is to say of one Application.
+/// What there is to say of one Application that the hub syncs itself.
 #[must_use]
 pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) -> ApplicationRules {
-    let record = state.object(&ObjectKey::application(name));
-    record.map(|record| Sayer::new(state, moment, windows::CHANGES_MAX, &[]).said(name, record)).unwrap_or_default()
+    let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
+    let said = Sayer::new(state, moment, windows::CHANGES_MAX, &[]).said(name, record);
+    ApplicationRules { way_back: way_back(state, app_of_apps::CLUSTER, name), ..said }
 }
 
 /// Finds out what there is to say; many Applications have the same windows.

@@ -160,7 +160,8 @@ impl<'a> Standing<'a> {
             let has_failed = by.starts_with(BY_ROLLOUT) && !is_left_out;
             let mend =
                 if has_failed { "a commit that changes that again" } else { "any commit that gives something else" };
-            let message = format!("{what}, but {mend} is. A sync by hand{} lifts this", lifts.unwrap_or_default());
+            let sync = if has_failed { "A sync by hand with --override" } else { "A sync by hand" };
+            let message = format!("{what}, but {mend} is. {sync}{} lifts this", lifts.unwrap_or_default());
             let last_transition_time = Some(at.rfc3339());
             conditions.push(Condition { last_transition_time, ..Condition::new(conditions::QUARANTINED, message) });
         }

@@ -41,7 +41,6 @@ pub use self::{
     candidates::Startable,
     checks::{Checked, CheckedRecord},
     clocks::{CLOCKS_DIFFER_MAX, apart},
-    excuses::Excuse,
     gates::{DECISIONS_MAX, Decided, GatesRecord, OpenMember, Stage, Stall},
     held::Held,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},

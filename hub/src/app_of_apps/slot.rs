@@ -6,13 +6,12 @@ use windlass_engine::{
     End, Environment, GroupKind, LiveChange, Outcome, Reconciler, ResumePoint, Work, hook::releasing, pair::untracking,
     prepare::owner_label,
 };
-use windlass_hub_core::{Change, ChangeType, ObjectKey, State};
+use windlass_hub_core::{Change, ChangeType, ObjectKey, State, feature::Feature};
 use windlass_protocol::{
     ids::{Digest, Incarnation},
     manifest::{OWNER_LABEL, ResourceKey},
-    message::{Assignment, AssignmentReceipt, Cascade, Receipt},
+    message::{Assignment, Cascade, Receipt},
     rules::ApplicationRules,
-    status::HealthStatus,
     time::Millis,
 };
 
@@ -45,7 +44,7 @@ pub(super) struct Slot {
     look_at: Millis,
     report_at: Option<Millis>,
     /// The last receipt that was taken.
-    told: Option<AssignmentReceipt>,
+    told: Option<Receipt>,
     /// Why the end does not go on, as told.
     end_told: String,
     detail_at: Millis,
@@ -271,12 +270,15 @@ impl Slot {
             self.report_at = Some(now);
         }
         part::merge(&mut view, port).await;
-        let told = self.told.as_ref();
+        view.release = view.release.filter(|_| port.replica.state().has(Feature::Policies));
+        let told = self.told.as_ref().and_then(Receipt::assignment);
+        let untold = view.receipt(now, None);
         let known = told.and_then(|told| told.detail);
         let content = serde_json::to_vec(&view.detail()).unwrap_or_default();
         let digest = Digest::of(&content);
         let ended = view.operation.as_ref().is_some_and(|operation| operation.phase.is_final())
-            && told.is_none_or(|told| told.operation.as_ref() != view.receipt(now, None).operation.as_ref());
+            && told
+                .is_none_or(|told| told.operation.as_ref() != untold.assignment().and_then(|it| it.operation.as_ref()));
         let due = self.detail_at.plus(DETAIL_EVERY);
         let mut lease = None;
         let mut detail = known;
@@ -290,20 +292,12 @@ impl Slot {
             self.report_at = Some(due.max(now.plus(DETAIL_EVERY)));
         }
         let receipt = view.receipt(now, detail);
-        let same = told.is_some_and(|told| {
-            let calm = |receipt: &AssignmentReceipt| AssignmentReceipt {
-                worst_health: HealthStatus::Healthy,
-                observed_at: Millis(0),
-                ..receipt.clone()
-            };
-            calm(told) == calm(&receipt) && receipt.worst_health <= told.worst_health.max(told.health)
-        });
-        (!same).then_some((Receipt::V1(receipt), lease))
+        self.told.as_ref().is_none_or(|told| receipt.is_news_after(told)).then_some((receipt, lease))
     }
 
     /// The group has this receipt: only what differs from it is reported next.
     pub(super) fn told(&mut self, receipt: &Receipt) {
-        if let Receipt::V1(receipt) = receipt {
+        if receipt.assignment().is_some() {
             self.reconciler.acknowledge_report();
             self.told = Some(receipt.clone());
         }

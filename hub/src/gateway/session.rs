@@ -440,6 +440,9 @@ impl Session {
             // Asked before a restore: a hub of the last release could not read the log.
             receipts.retain(|(_, receipt)| !matches!(receipt, Receipt::Checked { .. }));
         }
+        if !self.gateway.replica.state().has(Feature::Policies) {
+            receipts = receipts.into_iter().map(|(seq, receipt)| (seq, receipt.without_release_health())).collect();
+        }
         let batch = ReceiptBatch {
             cluster: self.cluster.clone(),
             incarnation: self.incarnation,

@@ -25,3 +25,5 @@ pub const UNDELETE_HOLD_SETTING: &str = "windlass.undelete-hold";
 
 /// Sync option of one operation: it may prune beyond the agent's budget, this bundle only.
 pub const APPROVE_PRUNE_OPTION: &str = "ApprovePrune=true";
+/// Sync option of one operation: it deploys what a Rollout went back from.
+pub const OVERRIDE_OPTION: &str = "Override=true";

@@ -236,7 +236,11 @@ impl Reconciler {
         }
         let attempt = self.record.attempt.as_ref().filter(|attempt| self.is_same(attempt, &released));
         let Some(attempt) = attempt else {
-            if !changes.is_empty() || !prunable.is_empty() || self.is_owed(&released) {
+            // A commit whose pruning has to wait is deployed like any other: with its hooks, and an entry in the history.
+            let spares = automated.prune
+                && self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest)
+                && self.world.orphans(comparison).any(|(key, _)| self.record.spared.contains(key));
+            if !changes.is_empty() || !prunable.is_empty() || spares || self.is_owed(&released) {
                 self.begin(Cause::Automatic, released, now);
             }
             return;

@@ -17,6 +17,7 @@ impl Reconciler {
     pub(super) fn recall(&mut self, last: LastWord) {
         self.record_changed = true;
         self.record.applied = last.applied.and_then(|applied| self.known(|bundle| bundle.digest == applied));
+        self.blameless = last.applied.filter(|_| last.was_sick_before);
         let released = self.assignment.released.clone();
         if let Some(released) = released.as_ref().filter(|released| last.applied == Some(released.digest)) {
             self.record.attempt = Some(self.attempt(released, true));

@@ -50,6 +50,7 @@ impl Reconciler {
             health,
             worst_health: self.worst.map_or(health, |worst| worst.max(health)),
             message: self.message(comparison, &resources, &conditions, health),
+            release: self.release_health(),
             operation: self.operation_report(),
             ended: self.ended.clone(),
             resources,
@@ -70,6 +71,9 @@ impl Reconciler {
         if let Some(health) = self.health() {
             self.worst = Some(self.worst.map_or(health, |worst| worst.max(health)));
         }
+        if let Some(release) = self.release_health() {
+            self.worst_of_release = Some(release.worst_health);
+        }
     }
 
     /// The same after a change of one object: all are looked at only where it is worse than what is remembered.
@@ -78,7 +82,8 @@ impl Reconciler {
             Some(live) => live.health.as_ref().map(|(health, _)| self.with_pods(key, health.clone()).status),
             None => Some(HealthStatus::Missing),
         };
-        if self.worst.is_none_or(|worst| health.is_some_and(|health| health > worst)) {
+        let worst = self.worst_of_release.or(self.worst);
+        if worst.is_none_or(|worst| health.is_some_and(|health| health > worst)) {
             self.note_health();
         }
     }
@@ -104,7 +109,7 @@ impl Reconciler {
     }
 
     /// Health of one desired object; `None` for kinds without a rule, and while it is unknown.
-    fn health_of(&self, item: &Item, known: Known<'_>) -> Option<Health> {
+    pub(super) fn health_of(&self, item: &Item, known: Known<'_>) -> Option<Health> {
         match known {
             Known::Live(live) => live.health.as_ref().map(|(health, _)| self.with_pods(&item.key, health.clone())),
             Known::Absent => Some(Health::new(HealthStatus::Missing, "")),
@@ -306,11 +311,15 @@ impl Reconciler {
         }
         let worst = resources.iter().find(known).and_then(|line| Some((line.key(), &line.health.as_ref()?.message)));
         match worst {
-            Some((key, words)) if words.is_empty() => format!("{key} is {health}"),
-            Some((key, words)) => format!("{key}: {words}"),
+            Some((key, words)) => complaint(&key, health, words),
             None => conditions.first().map(|condition| condition.message.clone()).unwrap_or_default(),
         }
     }
+}
+
+/// What is wrong with an object.
+pub(super) fn complaint(key: &ResourceKey, health: HealthStatus, words: &str) -> String {
+    if words.is_empty() { format!("{key} is {health}") } else { format!("{key}: {words}") }
 }
 
 fn line(key: &ResourceKey, version: &str, status: SyncStatus, message: String) -> ResourceStatus {

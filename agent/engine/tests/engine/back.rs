@@ -23,7 +23,7 @@ fn claim(name: &str, size: &str) -> Value {
 
 impl Driver {
     /// A step releases a bundle; the one before is proven.
-    fn roll_out(&mut self, manifests: &[Value]) {
+    pub(crate) fn roll_out(&mut self, manifests: &[Value]) {
         self.assignment.last_good.clone_from(&self.assignment.released);
         self.tell_way_back();
         self.release(manifests);
@@ -43,7 +43,7 @@ impl Driver {
     }
 
     /// In another process than the one that went forth.
-    fn roll_back(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         self.assignment.released.clone_from(&self.assignment.last_good);
         self.restart();
         self.tell_way_back();
@@ -86,6 +86,19 @@ fn a_claim_goes_when_the_rollout_has_succeeded() {
         driver.run(Millis(20_000));
         assert_eq!(driver.names_of(CLAIM), ["data3"], "without a policy nothing waits");
     }
+}
+
+#[test]
+fn a_commit_that_only_removes_a_claim_is_deployed_like_any_other() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.roll_out(&[claim("data", "1Gi"), config("a", "1")]);
+    driver.roll_out(&[config("a", "1")]);
+    let status = driver.status();
+    assert_eq!(
+        status.operation.map(|it| (Some(it.bundle), it.phase)),
+        Some((status.target, OperationPhase::Succeeded))
+    );
+    assert_eq!(driver.names_of(CLAIM), ["data"]);
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn installs_and_reports() {
     assert_eq!(driver.writes(), ["apply ConfigMap default/a", "apply apps/Deployment default/web"]);
     driver.reconciler.acknowledge_report();
     assert_eq!(driver.status().worst_health, HealthStatus::Healthy);
-    let receipt = driver.status().receipt(driver.now, None);
+    let receipt = driver.status().receipt(driver.now, None).assignment().cloned().unwrap();
     assert_eq!((receipt.applied, receipt.sync), (Some(digest), SyncStatus::Synced));
 }
 

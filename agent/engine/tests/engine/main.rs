@@ -15,4 +15,5 @@ mod options;
 mod random;
 mod resume;
 mod rules;
+mod sickness;
 mod trial;

@@ -163,7 +163,7 @@ fn forget(driver: &mut Driver) {
 
 fn forget_under(driver: &mut Driver, rules: ApplicationRules) {
     let status = driver.status();
-    let last = LastWord { applied: status.applied, operation: status.operation };
+    let last = LastWord { was_sick_before: false, applied: status.applied, operation: status.operation };
     driver.disk = None;
     driver.restart();
     driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..rules });

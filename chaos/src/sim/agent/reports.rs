@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use windlass_engine::StatusView;
 use windlass_protocol::{
     ids::{NamespacedName, ReceiptSeq},
-    message::{AssignmentReceipt, RECEIPT_MESSAGE_MAX, Receipt},
-    status::HealthStatus,
+    message::{RECEIPT_MESSAGE_MAX, Receipt},
     time::Millis,
 };
 
@@ -14,25 +13,21 @@ use windlass_protocol::{
 pub(in crate::sim) struct Reports {
     next: u64,
     waiting: BTreeMap<ReceiptSeq, Receipt>,
-    told: BTreeMap<NamespacedName, (AssignmentReceipt, Option<ReceiptSeq>)>,
+    told: BTreeMap<NamespacedName, (Receipt, Option<ReceiptSeq>)>,
     failures: BTreeMap<NamespacedName, String>,
 }
 
 impl Reports {
     /// Takes the state of an assignment; makes a receipt only of what is new.
     pub(super) fn offer(&mut self, view: &StatusView, now: Millis) -> bool {
-        let mut receipt = view.receipt(Millis::default(), None);
+        let mut receipt = view.receipt(now, None);
         let mut replaced = None;
-        if let Some((told, waiting)) = self.told.get(&view.application).filter(|(told, _)| told.uid == view.uid) {
-            let unheard = if waiting.is_some() { told.worst_health } else { HealthStatus::Healthy };
-            receipt.worst_health = receipt.worst_health.max(unheard);
-            let comparable = |receipt: &AssignmentReceipt| AssignmentReceipt {
-                worst_health: HealthStatus::Healthy,
-                observed_at: Millis::default(),
-                ..receipt.clone()
-            };
-            let worse = receipt.worst_health > told.worst_health.max(told.health);
-            if !worse && comparable(told) == comparable(&receipt) {
+        let is_its = |told: &Receipt| told.assignment().is_some_and(|told| told.uid == view.uid);
+        if let Some((told, waiting)) = self.told.get(&view.application).filter(|(told, _)| is_its(told)) {
+            if waiting.is_some() {
+                receipt.inherit_worst(told);
+            }
+            if !receipt.is_news_after(told) {
                 return false;
             }
             replaced = *waiting;
@@ -40,8 +35,7 @@ impl Reports {
         if let Some(seq) = replaced {
             self.waiting.remove(&seq);
         }
-        receipt.observed_at = now;
-        let seq = self.push(Receipt::V1(receipt.clone()));
+        let seq = self.push(receipt.clone());
         self.told.insert(view.application.clone(), (receipt, Some(seq)));
         true
     }
@@ -88,7 +82,11 @@ impl Reports {
         }
         let ended = done.into_values().filter_map(|receipt| match receipt {
             Receipt::Ended { application, uid } => Some((application, uid)),
-            Receipt::V1(_) | Receipt::Orphaned { .. } | Receipt::EndFailed { .. } | Receipt::Checked { .. } => None,
+            Receipt::V1(_)
+            | Receipt::V2(..)
+            | Receipt::Orphaned { .. }
+            | Receipt::EndFailed { .. }
+            | Receipt::Checked { .. } => None,
         });
         ended.collect()
     }

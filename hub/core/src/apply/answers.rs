@@ -66,7 +66,6 @@ impl State {
             | Command::Opening { .. }
             | Command::Closed { .. }
             | Command::Compared { .. }
-            | Command::Repeats { .. }
             | Command::Join { .. }
             | Command::Audit { .. } => Vec::new(),
         }

@@ -121,7 +121,8 @@ impl Transaction {
         if draft.is_new {
             // The target tells again.
             self.state.tried.remove_mut(application);
-            self.forget_quarantine(&ObjectKey::application(application), draft.record.target.as_ref());
+            let before = draft.before.as_ref().and_then(|before| before.target.as_ref());
+            self.hand_on_quarantine(application, before, &draft.record);
         }
         if draft.before.as_deref() != Some(&draft.record) {
             self.put_assignment(application, draft.record);

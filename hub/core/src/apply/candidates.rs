@@ -59,6 +59,9 @@ impl Transaction {
         if startable.digest(&self.state) != *taken {
             return Err(refuse("has something else to release"));
         }
+        if startable.applications.iter().any(|application| self.state.is_uncompared(application)) {
+            return Err(refuse("has something that is yet to be compared with a failure"));
+        }
         let policy = Governed::of(&self.state).policy_for(&self.state, first);
         let policy = policy.map_err(|why| Rejection::Precondition(why.to_string()))?;
         // What was not released of them waits again.
@@ -83,7 +86,6 @@ impl Transaction {
             stage,
             next: 0,
             open: Default::default(),
-            tolerated: Default::default(),
             excused: Default::default(),
             calm_since: self.state.meta.now,
             failures: 0,

@@ -37,6 +37,9 @@ impl Transaction {
         }
         let no_assignment = || Rejection::Precondition(format!("{key} has no assignment yet: see its conditions"));
         let mut record = (*known.ok_or_else(no_assignment)?).clone();
+        if let Some(why) = self.objection_to(application, &record, operation) {
+            return self.refuse_operation(application, uid, &why);
+        }
         let mut operation = operation.clone();
         operation.id = self.next_operation(application, Some(&record));
         record.last_operation = operation.id;

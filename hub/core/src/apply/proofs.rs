@@ -2,7 +2,7 @@
 
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
-    message::AssignmentReceipt,
+    message::{AssignmentReceipt, ReleaseHealth},
     status::{HealthStatus, SyncStatus},
     time::Millis,
 };
@@ -16,6 +16,26 @@ use crate::{
 };
 
 impl Transaction {
+    /// Keeps what a member says of its health but for what was sick before, while its Rollout lasts.
+    pub(super) fn note_release_health(
+        &mut self,
+        application: &NamespacedName,
+        record: &AssignmentRecord,
+        release: Option<&ReleaseHealth>,
+    ) {
+        let Some((name, gates)) = record.rollout.as_ref().and_then(|name| Some((name, self.state.gates(name)?))) else {
+            return;
+        };
+        if gates.is_over() || gates.excused.get(application) == release {
+            return;
+        }
+        let excused = match release {
+            Some(release) => gates.excused.insert(application.clone(), release.clone()),
+            None => gates.excused.remove(application),
+        };
+        self.put_gates(name, GatesRecord { excused, ..gates.clone() });
+    }
+
     /// A receipt has arrived for a member that was released.
     pub(super) fn progress_gated(
         &mut self,
@@ -38,8 +58,8 @@ impl Transaction {
             // It runs something else: that proves nothing of the change.
             return;
         }
-        let tolerated = excused(&gates, application, receipt).filter(|_| before == Some(MemberState::Proven));
-        let state = if is_fine(receipt, released, tolerated.unwrap_or(HealthStatus::Healthy)) {
+        let receipt = &*gates.charged(application, receipt);
+        let state = if is_fine(receipt, released) {
             if self.fails_checks(name, application) {
                 return;
             }
@@ -63,7 +83,7 @@ impl Transaction {
             // What it still runs was so before: that says nothing of what it gets.
             let was_degraded = is_returning || gates.unwell.get(application) == Some(&HealthStatus::Degraded);
             let is_old = was_degraded && receipt.applied != released;
-            let is_degraded = receipt.health == HealthStatus::Degraded && !is_old;
+            let is_degraded = gates.is_newly_degraded(application, receipt) && !is_old;
             let known = open.unwrap_or_else(|| OpenMember::since(now));
             let degraded = is_degraded.then(|| known.degraded.unwrap_or(now));
             gates.open.insert_mut(application.clone(), OpenMember { degraded, ..known });
@@ -120,8 +140,7 @@ impl Transaction {
                 return rules.skips_unreachable;
             }
             // What ran before may need a while to recover.
-            let fails_at = open.fails_at(gates.tolerated.get(application).copied());
-            !gates.is_returning() && fails_at.is_some_and(|at| at <= now)
+            !gates.is_returning() && open.fails_at().is_some_and(|at| at <= now)
                 || open.patience_ends(rules.deadline, &self.state.meta) <= now
         };
         let late: Vec<NamespacedName> = gates.open.iter().filter(is_late).map(|(name, _)| name.clone()).collect();
@@ -148,7 +167,7 @@ impl Transaction {
                 let record = self.state.assignment(&application);
                 let released = record.and_then(|record| record.released.as_ref()).map(|bundle| bundle.digest);
                 let receipt = record.and_then(|record| record.receipt.as_ref());
-                let words = receipt.map(|receipt| complaint(receipt, released)).unwrap_or_default();
+                let words = receipt.map(|it| complaint(&gates.charged(&application, it), released)).unwrap_or_default();
                 let within = format!("not healthy within {}: {words}", explain::duration(deadline));
                 gates.note_failure(&application, if is_in_time { words } else { within });
             }
@@ -156,7 +175,6 @@ impl Transaction {
             self.note_members(name, vec![(application, state)]);
         }
         self.put_gates(name, gates);
-        // Who is as bad as before has to answer as the others.
         proven.iter().for_each(|application| self.ask_checks(name, application));
     }
 
@@ -173,10 +191,7 @@ impl Transaction {
     fn is_sick_as_before(&self, gates: &GatesRecord, application: &NamespacedName) -> bool {
         let Some(record) = self.state.assignment(application) else { return false };
         let released = record.released.as_ref().map(|bundle| bundle.digest);
-        let before = gates.excused.get(application).zip(gates.tolerated.get(application));
-        before
-            .zip(record.receipt.as_ref())
-            .is_some_and(|((excuse, was), now)| excuse.is_about(now) && is_fine(now, released, *was))
+        gates.is_as_before(application) && record.receipt.as_ref().is_some_and(|now| runs(now, released))
     }
 
     /// Whether an Application that the hub syncs cannot be healthy yet, since what it makes waits for Rollouts.
@@ -196,21 +211,21 @@ impl Transaction {
             return MemberState::Unreached;
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
-        let was = |receipt| excused(gates, application, receipt).unwrap_or(HealthStatus::Healthy);
-        let is_as_before = record.receipt.as_ref().is_some_and(|receipt| is_fine(receipt, released, was(receipt)));
-        if is_as_before { MemberState::Proven } else { MemberState::Failed }
+        let receipt = record.receipt.as_ref().filter(|receipt| receipt.ordinal == record.ordinal);
+        if receipt.is_some_and(|receipt| is_fine(&gates.charged(application, receipt), released)) {
+            MemberState::Proven
+        } else {
+            MemberState::Failed
+        }
     }
 }
 
-/// How sick a member may stay: as it was, with the same object, which the change does not touch.
-fn excused(gates: &GatesRecord, application: &NamespacedName, receipt: &AssignmentReceipt) -> Option<HealthStatus> {
-    let excuse = gates.excused.get(application)?;
-    let holds = gates.is_returning() || excuse.is_about(receipt) && excuse.is_touched != Some(true);
-    gates.tolerated.get(application).copied().filter(|_| holds)
+/// Whether a member runs what was released to it, and is healthy with it.
+fn is_fine(receipt: &AssignmentReceipt, released: Option<Digest>) -> bool {
+    runs(receipt, released) && receipt.health == HealthStatus::Healthy
 }
 
-/// Whether a member runs what was released to it, and is no worse than this.
-fn is_fine(receipt: &AssignmentReceipt, released: Option<Digest>, worst: HealthStatus) -> bool {
+fn runs(receipt: &AssignmentReceipt, released: Option<Digest>) -> bool {
     // It may well be OutOfSync: beside a newer target, or where a commit removes something and nothing is pruned.
-    released.is_some() && receipt.applied == released && receipt.health <= worst && receipt.sync != SyncStatus::Unknown
+    released.is_some() && receipt.applied == released && receipt.sync != SyncStatus::Unknown
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
     message::{BundleRef, Operation},
+    resource::{BY_STEP_OPTION, OVERRIDE_OPTION},
 };
 
-use super::{Transaction, within_limit};
+use super::Transaction;
 use crate::{
-    command::{Rejection, Repeated},
     feature::Feature,
     state::{AssignmentRecord, MemberState, ObjectKey, QuarantineRecord, Stage},
 };
@@ -117,30 +117,56 @@ impl Transaction {
         }
     }
 
-    /// Notes newer candidates in which stands what others went back from, before they are anybody's target.
-    pub(super) fn hold_repeated(&mut self, repeated: &[Repeated]) -> Result<(), Rejection> {
-        within_limit(repeated.len())?;
-        for Repeated { application, uid, candidate, is_partial } in repeated {
-            let owner = ObjectKey::application(application);
-            let known = self.state.assignment(application).filter(|record| record.uid == *uid).cloned();
-            let Some((record, target)) = known.and_then(|record| Some((record.clone(), record.target.clone()?))) else {
-                continue;
-            };
-            let held = self.state.objection(&owner, &target.digest).cloned();
-            let failed = held.as_ref().and_then(|held| held.failed(&target)).cloned();
-            // Without a policy, whatever is new is released.
-            if let (Some(held), Some(failed), Some(_)) = (held, failed, self.gated_by(application, &record.cluster)) {
-                let held = QuarantineRecord {
-                    revision: candidate.revision.clone(),
-                    repeats: Some(failed),
-                    is_partial: *is_partial,
-                    is_uncompared: false,
-                    ..held
-                };
-                self.state.quarantined.insert_mut((owner, candidate.digest), Arc::new(held));
-            }
+    /// An Application has another target: what was held holds nobody any more, but a failure is compared with the new one.
+    pub(super) fn hand_on_quarantine(
+        &mut self,
+        application: &NamespacedName,
+        before: Option<&BundleRef>,
+        record: &AssignmentRecord,
+    ) {
+        let owner = ObjectKey::application(application);
+        let held = before.and_then(|before| {
+            let held = self.state.objection(&owner, &before.digest)?;
+            Some((held.clone(), held.failed(before)?.clone()))
+        });
+        self.forget_quarantine(&owner, record.target.as_ref());
+        let released = record.released.as_ref().map(|bundle| bundle.digest);
+        let Some(((held, failed), target)) = held.zip(record.target.as_ref().filter(|it| Some(it.digest) != released))
+        else {
+            return;
+        };
+        // Without a policy, whatever is new is released.
+        if self.gated_by(application, &record.cluster).is_some() {
+            let (revision, repeats) = (target.revision.clone(), Some(failed));
+            let suspect = QuarantineRecord { revision, repeats, is_partial: true, is_uncompared: true, ..held };
+            self.state.quarantined.insert_mut((owner, target.digest), Arc::new(suspect));
         }
-        Ok(())
+    }
+
+    /// Why an operation by hand may not deploy what it would: a pipeline that syncs after each commit must not bring back what failed.
+    pub(super) fn objection_to(
+        &self,
+        application: &NamespacedName,
+        record: &AssignmentRecord,
+        operation: &Operation,
+    ) -> Option<String> {
+        let is_meant = operation.sync_options.iter().any(|it| it == OVERRIDE_OPTION || it == BY_STEP_OPTION);
+        if is_meant || operation.dry_run || operation.terminate {
+            return None;
+        }
+        let chosen =
+            operation.bundle.as_ref().or_else(|| record.target.as_ref().filter(|_| operation.resources.is_empty()))?;
+        let held = self.state.quarantine(&ObjectKey::application(application), &chosen.digest)?;
+        let (failed, rollout) = (held.failed(chosen)?, held.rollout()?);
+        let mut what = format!("rollout {rollout} went back from commit {}", failed.revision);
+        if failed.digest != chosen.digest {
+            what = format!("{what}, and commit {} still has all that it changed", held.revision);
+        }
+        let retry = format!("`windlass rollout retry {rollout}` releases it step by step, ");
+        let retry = if self.state.may_retry(application, held) { retry.as_str() } else { "" };
+        Some(format!(
+            "{what}: nothing is synced. Commit a correction; {retry}`windlass app sync {application} --override` deploys it here all the same"
+        ))
     }
 
     /// The owner has another candidate, or is gone: what was held before holds nobody any more.

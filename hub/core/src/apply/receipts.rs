@@ -2,7 +2,7 @@
 
 use windlass_protocol::{
     ids::{Incarnation, NamespacedName, ReceiptSeq},
-    message::{AssignmentReceipt, OperationReport, Receipt, Tombstone},
+    message::{AssignmentReceipt, OperationReport, Receipt, ReleaseHealth, Tombstone},
     status::conditions,
 };
 
@@ -53,7 +53,8 @@ impl Transaction {
         self.state.clusters.insert_mut(cluster.to_owned(), std::sync::Arc::new(record));
         for receipt in receipts {
             match receipt {
-                Receipt::V1(receipt) => self.receipt(cluster, receipt),
+                Receipt::V1(receipt) => self.receipt(cluster, receipt, None),
+                Receipt::V2(receipt, release) => self.receipt(cluster, receipt, Some(release)),
                 Receipt::Ended { application, uid } => self.ended(cluster, application, uid),
                 Receipt::Orphaned { application, uid } => self.orphaned(cluster, application, uid),
                 Receipt::EndFailed { application, uid, message } => {
@@ -67,7 +68,7 @@ impl Transaction {
         Ok(())
     }
 
-    fn receipt(&mut self, cluster: &str, receipt: &AssignmentReceipt) {
+    fn receipt(&mut self, cluster: &str, receipt: &AssignmentReceipt, release: Option<&ReleaseHealth>) {
         let Some(record) = self.state.assignment(&receipt.application).cloned() else { return };
         if record.cluster == app_of_apps::CLUSTER && cluster != app_of_apps::CLUSTER {
             self.part_receipt(cluster, receipt);
@@ -109,6 +110,7 @@ impl Transaction {
             record.last_good.clone_from(&record.released);
             self.state.replaced.remove_mut(&receipt.application);
         }
+        self.note_release_health(&receipt.application, &record, release);
         self.progress_rollout(&receipt.application, &record);
         self.keep_assignment(&receipt.application, record);
     }

@@ -2,7 +2,7 @@
 
 use windlass_protocol::{
     ids::NamespacedName,
-    message::{BundleRef, Operation},
+    message::{AssignmentReceipt, BundleRef, Operation},
     resource::{ApplicationOperation, BY_STEP_OPTION, RolloutMember},
     status::HealthStatus,
 };
@@ -11,7 +11,7 @@ use super::Transaction;
 use crate::{
     command::Rejection,
     planner,
-    state::{AssignmentRecord, Excuse, GatesRecord, MemberState, OpenMember, RolloutRecord, Stage},
+    state::{AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, Stage},
 };
 
 /// Members that one command releases or takes back.
@@ -128,30 +128,29 @@ impl Transaction {
         bundle: BundleRef,
         gates: &mut GatesRecord,
     ) {
-        if record.last_good.is_none() || self.keeps_aborted(record) {
-            // Never proven, but it is what ran before.
+        if self.ran_before(application, record) {
             let before = record.released.clone().filter(|before| before.digest != bundle.digest);
             record.last_good = before.or_else(|| record.last_good.take());
-        }
-        // Who is unhealthy with a change that it never proved, may not be so with the next one.
-        let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
-        let was_proven =
-            digest(&record.last_good) == digest(&record.released) || self.state.was_sick_anyway(application, record);
-        let runs = record.receipt.as_ref().filter(|receipt| receipt.applied.is_some() && was_proven);
-        if let Some(receipt) = runs.filter(|receipt| receipt.health != HealthStatus::Healthy) {
-            gates.tolerated.insert_mut(application.clone(), receipt.health);
-            if let Some(before) = digest(&record.released).filter(|_| !self.state.was_made_sick(application, record)) {
-                gates.excused.insert_mut(application.clone(), Excuse::new(receipt, before));
-            }
         }
         self.release_bundle(application, record, bundle, Some(name));
         gates.open.insert_mut(application.clone(), OpenMember::since(self.state.meta.now));
     }
 
-    /// Whether somebody has ended the Rollout of what a member runs, and it is healthy with that: so it was meant.
-    fn keeps_aborted(&self, record: &AssignmentRecord) -> bool {
-        let gates = record.rollout.as_ref().and_then(|name| self.state.gates(name));
-        gates.is_some_and(|gates| gates.stage == Stage::Aborted) && runs_what_it_has(record)
+    /// Whether what a member has is something to go back to, although no Rollout has proven it.
+    fn ran_before(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
+        let last = record.rollout.as_ref().and_then(|name| self.state.gates(name).zip(self.state.rollout(name)));
+        let Some((gates, rollout)) = last else {
+            // No gate has judged it: what is sick with it, was so before this release.
+            let released = record.released.as_ref().map(|bundle| bundle.digest);
+            let runs = |receipt: &AssignmentReceipt| receipt.applied == released;
+            return record.last_good.is_none() || record.receipt.as_ref().is_some_and(runs);
+        };
+        if record.last_good.is_none() {
+            // What a first install has left sick must not pass for sick before the next one.
+            return gates.stage == Stage::Succeeded || rollout.done.get(application) == Some(MemberState::Proven);
+        }
+        // Somebody has ended its Rollout, and it is healthy with the change: so it was meant.
+        gates.stage == Stage::Aborted && runs_what_it_has(record)
     }
 
     /// A person syncs a member that waits for its step: that is its release. With something newer it leaves the Rollout.

@@ -10,7 +10,7 @@ use windlass_protocol::{
 
 use super::{Transaction, within_limit};
 use crate::{
-    command::{Compared, Likeness, Rejection},
+    command::{Compared, Rejection},
     gating::Failure,
     planner::Repetition,
     state::{AssignmentRecord, GatesRecord, ObjectKey, QuarantineRecord, RolloutRecord},
@@ -63,18 +63,8 @@ impl Transaction {
     /// The leader tells what it has found in bundles; what nobody asks any more is dropped.
     pub(super) fn note_compared(&mut self, compared: &[Compared]) -> Result<(), Rejection> {
         within_limit(compared.len())?;
-        for Compared { application, likeness } in compared {
-            match likeness {
-                Likeness::Repeats { candidate, repetition } => {
-                    self.note_repetition(application, *candidate, *repetition)
-                }
-                Likeness::Touches { rollout, is_touched } => {
-                    let Some(mut gates) = self.state.gates(rollout).cloned() else { continue };
-                    let Some(excuse) = gates.excused.get_mut(application) else { continue };
-                    excuse.is_touched.get_or_insert(*is_touched);
-                    self.put_gates(rollout, gates);
-                }
-            }
+        for Compared { application, candidate, repetition } in compared {
+            self.note_repetition(application, *candidate, *repetition);
         }
         Ok(())
     }

@@ -5,27 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef};
 
-use crate::{
-    command::{Repeated, TargetChange},
-    state::{ObjectKey, QuarantineRecord, SYNC_FAILED, State},
-};
+use crate::state::{QuarantineRecord, SYNC_FAILED, State};
 
 /// What runs as a hook and can fail. The index of a bundle has no annotations to tell by.
 const HOOK_KINDS: [&str; 3] = ["Job", "Pod", "Workflow"];
-
-/// A new target, and the bundles that tell whether it repeats a failed one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Suspicion {
-    /// What others went back from.
-    pub failed: Digest,
-    /// What runs instead; `None` where nothing does.
-    pub good: Option<Digest>,
-    pub candidate: Digest,
-    /// It was a sync that failed.
-    pub failed_in_sync: bool,
-    /// What to tell the state if it does.
-    pub repeated: Repeated,
-}
 
 /// How much of what a failed bundle changed stands unchanged in a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,27 +18,6 @@ pub enum Repetition {
     All,
 }
 
-/// What to look at before a change is proposed; `None` where nothing has failed.
-#[must_use]
-pub fn suspicion(state: &State, change: &TargetChange) -> Option<Suspicion> {
-    let candidate = change.target.clone()?;
-    let record = state.assignment(&change.application).filter(|record| record.uid == change.uid)?;
-    let target = record.target.as_ref().filter(|target| target.digest != candidate.digest)?;
-    let held = state.objection(&ObjectKey::application(&change.application), &target.digest)?;
-    Some(Suspicion {
-        failed: held.failed(target).filter(|failed| failed.digest != candidate.digest)?.digest,
-        good: record.released.as_ref().map(|released| released.digest),
-        candidate: candidate.digest,
-        failed_in_sync: failed_in_sync(state, held),
-        repeated: Repeated {
-            application: change.application.clone(),
-            uid: change.uid.clone(),
-            candidate,
-            is_partial: false,
-        },
-    })
-}
-
 /// Whether a sync failed in the Rollout that went back.
 pub(super) fn failed_in_sync(state: &State, held: &QuarantineRecord) -> bool {
     let gates = held.rollout().and_then(|name| state.gates(&name));
@@ -63,8 +25,7 @@ pub(super) fn failed_in_sync(state: &State, held: &QuarantineRecord) -> bool {
 }
 
 /// Compares a candidate with what a failed bundle changed. A sync may have failed by a hook that an earlier commit brought and never ran.
-#[must_use]
-pub fn repeats(
+pub(super) fn repeats(
     good: &[ResourceRef],
     failed: &[ResourceRef],
     candidate: &[ResourceRef],

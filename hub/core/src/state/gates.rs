@@ -4,12 +4,13 @@ use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
+    message::ReleaseHealth,
     resource::{Decision, RolloutMember, RolloutPhase, RolloutSpec, RolloutStep},
     status::HealthStatus,
     time::Millis,
 };
 
-use super::{Excuse, MemberState, Meta, RolloutRecord, State};
+use super::{MemberState, Meta, RolloutRecord, State};
 use crate::gating::{Failure, Opening, StepRules};
 
 /// Where a Rollout stands between its gates.
@@ -24,10 +25,8 @@ pub struct GatesRecord {
     pub next: usize,
     /// Released members that have no proof at present.
     pub open: RedBlackTreeMapSync<NamespacedName, OpenMember>,
-    /// Members that were not healthy before: as bad as that they may be until the deadline.
-    pub tolerated: RedBlackTreeMapSync<NamespacedName, HealthStatus>,
-    /// Those of them that may stay so.
-    pub excused: RedBlackTreeMapSync<NamespacedName, Excuse>,
+    /// Released members that had sick objects before, with what their agents say of the rest.
+    pub excused: RedBlackTreeMapSync<NamespacedName, ReleaseHealth>,
     /// `state.now` when all of them were last known to be fine.
     pub calm_since: Millis,
     /// Failed members of the current step.
@@ -115,11 +114,10 @@ pub struct OpenMember {
 const DEGRADED_MAX: Millis = Millis::from_secs(30);
 
 impl OpenMember {
-    /// `state.now` at which it fails for being Degraded, unless it was so before.
+    /// `state.now` at which it fails for being Degraded.
     #[must_use]
-    pub fn fails_at(&self, tolerated: Option<HealthStatus>) -> Option<Millis> {
-        let since = self.degraded.filter(|_| tolerated < Some(HealthStatus::Degraded));
-        since.map(|since| since.plus(DEGRADED_MAX))
+    pub fn fails_at(&self) -> Option<Millis> {
+        self.degraded.map(|since| since.plus(DEGRADED_MAX))
     }
 
     /// Released at this `state.now`.

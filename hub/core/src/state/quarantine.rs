@@ -27,7 +27,7 @@ pub struct QuarantineRecord {
     pub repeats: Option<BundleRef>,
     /// It has only a part of that: nothing holds it, but one member has to prove it before others get it.
     pub is_partial: bool,
-    /// It waited already when that failed, and nobody has looked yet how much of it it has.
+    /// Nobody has looked yet how much of that it has.
     pub is_uncompared: bool,
 }
 
@@ -66,9 +66,17 @@ impl State {
 
     /// Whether the target of an Application still has a part of what others went back from.
     pub(crate) fn is_suspect(&self, application: &NamespacedName) -> bool {
-        let target = self.assignment(application).and_then(|record| record.target.as_ref());
-        let objection = target.and_then(|it| self.objection(&ObjectKey::application(application), &it.digest));
-        objection.is_some_and(|it| it.is_partial)
+        self.objection_to_target(application).is_some_and(|it| it.is_partial)
+    }
+
+    /// Whether nobody has looked yet how much of a failure the target of an Application has.
+    pub(crate) fn is_uncompared(&self, application: &NamespacedName) -> bool {
+        self.objection_to_target(application).is_some_and(|it| it.is_uncompared)
+    }
+
+    fn objection_to_target(&self, application: &NamespacedName) -> Option<&QuarantineRecord> {
+        let target = self.assignment(application)?.target.as_ref()?;
+        self.objection(&ObjectKey::application(application), &target.digest)
     }
 
     /// Whether the Rollout that holds back the target of an Application would release it again. Asked for thousands: one member is enough.

@@ -120,13 +120,33 @@ impl State {
                 let ahead = rollout.members().filter(|member| self.unproven_commit(member).is_some());
                 let ahead = some(ahead.map(|member| &member.application));
                 let ahead = ahead.map(|it| format!("; an earlier commit that no rollout has completed stays on {it}"));
-                let wait =
-                    Wait::new(format!("went back to what ran before: {}{}", gates.reason, ahead.unwrap_or_default()));
+                let by_hand = rollout.members().filter(|member| self.is_overridden(name, member));
+                let by_hand = some(by_hand.map(|member| &member.application));
+                let by_hand = by_hand.map(|it| format!("; a person has synced it to {it} all the same"));
+                let beside: String = ahead.into_iter().chain(by_hand).collect();
+                let wait = Wait::new(format!("went back to what ran before: {}{beside}", gates.reason));
                 offer(wait, Decision::Retry, "tries it again")
             }
             Stage::Superseded => Wait::new("a newer change took its place"),
             Stage::Aborted => offer(Wait::new(gates.reason.clone()), Decision::Retry, "begins anew"),
         }
+    }
+
+    /// Whether a member has the change although its Rollout went back, and no other one has brought it.
+    pub(crate) fn is_overridden(&self, name: &NamespacedName, member: &RolloutMember) -> bool {
+        let is_back = self.gates(name).is_some_and(|gates| matches!(gates.stage, Stage::RolledBack | Stage::Stranded));
+        let is_its = |digest: Option<Digest>| digest == Some(member.digest);
+        let brought = |other: &NamespacedName| {
+            let (own, other) = (self.rollout(name), self.rollout(other));
+            own.zip(other).is_some_and(|(own, other)| other.created_at > own.created_at)
+        };
+        is_back
+            && !is_its(member.previous)
+            && self.assignment(&member.application).is_some_and(|record| {
+                record.last_good.is_some()
+                    && is_its(record.released.as_ref().map(|bundle| bundle.digest))
+                    && !record.rollout.as_ref().is_some_and(brought)
+            })
     }
 
     /// The commit that a member has from before its Rollout, where the one that brought it was never completed.

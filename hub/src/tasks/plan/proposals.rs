@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::task::JoinSet;
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State,
-    command::{ENVELOPE_OBJECTS_MAX, Repeated, TargetChange},
-    planner::{self, Found, PlanLimits, Plans, Repetition},
+    command::{ENVELOPE_OBJECTS_MAX, TargetChange},
+    planner::{self, Found, PlanLimits, Plans},
     state::TriedRecord,
 };
 use windlass_protocol::{
@@ -32,8 +32,6 @@ pub(super) struct Proposals {
     failed: bool,
     /// Applications with the target that each had, and the one that it is to get.
     targets: Vec<(NamespacedName, Option<Digest>, Digest)>,
-    /// Targets that still have what others went back from.
-    repeated: Vec<Repeated>,
     /// What became of commits that changed no target.
     tried: Vec<(NamespacedName, TriedRecord)>,
 }
@@ -43,8 +41,7 @@ impl Proposals {
         let plans = Plans::new(&state, RolloutCause::Commit, PlanLimits::default());
         let (replica, renderer) = (replica.clone(), renderer.clone());
         let (leases, staging, targets) = (Vec::new(), JoinSet::new(), Vec::new());
-        let (repeated, tried) = (Vec::new(), Vec::new());
-        Self { replica, renderer, state, plans, leases, staging, failed: false, targets, repeated, tried }
+        Self { replica, renderer, state, plans, leases, staging, failed: false, targets, tried: Vec::new() }
     }
 
     /// Takes what planning an Application gave; nothing comes of what the state holds already.
@@ -57,14 +54,6 @@ impl Proposals {
     ) {
         if let Some(tried) = planner::tried(&self.state, &change, found) {
             self.tried.push((change.application.clone(), tried));
-        }
-        if let Some(suspicion) = planner::suspicion(&self.state, &change) {
-            let is_partial = match self.renderer.repeats(&suspicion).await {
-                Repetition::Nothing => None,
-                Repetition::Part => Some(true),
-                Repetition::All => Some(false),
-            };
-            self.repeated.extend(is_partial.map(|is_partial| Repeated { is_partial, ..suspicion.repeated }));
         }
         let Some(planned) = planner::news(&self.state, record, change) else { return };
         if let Some(target) = &planned.change.target {
@@ -94,10 +83,7 @@ impl Proposals {
             // What is staged and never activated is forgotten.
             return None;
         }
-        let repeated = std::mem::take(&mut self.repeated);
-        let parts = repeated.chunks(ENVELOPE_OBJECTS_MAX);
-        let repeated = parts.map(|part| Command::Repeats { repeated: part.to_vec() });
-        for command in repeated.chain(self.plans.finish()) {
+        for command in self.plans.finish() {
             if !propose(&self.replica, "plan", command).await || !carry_out(&self.replica).await {
                 self.failed = true;
             }

@@ -7,7 +7,8 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_protocol::{
     json, manifest, percent,
-    resource::{APPROVE_PRUNE_OPTION, HELD_FINALIZER},
+    resource::{APPROVE_PRUNE_OPTION, HELD_FINALIZER, OVERRIDE_OPTION},
+    status::conditions,
 };
 
 use super::{
@@ -43,6 +44,9 @@ pub(crate) struct Sync {
     /// Prune although it is more than half of the resources and more than 5; only for the revision that is shown now
     #[arg(long)]
     approve_prune: bool,
+    /// Deploy a commit although a rollout went back from it
+    #[arg(long)]
+    r#override: bool,
     /// Ask the API server what would happen; change nothing
     #[arg(long)]
     dry_run: bool,
@@ -156,6 +160,9 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
     let (began, clusters) = tokio::join!(options.begin_each(client, apps, output), clusters(client));
     let (begun, refused) = began?;
     tell_absent(&clusters, &begun, output);
+    if !options.dry_run {
+        tell_early(&begun, output);
+    }
     let before: BTreeMap<Key, Before> = begun.iter().map(|app| (key(app), Before::of(app))).collect();
     let followed = if options.r#async {
         before.keys().for_each(|key| output.say(format!("{}/{}: sync asked for", key.0, key.1)));
@@ -168,6 +175,17 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
         (followed, None) => followed,
         (Ok(()), Some(refused)) => Err(refused),
         (Err(error), Some(refused)) => Err(Failure::new(format!("{error:#}\n{refused:#}")).into()),
+    }
+}
+
+/// Says who gets a commit before its step.
+fn tell_early(apps: &[Value], output: &mut Output) {
+    for app in apps {
+        let mut conditions = view::items(app, &["status", "conditions"]);
+        if let Some(waits) = conditions.find(|it| json::text(it, &["type"]) == conditions::ROLLOUT_PENDING) {
+            let (name, why) = (view::qualified(app), json::text(waits, &["message"]));
+            output.say(format!("Warning: {name} is synced by hand, past its rollout: {why}"));
+        }
     }
 }
 
@@ -304,6 +322,7 @@ impl Sync {
             (self.server_side, "ServerSideApply=true"),
             (self.apply_out_of_sync_only, "ApplyOutOfSyncOnly=true"),
             (self.approve_prune, APPROVE_PRUNE_OPTION),
+            (self.r#override, OVERRIDE_OPTION),
         ];
         let mut options = texts(app, &["spec", "syncPolicy", "syncOptions"]);
         let kept = options.len();

@@ -27,7 +27,7 @@ mod withdrawn;
 
 use std::collections::BTreeSet;
 
-use windlass_protocol::{resource::DECISION_ANNOTATION, status::Condition};
+use windlass_protocol::{message::ReleaseHealth, resource::DECISION_ANNOTATION, status::Condition};
 
 use super::*;
 use crate::{
@@ -131,6 +131,10 @@ impl Hub {
 
     /// What an agent says that runs what is released to it.
     fn says(&mut self, name: &str, health: HealthStatus) {
+        self.says_of_release(name, health, None);
+    }
+
+    fn says_of_release(&mut self, name: &str, health: HealthStatus, release: Option<ReleaseHealth>) {
         let record = self.state.assignment(&app(name)).unwrap().clone();
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
         let (target, applied) = (digest(&record.target), digest(&record.released));
@@ -148,7 +152,7 @@ impl Hub {
             detail: None,
             observed_at: Millis(0),
         };
-        self.receipts(self.requests + 1, Receipt::V1(receipt)).unwrap();
+        self.receipts(self.requests + 1, Receipt::of(receipt, release)).unwrap();
         self.proceed();
     }
 
@@ -215,7 +219,11 @@ impl Hub {
 
     /// Somebody syncs an Application.
     fn sync_one(&mut self, name: &str) -> Result<Reply, Rejection> {
-        let asked = windlass_protocol::resource::parse("operation", &json!({"sync": {}})).unwrap().value;
+        self.sync_as(name, &json!({}))
+    }
+
+    fn sync_as(&mut self, name: &str, sync: &Value) -> Result<Reply, Rejection> {
+        let asked = windlass_protocol::resource::parse("operation", &json!({"sync": sync})).unwrap().value;
         let uid = self.state.object(&ObjectKey::application(&app(name))).unwrap().uid.clone();
         self.apply(Command::Operate { application: app(name), uid, operation: planner::operation(&asked, None) })
     }
@@ -379,8 +387,8 @@ fn what_a_canary_went_back_from_reaches_nobody_else() {
     hub.wait(40);
     hub.says("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
-    // Most of this commit is what went back.
-    hub.commit_one("c", "bad-and-more");
+    // The canary does not get this commit, and proves nothing of it.
+    hub.commit_one("c", "other");
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Halted));
     assert!(hub.newest().2.contains("step canary: argocd/a went back from commit commit-of-bad"), "{}", hub.newest().2);
     // A cluster that joins gets none of it either.
@@ -580,13 +588,8 @@ fn what_was_not_healthy_before_fails_nothing() {
     assert_eq!(hub.runs(), "v1 v2 v1 v1", "a canary that can prove something");
     hub.says("b", HealthStatus::Healthy);
     hub.wait(60);
-    ["a", "c", "d"]
-        .iter()
-        .zip([HealthStatus::Progressing, HealthStatus::Healthy, HealthStatus::Healthy])
-        .for_each(|(name, health)| hub.says(name, health));
-    hub.wait(590);
-    assert_eq!(hub.newest().1, Stage::Releasing, "it may become healthy yet");
-    hub.wait(20);
+    ["c", "d"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
+    hub.is_sick("a", HealthStatus::Healthy, HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::Succeeded);
 }
 

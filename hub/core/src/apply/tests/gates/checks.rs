@@ -185,8 +185,8 @@ fn who_is_no_worse_than_before_has_to_answer_too() {
     hub.all_report(HealthStatus::Progressing);
     hub.policy_becomes(ERRORS);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Progressing);
-    hub.wait(700);
+    hub.is_sick("a", HealthStatus::Healthy, HealthStatus::Healthy);
+    hub.wait(100);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Releasing), "nobody has answered");
     assert_eq!(asked(&hub.state), ["argocd/a errors"]);
     hub.goes_on_answering("a", 80, &value("0"));

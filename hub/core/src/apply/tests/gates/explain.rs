@@ -13,7 +13,7 @@ impl Hub {
     }
 
     /// What is said of one member, with its commands.
-    fn why(&self, name: &str) -> (Place, String) {
+    pub(super) fn why(&self, name: &str) -> (Place, String) {
         let member = self.explained().members.into_iter().find(|member| member.application == format!("argocd/{name}"));
         let member = member.unwrap_or_else(|| panic!("nothing is said of {name}: {:?}", self.explained()));
         (member.state, member.wait.to_string())

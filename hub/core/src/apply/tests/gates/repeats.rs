@@ -1,24 +1,8 @@
 //! Newer commits that still hold what failed.
 
 use super::*;
-use crate::command::Repeated;
 
 impl Hub {
-    /// The planner has found that what it proposes next repeats what failed.
-    fn repeats(&mut self, content: &str) {
-        self.repeats_some(content, false);
-    }
-
-    /// The same, or only a part of it.
-    fn repeats_some(&mut self, content: &str, is_partial: bool) {
-        let repeated = ["a", "b", "c", "d"].map(|name| {
-            let uid = self.state.assignment(&app(name)).unwrap().uid.clone();
-            Repeated { application: app(name), uid, candidate: bundle(content), is_partial }
-        });
-        self.apply(Command::Repeats { repeated: repeated.to_vec() }).unwrap();
-        self.commit(content);
-    }
-
     fn after_a_failure() -> Self {
         let mut hub = fleet(CANARY);
         hub.commit("bad");
@@ -35,7 +19,7 @@ fn what_still_holds_a_failure_is_held() {
     let mut hub = Hub::after_a_failure();
     // Each is compared with what failed first.
     for content in ["bad-and-more", "bad-and-even-more"] {
-        hub.repeats(content);
+        hub.commit(content);
         hub.wait(60);
         assert_eq!(hub.runs(), "v1 v1 v1 v1");
         for name in ["a", "b"] {
@@ -54,7 +38,7 @@ fn what_still_holds_a_failure_is_held() {
 fn what_still_has_a_part_of_a_failure_reaches_one_member_first() {
     let mut hub = Hub::after_a_failure();
     hub.policy_becomes(r#"{"steps": [{"name": "half", "take": "50%"}]}"#);
-    hub.repeats_some("half-mended", true);
+    hub.commit("half-mended");
     assert_eq!(hub.runs(), "half-mended v1 v1 v1");
     assert_eq!(hub.condition("a", "Quarantined"), None);
     // A newer one is still compared with what failed first.
@@ -73,7 +57,7 @@ fn what_still_has_a_part_of_a_failure_reaches_one_member_first() {
 #[test]
 fn a_retry_releases_the_newest_that_is_held() {
     let mut hub = Hub::after_a_failure();
-    hub.repeats("bad-and-more");
+    hub.commit("bad-and-more");
     hub.decide("retry").unwrap();
     assert_eq!(hub.runs(), "bad-and-more v1 v1 v1");
 }
@@ -82,6 +66,50 @@ fn a_retry_releases_the_newest_that_is_held() {
 fn without_a_policy_nothing_is_held() {
     let mut hub = Hub::after_a_failure();
     hub.set_follows(None);
-    hub.repeats("bad-and-more");
+    hub.commit("bad-and-more");
     assert_eq!(hub.runs(), "bad-and-more bad-and-more bad-and-more bad-and-more");
+}
+
+#[test]
+fn what_failed_is_held_when_it_comes_again_after_another_commit() {
+    let mut hub = Hub::after_a_failure();
+    hub.commit("bad-and-more");
+    hub.commit("bad");
+    assert_eq!(hub.runs(), "v1 v1 v1 v1");
+}
+
+#[test]
+fn what_was_rendered_just_before_the_failure_is_held() {
+    let mut hub = fleet(CANARY);
+    hub.commit_one("a", "bad");
+    let record = hub.state.object(&ObjectKey::application(&app("a"))).unwrap().clone();
+    let planned = planner::news(&hub.state, &record, change("a", &record.uid, "bad-and-more", true)).unwrap();
+    let mut plans = Plans::new(&hub.state, RolloutCause::Commit, PlanLimits::default());
+    assert_eq!(plans.add(&record, planned, |_| (app("late"), "late".to_owned())), None);
+    hub.says("a", HealthStatus::Degraded);
+    hub.wait(40);
+    hub.says("a", HealthStatus::Healthy);
+    plans.finish().into_iter().for_each(|command| drop(hub.apply(command).unwrap()));
+    let hasty = planner::begin(&hub.state, &BTreeSet::new(), |_| (app("r0"), "r0".to_owned())).unwrap();
+    assert!(hub.apply(hasty).unwrap_err().to_string().contains("yet to be compared"));
+    hub.proceed();
+    assert_eq!(hub.runs(), "v1 v1 v1 v1");
+}
+
+#[test]
+fn a_sync_by_hand_brings_back_what_failed_only_when_it_says_so() {
+    let mut hub = Hub::after_a_failure();
+    for name in ["a", "b"] {
+        hub.sync_one(name).unwrap();
+        let object = hub.state.object(&ObjectKey::application(&app(name))).unwrap().value();
+        assert_eq!(at(&object, "/status/operationState/phase"), "Error");
+        assert!(at(&object, "/status/operationState/message").contains("--override"), "{object}");
+    }
+    assert_eq!(hub.runs(), "v1 v1 v1 v1");
+    for name in ["a", "b"] {
+        hub.sync_as(name, &json!({"syncOptions": ["Override=true"]})).unwrap();
+        assert!(hub.why(name).1.starts_with("a person has synced the change all the same"), "{:?}", hub.why(name));
+    }
+    assert_eq!(hub.runs(), "bad bad v1 v1");
+    assert!(hub.explained().rollout.why.ends_with("synced it to argocd/a and 1 more all the same"));
 }

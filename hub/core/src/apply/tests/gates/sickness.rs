@@ -2,48 +2,108 @@
 
 use super::*;
 
-const WEB: &str = "apps/StatefulSet shop/web: crashes";
+const WELL: HealthStatus = HealthStatus::Healthy;
+const SICK: HealthStatus = HealthStatus::Degraded;
 
-#[test]
-fn only_what_the_change_does_not_touch_is_excused() {
-    for (commit, after, runs) in
-        [("config", WEB, "config"), ("image", WEB, "v1"), ("config", "Pod shop/db: crashes", "v1")]
-    {
-        let mut hub = fleet(CHOSEN);
-        hub.says_why("a", WEB);
-        hub.commit(commit);
-        hub.says_why("a", after);
-        hub.wait(610);
-        assert_eq!(hub.runs(), [runs; 4].join(" "), "{commit}, {after}");
+pub(super) fn release(health: HealthStatus, new_health: HealthStatus) -> ReleaseHealth {
+    ReleaseHealth { health, worst_health: health, new_health, message: "apps/Deployment shop/api: crashes".to_owned() }
+}
+
+impl Hub {
+    /// A member is as Degraded as before the release, which has done this to it.
+    pub(super) fn is_sick(&mut self, name: &str, health: HealthStatus, new_health: HealthStatus) {
+        self.says_of_release(name, SICK, Some(release(health, new_health)));
     }
 }
 
 #[test]
-fn what_a_rollout_has_broken_excuses_nothing() {
-    let mut hub = fleet(CHOSEN);
-    for commit in ["image", "other-image", "config"] {
-        hub.commit(commit);
-        assert_eq!(hub.runs(), format!("{commit} v1 v1 v1"));
-        for _ in 0..2 {
-            hub.says_why("a", WEB);
-            hub.wait(610);
-            assert_eq!(hub.runs(), "v1 v1 v1 v1", "{commit}");
-        }
+fn what_the_change_does_not_touch_neither_holds_a_step_nor_breaks_its_soak() {
+    let mut hub = fleet(CANARY);
+    hub.all_report(SICK);
+    hub.commit("config");
+    for _ in 0..6 {
+        assert_eq!(hub.runs(), "config v1 v1 v1");
+        hub.is_sick("a", WELL, WELL);
+        hub.wait(10);
     }
+    ["b", "c", "d"].iter().for_each(|name| hub.is_sick(name, WELL, WELL));
+    assert_eq!((hub.runs().as_str(), hub.newest().1), ("config config config config", Stage::Succeeded));
+}
+
+#[test]
+fn what_was_sick_hides_nothing_that_the_change_breaks() {
+    let mut hub = fleet(CANARY);
+    hub.all_report(SICK);
+    hub.commit("bad");
+    hub.is_sick("a", SICK, SICK);
+    hub.wait(30);
+    assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));
+    assert!(hub.newest().2.contains("shop/api: crashes"), "{}", hub.newest().2);
+    hub.is_sick("a", SICK, SICK);
+    assert_eq!(hub.newest().1, Stage::Returning, "what the change broke is broken still");
+    hub.is_sick("a", SICK, WELL);
+    assert_eq!(hub.newest().1, Stage::RolledBack);
+}
+
+#[test]
+fn what_was_sick_and_is_touched_has_until_the_deadline() {
+    let mut hub = fleet(CHOSEN);
+    hub.commit("image");
+    hub.is_sick("a", SICK, WELL);
+    hub.wait(590);
+    assert_eq!(hub.runs(), "image v1 v1 v1");
+    hub.wait(10);
+    assert_eq!(hub.runs(), "v1 v1 v1 v1");
+}
+
+#[test]
+fn an_agent_that_cannot_tell_excuses_nothing() {
+    let mut hub = fleet(CHOSEN);
+    hub.says("a", SICK);
+    hub.commit("config");
+    hub.says("a", SICK);
+    hub.wait(30);
+    assert_eq!(hub.runs(), "v1 v1 v1 v1");
 }
 
 #[test]
 fn a_broken_cluster_fails_alone_beside_healthy_ones() {
     let mut hub = fleet(CANARY);
-    hub.says_why("d", WEB);
+    hub.says("d", SICK);
     for commit in ["image", "other-image"] {
         hub.commit(commit);
-        hub.says("a", HealthStatus::Healthy);
+        hub.says("a", WELL);
         hub.wait(60);
-        ["b", "c"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
-        hub.says_why("d", WEB);
+        ["b", "c"].iter().for_each(|name| hub.says(name, WELL));
+        hub.is_sick("d", SICK, WELL);
         hub.wait(610);
         assert_eq!(hub.newest().2, "went on without a proof from argocd/d", "{commit}");
+    }
+}
+
+#[test]
+fn what_ran_sick_before_the_policy_is_the_way_back() {
+    let mut hub = fleet(CANARY);
+    hub.set_follows(None);
+    hub.commit("v2");
+    hub.all_report(SICK);
+    hub.set_follows(Some("careful"));
+    hub.commit("bad");
+    hub.says("a", SICK);
+    hub.wait(30);
+    assert_eq!(hub.runs(), "v2 v2 v2 v2");
+}
+
+#[test]
+fn a_first_install_that_failed_is_no_way_back() {
+    let mut hub = made_by(&json!({}), true);
+    hub.policy(CHOSEN);
+    for commit in ["bad", "worse"] {
+        hub.commit(commit);
+        hub.says("a", SICK);
+        hub.wait(40);
+        assert_eq!((hub.runs(), hub.newest().1), (format!("{commit} - - -"), Stage::Halted));
+        assert_eq!(hub.state.assignment(&app("a")).unwrap().last_good, None);
     }
 }
 
@@ -59,18 +119,4 @@ fn nobody_goes_back_to_what_it_was_skipped_with() {
     hub.commit("worse");
     hub.decide("rollback").unwrap();
     assert_eq!(hub.runs(), "v1 bad bad bad");
-}
-
-#[test]
-fn what_was_suspended_may_be_changed() {
-    let mut hub = fleet(CHOSEN);
-    for commit in ["v1", "image+hook"] {
-        hub.commit(commit);
-        hub.says("a", HealthStatus::Suspended);
-        let said = hub.state.assignment(&app("a")).unwrap().receipt.clone().unwrap();
-        let receipt = AssignmentReceipt { message: "batch/Job shop/web is Suspended".to_owned(), ..said };
-        hub.receipts(hub.requests + 1, Receipt::V1(receipt)).unwrap();
-    }
-    hub.wait(610);
-    assert_eq!(hub.runs(), ["image+hook"; 4].join(" "));
 }

@@ -137,7 +137,9 @@ impl Sites {
             detail: None,
             observed_at: Millis(0),
         };
-        Some(Receipt::V1(receipt))
+        // Each release touches the pods that crash.
+        let charged = if how == Site::Crashing { health } else { HealthStatus::Healthy };
+        Some(Receipt::of(receipt, (how != Site::Good).then(|| sickness::release(charged, HealthStatus::Healthy))))
     }
 
     /// Ten seconds pass: agents report, the leader listens and looks.

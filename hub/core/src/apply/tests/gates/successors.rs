@@ -5,13 +5,17 @@ use windlass_protocol::{manifest::ResourceKey, message::ResourceRef};
 use super::*;
 
 /// Commits with the versions of their StatefulSet, ConfigMap and Job. Any other changes all three.
-const COMMITS: [(&str, [u8; 3]); 6] = [
+const COMMITS: [(&str, [u8; 3]); 10] = [
     ("v1", [1, 1, 1]),
     ("image", [2, 1, 1]),
     ("image+config", [2, 2, 1]),
     ("image+hook", [2, 1, 2]),
     ("other-image", [3, 1, 1]),
     ("config", [1, 2, 1]),
+    ("bad", [7, 7, 1]),
+    ("bad-and-more", [7, 7, 2]),
+    ("bad-and-even-more", [7, 7, 3]),
+    ("half-mended", [7, 8, 1]),
 ];
 
 fn contents(of: &Digest) -> Vec<ResourceRef> {

@@ -1,0 +1,137 @@
+//! What was sick before a release, and what the release answers for all the same: only who has seen every object before the first change
+//! can tell. What follows for a rollout, the hub decides.
+
+use windlass_protocol::{
+    ids::Digest,
+    manifest::ResourceKey,
+    message::ReleaseHealth,
+    status::{Health, HealthStatus},
+};
+
+use super::{
+    Reconciler,
+    compare::{Comparison, Verdict},
+    report::complaint,
+    world::Known,
+};
+use crate::{
+    health,
+    resume::{Excuse, Sickness},
+    scope::Item,
+};
+
+impl Reconciler {
+    /// Looks at a new release as soon as an operation could begin with it. The note is written with the first change, not for itself.
+    pub(super) fn note_sickness(&mut self) {
+        let Some(release) = self.assignment.released.as_ref().map(|bundle| bundle.digest) else { return };
+        if self.record.sickness.as_ref().is_some_and(|known| known.release == release) {
+            return self.note_recovery(release);
+        }
+        let Some(comparison) = self.comparisons.get(&release).filter(|_| self.is_ready(&release)) else { return };
+        let good = self.assignment.last_good.as_ref().map(|bundle| bundle.digest);
+        let mut objects = self.sick_objects(comparison);
+        let is_late = self.record.sickness.is_none() && self.has_begun(release);
+        if is_late && self.blameless != Some(release) {
+            // As after an upgrade, or the loss of the disk: nobody knows what the release has done.
+            objects.clear();
+        }
+        if let Some(known) = self.record.sickness.take().filter(|known| !known.is_settled && known.good == good) {
+            let judged = |(key, before): (ResourceKey, Excuse)| {
+                let now = excuse_of(&objects, &key).filter(|_| before != Excuse::Void);
+                (key, now.unwrap_or(Excuse::Void))
+            };
+            objects = known.objects.into_iter().map(judged).collect();
+        }
+        self.record.sickness = Some(Sickness { release, good, is_settled: is_late, objects });
+        self.worst_of_release = None;
+    }
+
+    /// How the assignment is but for what was sick before; `None` where nothing was, and while not everything is known.
+    pub(super) fn release_health(&self) -> Option<ReleaseHealth> {
+        let released = self.assignment.released.as_ref()?.digest;
+        let sickness = self.record.sickness.as_ref().filter(|it| it.release == released && !it.objects.is_empty())?;
+        let comparison = self.comparisons.get(&released).filter(|comparison| comparison.is_known())?;
+        let (mut new, mut touched) = (None, None);
+        for (item, _, health) in self.unhealthy(comparison) {
+            let worst: &mut Option<(&ResourceKey, Health)> = match excuse_of(&sickness.objects, &item.key) {
+                Some(Excuse::Lasting | Excuse::UntilHealthy) => continue,
+                Some(Excuse::While(was)) if was == health.status => continue,
+                Some(Excuse::Void) => &mut touched,
+                Some(Excuse::While(_)) | None => &mut new,
+            };
+            if worst.as_ref().is_none_or(|(_, worst)| health.status > worst.status) {
+                *worst = Some((&item.key, health));
+            }
+        }
+        let status = |worst: &Option<(_, Health)>| worst.as_ref().map_or(HealthStatus::Healthy, |(_, it)| it.status);
+        let (new_health, health) = (status(&new), status(&new).max(status(&touched)));
+        let message = new.or(touched).map(|(key, it)| complaint(key, it.status, &it.message)).unwrap_or_default();
+        let worst_health = self.worst_of_release.map_or(health, |worst| worst.max(health));
+        Some(ReleaseHealth { health, worst_health, new_health, message })
+    }
+
+    /// What was on its way has arrived, and so may a way back have.
+    fn note_recovery(&mut self, release: Digest) {
+        let (Some(known), Some(comparison)) = (&self.record.sickness, self.comparisons.get(&release)) else { return };
+        let is_healthy = |key: &ResourceKey| {
+            let health = comparison.placed.items.get(key).and_then(|item| self.health_of(item, self.world.find(key)));
+            health.is_some_and(|health| health.status == HealthStatus::Healthy)
+        };
+        let has_arrived = |(key, excuse): &&(ResourceKey, Excuse)| *excuse == Excuse::UntilHealthy && is_healthy(key);
+        let arrived: Vec<ResourceKey> = known.objects.iter().filter(has_arrived).map(|(key, _)| key.clone()).collect();
+        let is_back = !known.is_settled
+            && known.good == Some(release)
+            && self.operation.is_none()
+            && self.record.applied.as_ref().is_some_and(|applied| applied.digest == release)
+            && comparison.is_known()
+            && self.unhealthy(comparison).all(|(item, ..)| excuse_of(&known.objects, &item.key).is_some());
+        if let Some(known) = self.record.sickness.as_mut().filter(|_| is_back || !arrived.is_empty()) {
+            known.objects.retain(|(key, _)| !arrived.contains(key));
+            known.is_settled |= is_back;
+            self.record_changed = true;
+        }
+    }
+
+    fn has_begun(&self, release: Digest) -> bool {
+        let record = &self.record;
+        let running = record.running.as_ref().map(|running| running.bundle.digest);
+        let ended = record.report.as_ref().map(|report| report.bundle);
+        [record.applied.as_ref().map(|applied| applied.digest), running, ended].contains(&Some(release))
+    }
+
+    /// The objects that are there and sick before a bundle is applied.
+    fn sick_objects(&self, comparison: &Comparison) -> Vec<(ResourceKey, Excuse)> {
+        let there =
+            self.unhealthy(comparison).filter(|(item, ..)| matches!(self.world.find(&item.key), Known::Live(_)));
+        there.map(|(item, verdict, health)| (item.key.clone(), excuse(&item.key, verdict, health.status))).collect()
+    }
+
+    /// The objects of a bundle that count, and are known not to be healthy; sorted.
+    fn unhealthy<'a>(&'a self, comparison: &'a Comparison) -> impl Iterator<Item = (&'a Item, &'a Verdict, Health)> {
+        let known = comparison.items().zip(self.world.find_all(comparison.placed.items.keys()));
+        known.filter_map(|((item, verdict), known)| {
+            let health = self.health_of(item, known).filter(|health| health.status != HealthStatus::Healthy)?;
+            health::counts(&item.manifest).then_some((item, verdict, health))
+        })
+    }
+}
+
+fn excuse(key: &ResourceKey, verdict: &Verdict, health: HealthStatus) -> Excuse {
+    // For ever in a cluster without load balancers. No change is to blame, and a chart touches the labels of all with each version.
+    let is_addressed =
+        matches!((key.group.as_str(), key.kind.as_str()), ("", "Service") | ("networking.k8s.io", "Ingress"));
+    match health {
+        HealthStatus::Suspended => Excuse::While(health),
+        HealthStatus::Progressing if is_addressed => Excuse::While(health),
+        _ if *verdict != Verdict::Synced && !verdict.only_marks() => Excuse::Void,
+        HealthStatus::Progressing => Excuse::UntilHealthy,
+        HealthStatus::Healthy | HealthStatus::Missing | HealthStatus::Degraded | HealthStatus::Unknown => {
+            Excuse::Lasting
+        }
+    }
+}
+
+fn excuse_of(objects: &[(ResourceKey, Excuse)], key: &ResourceKey) -> Option<Excuse> {
+    let index = objects.binary_search_by(|(known, _)| known.cmp(key)).ok()?;
+    objects.get(index).map(|(_, excuse)| *excuse)
+}

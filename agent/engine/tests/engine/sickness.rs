@@ -1,0 +1,122 @@
+//! What was sick before a release, and what the release answers for.
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    rules::{ApplicationRules, LastWord},
+    status::HealthStatus::{self, Degraded, Healthy, Suspended},
+    time::Millis,
+};
+
+use crate::driver::*;
+
+const MINUTE: Millis = Millis(60_000);
+
+/// Deployments `a`, `b` … with these images, and a ConfigMap.
+fn bundle(images: &str, value: &str) -> Vec<Value> {
+    let workloads = ["a", "b", "c"].into_iter().zip(images.split(' ')).map(|(name, image)| deployment(name, image));
+    workloads.chain([config("settings", value)]).collect()
+}
+
+impl Driver {
+    /// The health that the release answers for, and that of what was not sick before.
+    fn charged(&self) -> (HealthStatus, HealthStatus) {
+        let status = self.status();
+        status.release.map_or((status.health, status.health), |release| (release.health, release.new_health))
+    }
+
+    /// Another release, although the one before is not proven.
+    fn supersede(&mut self, manifests: &[Value]) {
+        self.release(manifests);
+        self.run(MINUTE);
+    }
+}
+
+#[test]
+fn each_object_is_judged_for_itself() {
+    for automated in [None, Some(ALL)] {
+        for (before, after, charged, named) in [
+            ("bad ok", "bad ok", (Healthy, Healthy), ""),
+            ("bad ok", "bad bad", (Degraded, Degraded), "default/b"),
+            ("bad ok", "bad2 ok", (Degraded, Healthy), "default/a"),
+            ("bad ok", "bad2 bad", (Degraded, Degraded), "default/b"),
+            ("bad bad", "ok bad", (Healthy, Healthy), ""),
+            ("bad bad", "bad bad2", (Degraded, Healthy), "default/b"),
+            ("bad", "bad bad", (Degraded, Degraded), "default/b"),
+        ] {
+            let mut driver = Driver::new(automated);
+            driver.roll_out(&bundle(before, "1"));
+            driver.roll_out(&bundle(after, "2"));
+            driver.restart();
+            driver.run(MINUTE);
+            assert_eq!(driver.charged(), charged, "{before} to {after}");
+            let message = driver.status().release.unwrap().message;
+            assert!(message.contains(named) && message.is_empty() == named.is_empty(), "{after}: {message}");
+        }
+    }
+}
+
+#[test]
+fn what_an_unproven_release_broke_or_touched_excuses_nothing() {
+    for (first, charged) in [("bad bad", (Degraded, Degraded)), ("bad2 ok", (Degraded, Healthy))] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.roll_out(&bundle("bad ok", "1"));
+        driver.roll_out(&bundle(first, "1"));
+        driver.supersede(&bundle(first, "2"));
+        assert_eq!(driver.charged(), charged, "{first}");
+    }
+}
+
+#[test]
+fn after_a_way_back_the_next_release_looks_afresh() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.roll_out(&bundle("bad ok", "1"));
+    driver.roll_out(&bundle("bad2 bad", "1"));
+    driver.roll_back();
+    assert_eq!(driver.charged().1, Healthy);
+    driver.supersede(&bundle("bad ok", "2"));
+    assert_eq!(driver.charged(), (Healthy, Healthy));
+}
+
+#[test]
+fn what_was_only_on_its_way_counts_once_it_has_arrived() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&bundle("ok", "1"));
+    driver.run(Millis(100));
+    driver.assignment.last_good.clone_from(&driver.assignment.released);
+    driver.release(&bundle("ok", "2"));
+    driver.run(Millis(100));
+    assert!(driver.status().release.is_some(), "{:?}", driver.status());
+    driver.run(MINUTE);
+    assert_eq!(driver.status().release, None);
+}
+
+#[test]
+fn what_was_suspended_may_be_touched_while_it_stays_so() {
+    let paused = |image: &str, is_paused: bool| {
+        let mut workload = deployment("a", image);
+        workload["spec"]["paused"] = json!(is_paused);
+        [workload]
+    };
+    let mut driver = Driver::new(Some(ALL));
+    driver.roll_out(&paused("ok", true));
+    driver.roll_out(&paused("ok2", true));
+    assert_eq!((driver.status().health, driver.charged()), (Suspended, (Healthy, Healthy)));
+    driver.roll_out(&paused("bad", false));
+    assert_eq!(driver.charged(), (Degraded, Degraded));
+}
+
+#[test]
+fn without_its_disk_an_agent_excuses_only_what_the_hub_remembers() {
+    for (was_sick_before, health) in [(false, Degraded), (true, Healthy)] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.roll_out(&bundle("bad", "1"));
+        driver.roll_out(&bundle("bad", "2"));
+        let status = driver.status();
+        driver.disk = None;
+        driver.restart();
+        let last = LastWord { applied: status.applied, operation: status.operation, was_sick_before };
+        driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
+        driver.run(MINUTE);
+        assert_eq!(driver.charged().0, health);
+    }
+}
