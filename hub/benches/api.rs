@@ -211,8 +211,15 @@ async fn permissions(hub: &Hub) {
         (begun.elapsed().as_secs_f64(), body.len())
     };
     let mut ratios = Vec::new();
-    for _ in 0..size("ROUNDS", 101) {
-        let (admin, ann) = (list(&hub.token).await, list(made.get("token").and_then(Value::as_str).unwrap()).await);
+    let token = made.get("token").and_then(Value::as_str).unwrap();
+    for round in 0..size("ROUNDS", 101) {
+        // Neither is always the first.
+        let (admin, ann) = if round % 2 == 0 {
+            (list(&hub.token).await, list(token).await)
+        } else {
+            let ann = list(token).await;
+            (list(&hub.token).await, ann)
+        };
         assert!(ann.1 > admin.1 / 10 * 9, "she gets all of them");
         ratios.push(ann.0 / admin.0);
     }

@@ -3,7 +3,7 @@
 //! Readers get a cheap snapshot of the state and never hold a lock while they work with it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::{Read, Write},
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
@@ -11,12 +11,14 @@ use std::{
 use tokio::sync::{broadcast, watch};
 use windlass_hub_core::{
     Effect, Envelope, Rejection, Reply, State,
+    access::Policy,
     command::ENVELOPE_BYTES_MAX,
     snapshot::{self, SnapshotError},
 };
 use windlass_protocol::{
     codec,
     ids::{Digest, StateRevision},
+    resource::{KINDS, Kind},
 };
 
 use crate::{
@@ -38,6 +40,8 @@ pub struct LiveState {
     events: Mutex<EventRing>,
     effects: broadcast::Sender<Arc<Vec<Effect>>>,
     revision: watch::Sender<StateRevision>,
+    /// Wakes the watches of one kind: thousands of others sleep on.
+    kinds: BTreeMap<Kind, watch::Sender<()>>,
     /// The newest state that is to be hashed and compared.
     picked: watch::Sender<Option<Arc<State>>>,
     /// The newest hash, and after how many envelopes.
@@ -51,6 +55,7 @@ impl Default for LiveState {
             events: Mutex::default(),
             effects: broadcast::channel(EFFECTS_BEHIND_MAX).0,
             revision: watch::channel(StateRevision::ZERO).0,
+            kinds: KINDS.iter().map(|info| (info.kind, watch::channel(()).0)).collect(),
             picked: watch::channel(None).0,
             hashed: Mutex::default(),
         }
@@ -74,6 +79,11 @@ impl LiveState {
     #[must_use]
     pub fn revision(&self) -> watch::Receiver<StateRevision> {
         self.revision.subscribe()
+    }
+
+    /// Tells when objects of a kind have changed, or who may see them may have.
+    pub(crate) fn changes_of(&self, kind: Kind) -> watch::Receiver<()> {
+        self.kinds.get(&kind).map_or_else(|| watch::channel(()).1, watch::Sender::subscribe)
     }
 
     /// Tells of each point at which replicas are compared.
@@ -108,10 +118,13 @@ impl LiveState {
 
     fn publish(&self, state: State, effects: Vec<Effect>) {
         let revision = state.meta().revision;
+        let (mut changed, mut concerns_all) = (BTreeSet::new(), false);
         {
             let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
             for effect in &effects {
                 if let Effect::Object(change) = effect {
+                    changed.insert(change.kind());
+                    concerns_all |= Policy::is_read_from(&change.key);
                     events.push(change.clone());
                 }
             }
@@ -123,6 +136,11 @@ impl LiveState {
             let _ = self.effects.send(Arc::new(effects));
         }
         self.revision.send_if_modified(|current| std::mem::replace(current, revision) != revision);
+        self.wake(|kind| concerns_all || changed.contains(&kind));
+    }
+
+    fn wake(&self, is_concerned: impl Fn(Kind) -> bool) {
+        self.kinds.iter().filter(|(kind, _)| is_concerned(**kind)).for_each(|(_, watches)| watches.send_replace(()));
     }
 }
 
@@ -163,6 +181,7 @@ impl Replicated for LiveState {
         let state = reader.finish().map_err(restore_error)?;
         self.events.lock().unwrap_or_else(PoisonError::into_inner).restart(state.meta().revision);
         self.publish(state, Vec::new());
+        self.wake(|_| true);
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ mod pattern;
 mod policy;
 mod rights;
 pub mod sets;
+mod sieve;
 #[cfg(test)]
 mod tests;
 mod writes;

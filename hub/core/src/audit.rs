@@ -5,7 +5,7 @@ use serde_json::Value;
 use windlass_protocol::{
     audit::Decision,
     ids::NamespacedName,
-    json,
+    json, manifest,
     resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
     time::Millis,
 };
@@ -19,6 +19,9 @@ use crate::{
 
 /// Key of `argocd-cm`: how many records are kept.
 pub const RETENTION_SETTING: &str = "windlass.audit-records";
+/// On a Secret with tokens, since records never show data: whose they are, and their ids.
+pub const TOKEN_HOLDER_ANNOTATION: &str = "windlass.io/holder";
+pub const TOKEN_IDS_ANNOTATION: &str = "windlass.io/tokens";
 /// Each takes about a KiB of every hub's memory.
 const RECORDS: usize = 50_000;
 const RECORDS_MIN: usize = 1_000;
@@ -171,6 +174,7 @@ fn written(state: &State, write: &Write) -> Option<(&'static str, String, String
                 let said = |field| Some(format!("spec.{field}: {}", json::at(&new, &["spec", field])?));
                 ("create", listed(["project", "destination"].into_iter().filter_map(said)))
             }
+            Write::Create { body, .. } if body.contains(TOKEN_IDS_ANNOTATION) => ("create", tokens(&read(body))),
             Write::Create { .. } => ("create", String::new()),
             Write::Delete { .. } => ("delete", String::new()),
             Write::Replace { part, body, sealed, .. } => {
@@ -183,7 +187,10 @@ fn written(state: &State, write: &Write) -> Option<(&'static str, String, String
                 let shown = changes
                     .iter()
                     .filter(|change| change.path.last() != Some(&"kubectl.kubernetes.io/last-applied-configuration"));
-                let fields = shown.map(|change| told(key, change)).chain(sealed.as_ref().map(|_| "data".to_owned()));
+                let holder =
+                    manifest::annotation(&new, TOKEN_HOLDER_ANNOTATION).map(|holder| format!("tokens of {holder}"));
+                let fields = holder.into_iter().chain(shown.map(|change| told(key, change)));
+                let fields = fields.chain(sealed.as_ref().map(|_| "data".to_owned()));
                 let verb = match new.pointer("/operation/sync").filter(|_| is_sync) {
                     Some(sync) if is_rollback(&old, sync) => "rollback",
                     Some(_) => "sync",
@@ -196,9 +203,17 @@ fn written(state: &State, write: &Write) -> Option<(&'static str, String, String
     Some((verb, key.to_string(), detail))
 }
 
+/// Whose tokens a Secret holds, and which.
+fn tokens(secret: &Value) -> String {
+    let [holder, ids] = [TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION]
+        .map(|name| manifest::annotation(secret, name).unwrap_or_default());
+    format!("tokens of {holder}: {ids}")
+}
+
 fn told(key: &ObjectKey, FieldChange { path, old, new }: &FieldChange<'_>) -> String {
     let field = path.join(".");
     match (key.kind, path.as_slice()) {
+        (Kind::Secret, ["metadata", "annotations", TOKEN_IDS_ANNOTATION]) => format!("{field}: {old} -> {new}"),
         (Kind::Secret, _) => field,
         (Kind::ConfigMap, ["data", _]) if key.name.name == POLICY_CONFIG_MAP => format!("{field}: {}", lines(old, new)),
         (Kind::AppProject, ["spec", "roles" | "sourceNamespaces"]) => format!("{field}: {}", lines(old, new)),

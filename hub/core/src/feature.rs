@@ -73,6 +73,8 @@ pub enum Feature {
     TimedEpochs,
     /// What one ApplicationSet has let go, another one may take as it is.
     MovesBetweenSets,
+    /// Join tokens that nobody has used end when their cluster moves to another project.
+    MovedClusters,
 }
 
 impl Feature {
@@ -115,7 +117,8 @@ impl Feature {
             | Self::ShortAnswers
             | Self::UnreadableBudgets
             | Self::TimedEpochs
-            | Self::MovesBetweenSets => 6,
+            | Self::MovesBetweenSets
+            | Self::MovedClusters => 6,
         }
     }
 }

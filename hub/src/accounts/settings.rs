@@ -167,6 +167,13 @@ impl<'a> Reader<'a> {
             (account.has_login, account.has_api_key) = (words.contains(&"login"), words.contains(&"apiKey"));
         }
         let secret = self.secret(SETTINGS_SECRET);
+        let holders = secret.keys().filter_map(|key| key.strip_prefix("accounts.")?.strip_suffix(".password"));
+        for name in holders.filter(|name| !accounts.contains_key(*name)) {
+            self.problems.push(format!(
+                "{SETTINGS_SECRET}: accounts.{name}.password: there is no such account, and a later one of that name would have this \
+                 password: remove the key"
+            ));
+        }
         for (name, account) in &mut accounts {
             let key = account_key(name, "enabled");
             account.is_disabled = match config.get(&key).map(|text| text.trim().to_ascii_lowercase()).as_deref() {

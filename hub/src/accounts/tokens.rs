@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, State,
     access::{Identity, Origin},
+    audit::{TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION},
 };
 use windlass_protocol::{
     json,
@@ -116,9 +117,9 @@ impl Tokens {
     }
 
     pub(crate) async fn keep(&self, vault: &Vault, author: Author<'_>, state: &State) -> Result<(), VaultError> {
-        // For people, and for the audit, which never shows data.
         let ids: Vec<&str> = self.tokens.iter().map(|token| token.id.as_str()).collect();
-        let notes = json!({"windlass.io/holder": self.holder.identity().subject, "windlass.io/tokens": ids.join(",")});
+        let notes =
+            json!({TOKEN_HOLDER_ANNOTATION: self.holder.identity().subject, TOKEN_IDS_ANNOTATION: ids.join(",")});
         let name = format!("{SECRET_PREFIX}{}", self.holder.place());
         vault.put(author, state, &name, json!({"annotations": notes}), self).await
     }

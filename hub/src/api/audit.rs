@@ -94,6 +94,18 @@ impl ApiServer {
         Ok(response)
     }
 
+    /// A token that was revoked, has expired, or never was one. All of them share a ration, apart from that of wrong passwords.
+    pub(super) fn note_dead_token(&self, address: Option<IpAddr>) {
+        self.recorder.note(Deed {
+            subject: "token:unknown".to_owned(),
+            address: address.map(|address| address.to_string()).unwrap_or_default(),
+            verb: "authenticate".to_owned(),
+            object: String::new(),
+            verdict: Verdict::Denied,
+            detail: "the token is unknown, revoked or expired".to_owned(),
+        });
+    }
+
     /// `name` is empty where it is that of nobody: it may be a password in the wrong field.
     pub(super) fn note_sign_in(&self, name: &str, address: Option<IpAddr>, outcome: SignInOutcome) {
         let (verb, verdict) = match outcome {

@@ -80,7 +80,13 @@ impl ApiServer {
         let identity = if let Some(token) = bearer(headers) {
             match Ticket::read(vault, Purpose::Bearer, token) {
                 Some(ticket) => self.session_of(&ticket, address).await?.map(|(_, identity)| identity),
-                None => self.prove_token(token, address).await?.map(|proven| proven.identity),
+                None => {
+                    let proven = self.prove_token(token, address).await?;
+                    if proven.is_none() {
+                        self.note_dead_token(address);
+                    }
+                    proven.map(|proven| proven.identity)
+                }
             }
         } else if let Some(ticket) = browser::ticket(vault, headers) {
             if is_write {

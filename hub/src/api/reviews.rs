@@ -124,6 +124,7 @@ impl Reviewed<'_> {
             let somewhere = Permission::Somewhere(Resource::Applications, action, place.map(str::to_owned));
             return match info.kind {
                 Kind::Application | Kind::Rollout if name.is_empty() => Some(somewhere),
+                Kind::Application if action == "sync" => Some(somewhere.and(self.objects.on_sync(&named))),
                 Kind::Application => {
                     Some(somewhere.and(self.objects.on_application(Resource::Applications, action, &named)))
                 }

@@ -70,8 +70,7 @@ impl ApiServer {
         let seconds = DEFAULT_SECONDS.start + (DEFAULT_SECONDS.end - DEFAULT_SECONDS.start) * u64::from(spread()) / 256;
         let time = query.seconds("timeoutSeconds")?.filter(|time| !time.is_zero());
         let time = time.unwrap_or_else(|| Duration::from_secs(seconds)).min(limits.watch_time_max);
-        let mut revisions = self.context.replica.live().revision();
-        revisions.mark_changed();
+        let changes = self.context.replica.live().changes_of(target.kind);
         // Without a revision the newest is meant, with zero whatever there is.
         let from = if asked.query.get("resourceVersion").is_none() { None } else { Some(revision.unwrap_or_default()) };
         let (state, freshness) = self.read_state(from).await?;
@@ -91,7 +90,7 @@ impl ApiServer {
             header: Header::Present,
             bookmarks: query.flag("allowWatchBookmarks"),
             bookmarked_at: Instant::now(),
-            revisions,
+            changes,
             deadline: Instant::now() + time,
             stopping: asked.stopping.clone(),
             finished: false,
@@ -185,7 +184,7 @@ struct Watch {
     header: Header,
     bookmarks: bool,
     bookmarked_at: Instant,
-    revisions: watch::Receiver<StateRevision>,
+    changes: watch::Receiver<()>,
     deadline: Instant,
     stopping: CancellationToken,
     finished: bool,
@@ -278,7 +277,7 @@ impl Watch {
             tokio::time::sleep_until(next).await;
         }
         // Marked as seen before the ring is read: a change in between wakes the wait below at once.
-        self.revisions.borrow_and_update();
+        self.changes.borrow_and_update();
         let (changes, now) = self.read_ring()?;
         self.follow_rights()?;
         if changes.is_empty() {
@@ -350,15 +349,15 @@ impl Watch {
         let every = self.context.limits.bookmark_every;
         let bookmark_at = self.bookmarked_at + every;
         tokio::select! {
-            changed = self.revisions.changed() => {
+            changed = self.changes.changed() => {
                 self.finished = changed.is_err();
                 Ok(None)
             }
-            () = tokio::time::sleep_until(bookmark_at), if self.bookmarks => Ok(Some(self.bookmark(&Value::Null))),
+            () = tokio::time::sleep_until(bookmark_at), if self.bookmarks => self.newest_bookmark().map(Some),
             () = tokio::time::sleep_until(self.deadline) => {
                 self.finished = true;
                 // Whoever comes back begins where this watch ended.
-                Ok(self.bookmarks.then(|| self.bookmark(&Value::Null)))
+                self.bookmarks.then(|| self.newest_bookmark()).transpose()
             }
             () = self.stopping.cancelled() => {
                 self.finished = true;
@@ -405,6 +404,15 @@ impl Watch {
             Ok(out)
         });
         text.await.map(Bytes::from)
+    }
+
+    /// A bookmark as far on as other kinds have come meanwhile.
+    fn newest_bookmark(&mut self) -> Result<Bytes, ApiError> {
+        let (changes, now) = self.read_ring()?;
+        if changes.is_empty() {
+            self.cursor = self.cursor.max(now);
+        }
+        Ok(self.bookmark(&Value::Null))
     }
 
     fn bookmark(&mut self, annotations: &Value) -> Bytes {

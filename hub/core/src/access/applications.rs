@@ -6,7 +6,7 @@ use windlass_protocol::{
     ids::NamespacedName,
     json,
     manifest::ResourceKey,
-    resource::{DELETION_APPROVED_ANNOTATION, REFRESH_ANNOTATION},
+    resource::{DELETION_APPROVED_ANNOTATION, OVERRIDE_OPTION, REFRESH_ANNOTATION},
 };
 
 use super::{
@@ -23,6 +23,18 @@ impl Guarded<'_> {
         let to = |action: &str| self.on_application(Resource::Applications, action, application);
         let own = to(&[verb.action(), group, kind, namespace, name].join("/"));
         if self.policy.switches.objects_inherit { own.or(to(verb.action())) } else { own }
+    }
+
+    /// For a sync that names nothing special.
+    #[must_use]
+    pub fn on_sync(&self, application: &NamespacedName) -> Permission {
+        let key = ObjectKey::application(application);
+        let Some(old) = self.state.object(&key).map(|record| record.value()) else {
+            return self.on_application(Resource::Applications, "sync", application);
+        };
+        let mut new = old.clone();
+        json::set(&mut new, &["operation"], serde_json::json!({"sync": {}}));
+        self.on_operation(&key, &old, &new)
     }
 
     /// For anything that the agent of an Application is asked.
@@ -60,6 +72,9 @@ impl Guarded<'_> {
         let to = |action| Permission::Need(need(action));
         let Some(operation) = new.get("operation").filter(|operation| operation.is_object()) else { return to("sync") };
         let sync = operation.get("sync").unwrap_or(&Value::Null);
+        if items(sync.get("syncOptions")).any(|option| option == OVERRIDE_OPTION) {
+            return to("sync").and(to("override").because("the sync may deploy what a rollout went back from"));
+        }
         if is_rollback(old, sync) {
             return self.policy.on_rollback(&need("rollback").object);
         }

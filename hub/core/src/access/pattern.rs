@@ -78,6 +78,11 @@ impl Pattern {
         Self { text: "*".to_owned(), start: String::new(), rest: Rest::Anything }
     }
 
+    /// What every match begins with.
+    pub(super) fn start(&self) -> &str {
+        &self.start
+    }
+
     pub(super) fn matches(&self, text: &str) -> bool {
         text.strip_prefix(&self.start).is_some_and(|rest| match &self.rest {
             Rest::Nothing => rest.is_empty(),

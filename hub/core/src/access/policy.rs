@@ -69,6 +69,14 @@ impl Policy {
         records.fold((0, StateRevision::ZERO), |(count, newest), record| (count + 1, newest.max(record.revision)))
     }
 
+    /// Whether a change of an object may change the policy.
+    #[must_use]
+    pub fn is_read_from(key: &ObjectKey) -> bool {
+        let is_config = || [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].contains(&key.name.name.as_str());
+        key.name.namespace == CONTROL_NAMESPACE
+            && (key.kind == Kind::AppProject || key.kind == Kind::ConfigMap && is_config())
+    }
+
     /// Of the ConfigMap `argocd-rbac-cm` and AppProjects.
     #[must_use]
     pub fn new(config: &Value, projects: impl IntoIterator<Item = Value>) -> Self {

@@ -17,6 +17,7 @@ use super::{
     objects::qualified,
     pattern::Extent,
     policy::Policy,
+    sieve::Sieve,
 };
 
 /// Roles of roles that are followed, as by casbin.
@@ -26,8 +27,8 @@ const CHAIN_MAX: usize = 10;
 pub struct Rights {
     policy: Arc<Policy>,
     given: Given,
-    /// For lists: the rules that decide who gets the Applications of each project.
-    lists: OnceLock<BTreeMap<String, (Extent, Vec<Grant>)>>,
+    /// For lists: the rules that decide who gets the Applications of each project, by the [`fingerprint`] of its name.
+    lists: OnceLock<Vec<(u64, Box<str>, Sieve)>>,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -137,33 +138,27 @@ impl Rights {
     /// `applications, get`, for each of a long list.
     #[must_use]
     pub fn show_application(&self, project: &str, name: &NamespacedName) -> bool {
-        let need = || Need::new(Resource::Applications, "get", qualified(project, name));
-        match self.lists.get_or_init(|| self.by_project()).get(project) {
-            Some((Extent::All, _)) => true,
-            Some((Extent::None, _)) => self.given.is_admin,
-            Some((Extent::Some, grants)) => {
-                // Resource and action fit in all of these.
-                let object = qualified(project, name);
-                let says = |grant: &Grant, effect| {
-                    grant.0.iter().any(|rule| rule.effect == effect && rule.object.matches(&object))
-                };
-                grants.iter().any(|grant| says(grant, Effect::Allow) && !says(grant, Effect::Deny))
-            }
-            None => self.allow(&need()),
+        if self.given.is_admin {
+            return true;
+        }
+        let sieves = self.lists.get_or_init(|| self.by_project());
+        let key = fingerprint(project);
+        let from = sieves.partition_point(|(known, ..)| *known < key);
+        let mut alike = sieves.iter().skip(from).take_while(|(known, ..)| *known == key);
+        match alike.find(|(_, known, _)| **known == *project) {
+            Some((.., sieve)) => sieve.passes(project, name),
+            None => self.allow(&Need::new(Resource::Applications, "get", qualified(project, name))),
         }
     }
 
-    fn by_project(&self) -> BTreeMap<String, (Extent, Vec<Grant>)> {
+    fn by_project(&self) -> Vec<(u64, Box<str>, Sieve)> {
         let of = |project: &String| {
-            let prefix = format!("{project}/");
-            let extent = self.extent(Some(project), Resource::Applications, "get", &prefix);
-            let narrowed = self.grants(Some(project)).filter(|_| extent == Extent::Some).map(|grant| {
-                let rules = grant.about(Resource::Applications, "get");
-                Grant(rules.filter(|rule| rule.object.covers(&prefix) != Extent::None).cloned().collect())
-            });
-            (project.clone(), (extent, narrowed.collect()))
+            let grants = self.grants(Some(project)).map(|grant| grant.about(Resource::Applications, "get"));
+            (fingerprint(project), project.as_str().into(), Sieve::new(project, grants))
         };
-        self.policy.projects.keys().map(of).collect()
+        let mut sieves: Vec<_> = self.policy.projects.keys().map(of).collect();
+        sieves.sort_by_key(|(key, ..)| *key);
+        sieves
     }
 
     fn somewhere(&self, resource: Resource, action: &str, namespace: Option<&str>) -> bool {
@@ -293,6 +288,11 @@ impl Grant {
             Extent::None => of(Effect::Allow),
         }
     }
+}
+
+/// Numbers are searched faster than names that begin alike. Two names may have the same.
+fn fingerprint(project: &str) -> u64 {
+    project.bytes().fold(0, |sum: u64, byte| sum.rotate_left(7) ^ u64::from(byte))
 }
 
 /// A name, its roles, and theirs. The empty name is nobody's.

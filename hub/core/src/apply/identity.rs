@@ -85,11 +85,7 @@ impl Transaction {
         let key = ObjectKey::new(Kind::Cluster, "", cluster);
         let uid = self.state.object(&key).map(|record| record.uid.clone()).ok_or_else(|| not_found(&key))?;
         let wall = self.wall;
-        let expired: Vec<Digest> =
-            self.state.tokens.iter().filter(|(_, token)| token.expires_at < wall).map(|(hash, _)| *hash).collect();
-        for hash in expired {
-            self.state.tokens.remove_mut(&hash);
-        }
+        self.forget_tokens(|token| token.expires_at < wall);
         let count = self.state.tokens.iter().filter(|(_, token)| token.cluster == uid).count();
         if count >= TOKENS_PER_CLUSTER_MAX {
             return Err(Rejection::Forbidden(format!(
@@ -99,6 +95,12 @@ impl Transaction {
         let record = TokenRecord { cluster: uid.clone(), expires_at, redeemed_by: None };
         self.state.tokens.insert_mut(hash, Arc::new(record));
         Ok(Reply { cluster: Some((cluster.to_owned(), uid)), ..Reply::default() })
+    }
+
+    pub(super) fn forget_tokens(&mut self, is_over: impl Fn(&TokenRecord) -> bool) {
+        for (hash, _) in self.state.tokens.clone().iter().filter(|(_, token)| is_over(token)) {
+            self.state.tokens.remove_mut(hash);
+        }
     }
 
     pub(super) fn redeem_token(&mut self, hash: &Digest, key: Digest, serial: [u8; 16]) -> Result<Reply, Rejection> {
@@ -226,11 +228,7 @@ impl Transaction {
             keep_serial: None,
             reason: "the cluster was removed from the hub".to_owned(),
         });
-        let tokens: Vec<Digest> =
-            self.state.tokens.iter().filter(|(_, token)| token.cluster == uid).map(|(hash, _)| *hash).collect();
-        for hash in tokens {
-            self.state.tokens.remove_mut(&hash);
-        }
+        self.forget_tokens(|token| token.cluster == uid);
         self.state.clusters.remove_mut(uid);
         self.state.silent.remove_mut(uid);
         let endings: Vec<_> = self.state.endings_of(uid).map(|(name, _)| (uid.to_owned(), name.clone())).collect();

@@ -80,6 +80,12 @@ impl Transaction {
                 self.check_cluster_servers(key, &new)?;
                 self.check_own_replace(key, &old, &new)?;
                 self.check_rollout(key, &old, &new)?;
+                let project = |value| json::text(value, &["spec", "project"]);
+                if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)
+                {
+                    // Whoever had it before must not take it over with one of them.
+                    self.forget_tokens(|token| token.cluster == record.uid && token.redeemed_by.is_none());
+                }
                 carry_own(&old, &mut new, key.kind.info().status);
                 is_taken_back = self.take_back_operation(key, &old, &mut new);
                 if main_part(&old) != main_part(&new) {

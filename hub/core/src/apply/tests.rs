@@ -459,6 +459,21 @@ fn an_operation_is_numbered_and_leaves_the_object() {
 }
 
 #[test]
+fn a_token_does_not_follow_its_cluster_to_another_project() {
+    let mut hub = Hub::new();
+    let (hash, key) = (Digest::of(b"kept"), ObjectKey::new(Kind::Cluster, "", "east"));
+    let expires_at = hub.clock.plus(Millis::from_secs(600));
+    hub.apply(Command::AddToken { hash, cluster: "east".to_owned(), expires_at }).unwrap();
+    for (spec, stays) in [(json!({"servers": ["https://east"]}), true), (json!({"project": "other"}), false)] {
+        let mut cluster = hub.state.object(&key).unwrap().value();
+        cluster["spec"] = spec;
+        let write = Write::Replace { key: key.clone(), part: Part::Main, body: cluster.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] }).unwrap();
+        assert_eq!(hub.state.token(&hash).is_some(), stays);
+    }
+}
+
+#[test]
 fn tokens_admit_one_key_until_they_expire() {
     let mut hub = Hub::new();
     let hash = Digest::of(b"secret");

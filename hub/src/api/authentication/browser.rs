@@ -21,6 +21,8 @@ pub(super) struct Cookie {
 pub(super) const SESSION: Cookie = Cookie { name: "__Host-windlass-session", same_site: "Strict" };
 /// It has to come along when the provider sends the browser back.
 pub(super) const FLOW: Cookie = Cookie { name: "__Host-windlass-flow", same_site: "Lax" };
+/// Why single sign-on has failed, until the page has shown it. No parameter of its address: anybody can make a link.
+pub(super) const REFUSAL: Cookie = Cookie { name: "__Host-windlass-refusal", same_site: "Strict" };
 const CSRF: &str = "x-csrf-token";
 
 pub(super) fn cookie(headers: &HeaderMap, cookie: Cookie) -> Option<&str> {

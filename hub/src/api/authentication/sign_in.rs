@@ -8,7 +8,10 @@ use serde_json::{Value, json};
 use windlass_hub_core::access::Identity;
 use windlass_protocol::{json, time::Millis};
 
-use super::{bearer, browser, refusal, single_sign_on::home};
+use super::{
+    bearer, browser, refusal,
+    single_sign_on::{back_to_page, home, left_refusal},
+};
 use crate::{
     accounts::{
         oidc::Frontend,
@@ -61,19 +64,23 @@ impl ApiServer {
         let question = self.small_body(body).await?;
         let mut response = match (route, &parts.method) {
             (SignInRoute::Session, &Method::GET) => match browser::ticket(vault, &parts.headers) {
-                Some(ticket) => self.show_session(self.renew(&ticket, Purpose::Cookie, address).await?),
-                None => self.show_session(None),
+                Some(ticket) => self.show_session(&parts, self.renew(&ticket, Purpose::Cookie, address).await?),
+                None => self.show_session(&parts, None),
             },
             (SignInRoute::Session, &Method::POST) => {
                 let proven = self.prove(&question, address).await?;
                 let (session, identity) = self.begin_session(proven, address).await?;
-                self.show_session(Some((session.short_ticket(Purpose::Cookie, vault.now()), identity)))
+                self.show_session(&parts, Some((session.short_ticket(Purpose::Cookie, vault.now()), identity)))
             }
             (SignInRoute::Session, &Method::DELETE) => self.leave(&parts, address).await,
             (SignInRoute::Token, &Method::POST) => self.give_token(&question, address).await,
-            (SignInRoute::Login, &Method::GET) => self.send_browser(&parts).await,
+            (SignInRoute::Login, &Method::GET) => {
+                self.send_browser(&parts).await.or_else(|error| back_to_page(&parts, error))
+            }
             (SignInRoute::Login, &Method::POST) => self.send_command_line(&question).await,
-            (SignInRoute::Callback, &Method::GET) => self.receive_browser(&parts, address).await,
+            (SignInRoute::Callback, &Method::GET) => {
+                self.receive_browser(&parts, address).await.or_else(|error| back_to_page(&parts, error))
+            }
             _ => Err(ApiError::method_not_allowed()),
         }?;
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -206,12 +213,16 @@ impl ApiServer {
         Ok(Some((ticket, identity)))
     }
 
-    fn show_session(&self, found: Option<(Ticket, Identity)>) -> Result<Response<Body>, ApiError> {
+    fn show_session(&self, parts: &Parts, found: Option<(Ticket, Identity)>) -> Result<Response<Body>, ApiError> {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(&self.context.replica.state())?);
         let sso = settings.provider.as_ref().ok().map(|provider| json!({"name": provider.config.name}));
         let Some((ticket, identity)) = found else {
-            let nobody = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
-            return Ok(answer::json(StatusCode::OK, &nobody));
+            let mut nobody = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
+            let Some(refusal) = left_refusal(parts) else { return Ok(answer::json(StatusCode::OK, &nobody)) };
+            answer::put(&mut nobody, "refusal", refusal.into());
+            let mut response = answer::json(StatusCode::OK, &nobody);
+            browser::set_cookie(&mut response, browser::REFUSAL, "", 0);
+            return Ok(response);
         };
         let shown = json!({
             "loggedIn": true, "username": identity.name, "groups": identity.groups, "sso": sso,

@@ -23,6 +23,9 @@ use crate::{
 const FLOW_SECONDS: u64 = 600;
 /// It has to fit into a cookie.
 const RETURN_URL_BYTES_MAX: usize = 1_024;
+/// So has the reason of a failure, for as long as the page may take to load.
+const REFUSAL_CHARS_MAX: usize = 500;
+const REFUSAL_SECONDS: u64 = 30;
 const SEALED_AS: &[u8] = b"single sign-on";
 
 #[derive(Serialize, Deserialize)]
@@ -117,6 +120,23 @@ impl ApiServer {
     fn open_flow(&self, sealed: &str) -> Option<Pending> {
         serde_json::from_slice(&self.context.sealer.open(SEALED_AS, &URL_SAFE_NO_PAD.decode(sealed).ok()?).ok()?).ok()
     }
+}
+
+/// A person in a browser is told of a failure on the page, where they can try again.
+pub(super) fn back_to_page(parts: &Parts, error: ApiError) -> Result<Response<Body>, ApiError> {
+    let accepted = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if !accepted.is_some_and(|accepted| accepted.contains("text/html")) {
+        return Err(error);
+    }
+    let words: String = error.message.chars().take(REFUSAL_CHARS_MAX).collect();
+    let mut response = redirect("/login")?;
+    browser::set_cookie(&mut response, browser::REFUSAL, &URL_SAFE_NO_PAD.encode(words), REFUSAL_SECONDS);
+    Ok(response)
+}
+
+/// What [`back_to_page`] has left with a browser.
+pub(super) fn left_refusal(parts: &Parts) -> Option<String> {
+    String::from_utf8(URL_SAFE_NO_PAD.decode(browser::cookie(&parts.headers, browser::REFUSAL)?).ok()?).ok()
 }
 
 /// The hub's address for this browser. Where the settings name none it is the one that was asked: the provider takes only those that

@@ -5,6 +5,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{Request, header};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
+use windlass_hub_core::{Command, STATE_VERSION};
 use windlass_protocol::resource::Kind;
 
 use super::fixture::{Answer, Hub, PATIENCE, read};
@@ -105,6 +106,29 @@ async fn a_password_needs_an_enabled_account_that_may_log_in() {
     assert_eq!([whose(&hub, "guest-token").await, whose(&hub, "admin-token").await], ["401", "admin"]);
     let listed = hub.get("/apis/windlass.io/v1alpha1/accounts").await;
     assert!(listed.headers[header::WARNING].to_str().unwrap().contains("accounts.alice.enabled"));
+}
+
+#[tokio::test]
+async fn the_audit_names_tokens_by_id_and_tells_when_a_dead_one_is_used() {
+    let hub = hub().await;
+    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+    let tokens = "/apis/windlass.io/v1alpha1/accounts/ci/tokens";
+    let nightly = token(hub.post(tokens, &json!({"id": "nightly"})).await);
+    assert_eq!(hub.delete(&format!("{tokens}/nightly"), &json!({})).await.code, 200);
+    assert_eq!(whose(&hub, &nightly).await, "401");
+    let records = hub.get("/apis/windlass.io/v1alpha1/auditrecords").await.body.to_string();
+    for words in ["tokens of ci: nightly", r#"\"nightly\" -> \"\""#, "unknown, revoked or expired"] {
+        assert!(records.contains(words), "{words}: {records}");
+    }
+    assert!(!records.contains(&nightly));
+}
+
+#[tokio::test]
+async fn a_password_without_its_account_is_warned_of() {
+    let hub = hub().await;
+    hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {"accounts.alice": null}})).await;
+    let listed = hub.get("/apis/windlass.io/v1alpha1/accounts").await;
+    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("accounts.alice.password: there is no such"));
 }
 
 #[tokio::test]

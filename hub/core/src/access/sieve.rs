@@ -1,0 +1,73 @@
+//! Which Applications of one project somebody gets: what is left of a policy once resource, action and project are known. Long lists ask
+//! for each row, so that most answers need neither a search nor a new text.
+
+use std::sync::Arc;
+
+use windlass_protocol::{ids::NamespacedName, resource::CONTROL_NAMESPACE};
+
+use super::{
+    lines::{Effect, Rule},
+    objects::qualified,
+    pattern::Extent,
+};
+
+/// The rules of the default role, the subject and each group: one of them has to allow an Application, and not deny it.
+#[derive(Debug)]
+pub(super) struct Sieve(Vec<Grant>);
+
+#[derive(Debug)]
+struct Grant {
+    allows: Vec<Names>,
+    denies: Vec<Names>,
+}
+
+/// The Applications of the project that one rule is about.
+#[derive(Debug)]
+enum Names {
+    All,
+    /// Only what begins so, after the project, is looked at.
+    Some {
+        start: Box<str>,
+        rule: Arc<Rule>,
+    },
+}
+
+impl Sieve {
+    /// `grants` hold only rules about getting Applications.
+    pub(super) fn new<'a>(project: &str, grants: impl Iterator<Item = impl Iterator<Item = &'a Arc<Rule>>>) -> Self {
+        let prefix = format!("{project}/");
+        let narrowed = grants.map(|rules| {
+            let mut grant = Grant { allows: Vec::new(), denies: Vec::new() };
+            for rule in rules {
+                let names = match rule.object.covers(&prefix) {
+                    Extent::None => continue,
+                    Extent::All => Names::All,
+                    Extent::Some => {
+                        let start = rule.object.start().strip_prefix(&prefix).unwrap_or_default().into();
+                        Names::Some { start, rule: Arc::clone(rule) }
+                    }
+                };
+                match rule.effect {
+                    Effect::Allow => grant.allows.push(names),
+                    Effect::Deny => grant.denies.push(names),
+                }
+            }
+            grant
+        });
+        Self(narrowed.filter(|grant| !grant.allows.is_empty()).collect())
+    }
+
+    pub(super) fn passes(&self, project: &str, application: &NamespacedName) -> bool {
+        let NamespacedName { namespace, name } = application;
+        let first = if namespace == CONTROL_NAMESPACE { name } else { namespace };
+        let mut object = None;
+        let mut is_among = |names: &Names| match names {
+            Names::All => true,
+            Names::Some { start, rule } => {
+                let may_match = start.bytes().zip(first.bytes()).all(|(wanted, found)| wanted == found);
+                may_match && rule.object.matches(object.get_or_insert_with(|| qualified(project, application)))
+            }
+        };
+        self.0.iter().any(|grant| grant.allows.iter().any(&mut is_among) && !grant.denies.iter().any(&mut is_among))
+    }
+}
