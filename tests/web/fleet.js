@@ -15,6 +15,7 @@ export const PATIENCE_MS = Number(process.env.WINDLASS_WEB_PATIENCE_MS ?? 90_000
 export const ARGO = "/apis/argoproj.io/v1alpha1/namespaces/argocd";
 export const OWN = "/apis/windlass.io/v1alpha1";
 export const CONFIG_MAPS = "/api/v1/namespaces/argocd/configmaps";
+const AT_ONCE = 32;
 const PROGRAMS = process.env.WINDLASS_BIN_DIR ?? join(import.meta.dirname, "../../target/debug");
 const env = { ...process.env, PATH: `${PROGRAMS}:${process.env.PATH}`, GIT_CONFIG_GLOBAL: "/dev/null", GIT_CONFIG_SYSTEM: "/dev/null" };
 
@@ -30,6 +31,15 @@ async function freeAddress() {
   const { port } = server.address();
   await once(server.close(), "close");
   return `127.0.0.1:${port}`;
+}
+
+async function many(count, make) {
+  const queue = Array(count).keys();
+  await Promise.all(
+    Array.from({ length: AT_ONCE }, async () => {
+      for (const index of queue) await make(index);
+    }),
+  );
 }
 
 async function end(child) {
@@ -94,6 +104,24 @@ export class Fleet {
   create(path, kind, metadata, rest) {
     const apiVersion = path.startsWith("/apis/") ? path.split("/").slice(2, 4).join("/") : "v1";
     return this.api("POST", path, { apiVersion, kind, metadata, ...rest });
+  }
+
+  /** Clusters without agents, and Applications that are not deployed. */
+  async fill(applications, clusters) {
+    this.commit("empty", []);
+    await many(clusters, (index) =>
+      this.create(`${OWN}/clusters`, "Cluster", { name: `c-${index}`, labels: { region: `r-${index % 6}` } }, { spec: {} }),
+    );
+    await many(applications, (index) => {
+      const metadata = { name: `app-${index}`, annotations: { "argocd.argoproj.io/skip-reconcile": "true" } };
+      return this.create(`${ARGO}/applications`, "Application", metadata, { spec: this.spec("empty", `c-${index % clusters}`) });
+    });
+  }
+
+  /** Changes one of those that `fill` has made. */
+  relabel(kind, index, region) {
+    const path = kind === "clusters" ? `${OWN}/clusters/c-${index}` : `${ARGO}/applications/app-${index}`;
+    return this.api("PATCH", path, { metadata: { labels: { region } } });
   }
 
   /** Runs a join command with an embedded cluster in the place of the user's own. */

@@ -2,22 +2,12 @@
 // Clusters have no agents, and Applications are not deployed.
 
 import { setTimeout } from "node:timers/promises";
-import { ARGO, Fleet, OWN } from "./fleet.js";
+import { Fleet } from "./fleet.js";
 import { launch, Person } from "./person.js";
 
 const [applications = 10_000, clusters = 10_000, minutes = 60] = process.argv.slice(2).map(Number);
-const AT_ONCE = 32;
 const fleet = new Fleet();
 const browser = await launch();
-
-async function many(count, make) {
-  const queue = Array(count).keys();
-  await Promise.all(
-    Array.from({ length: AT_ONCE }, async () => {
-      for (const index of queue) await make(index);
-    }),
-  );
-}
 
 /** Five runs; each gives its milliseconds. */
 async function report(what, run) {
@@ -28,19 +18,12 @@ async function report(what, run) {
 
 try {
   await fleet.start();
-  fleet.commit("empty", []);
-  await many(clusters, (index) =>
-    fleet.create(`${OWN}/clusters`, "Cluster", { name: `c-${index}`, labels: { region: `r-${index % 6}` } }, { spec: {} }),
-  );
-  await many(applications, (index) => {
-    const metadata = { name: `app-${index}`, annotations: { "argocd.argoproj.io/skip-reconcile": "true" } };
-    return fleet.create(`${ARGO}/applications`, "Application", metadata, { spec: fleet.spec("empty", `c-${index % clusters}`) });
-  });
+  await fleet.fill(applications, clusters);
   const me = await new Person().arrive(browser, fleet);
   const { page } = me;
   const shown = async (text) =>
     (await page.waitForFunction((text) => document.body.textContent.includes(text) && performance.now(), text)).jsonValue();
-  const move = (index, region) => fleet.api("PATCH", `${OWN}/clusters/c-${index % clusters}`, { metadata: { labels: { region } } });
+  const move = (index, region) => fleet.relabel("clusters", index % clusters, region);
   await me.open("/");
   await me.signIn(fleet.token);
   await report("first view", () => me.open("/").then(() => shown("Group by")));
@@ -61,7 +44,10 @@ try {
   const tools = await page.context().newCDPSession(page);
   await tools.send("Performance.enable", { timeDomain: "threadTicks" });
   for (let [minute, changes] = [1, 0]; minute <= minutes; minute++) {
-    for (const end = Date.now() + 60_000; Date.now() < end; await setTimeout(100)) await move(changes++, `r-${(changes + minute) % 6}`);
+    for (const end = Date.now() + 60_000; Date.now() < end; await setTimeout(100)) {
+      const region = `r-${(++changes + minute) % 6}`;
+      await (changes % 2 ? move(changes, region) : fleet.relabel("applications", changes % applications, region));
+    }
     await tools.send("HeapProfiler.collectGarbage");
     const { metrics } = await tools.send("Performance.getMetrics");
     const { JSHeapUsedSize, Nodes, TaskDuration } = Object.fromEntries(metrics.map(({ name, value }) => [name, value]));

@@ -42,6 +42,8 @@ function chapter(name, story) {
 }
 
 chapter("signing in leads where the link pointed", async () => {
+  await me.open("/auth/callback?error=access_denied");
+  await me.sees("the provider says access_denied", "[role=alert]");
   await me.open("/rollouts");
   await me.fill({ Username: "admin", Password: "wrong" });
   await me.press("Sign in");
@@ -121,6 +123,8 @@ chapter("the tree leads to Pods, logs, events, manifests and actions", async () 
   await me.sees("replicas: 3", "del");
   await me.choose("Kind", "Service");
   await until(async () => (await me.page.locator(".node").count()) === 1);
+  await me.open("/applications/argocd/billing?view=tree&resource=&node=apps%2FDeployment%2Fbilling%2Fbilling%2F0&tab=diff");
+  await me.sees("replicas: 3", "del");
 });
 
 chapter("a bad commit is seen, understood and rolled back", async () => {
@@ -183,6 +187,20 @@ chapter("a rollout soaks, and people decide about it", async () => {
   await decide("Retry");
   await openRollout();
   await decide("Abort", "Aborted");
+});
+
+chapter("whoever skips is told whom", async () => {
+  await fleet.create(`${OWN}/namespaces/argocd/rolloutpolicies`, "RolloutPolicy", { name: "stops" }, { spec: { onFailure: "pause" } });
+  fleet.commit("cart", workload("cart", "bad"));
+  const metadata = { name: "cart", annotations: { "windlass.io/rollout-policy": "stops" } };
+  await fleet.create(`${ARGO}/applications`, "Application", metadata, { spec: fleet.spec("cart", "ohio") });
+  await me.follow(/^Rollouts/);
+  await me.follow("cart");
+  await me.press("Skip");
+  await me.sees("Left out: cart.", "dialog");
+  await me.agree("Skip");
+  await me.seesState("Succeeded");
+  await fleet.api("DELETE", `${ARGO}/applications/cart`);
 });
 
 chapter("the brake holds a deletion, and what went comes back", async () => {
@@ -424,6 +442,15 @@ chapter("an account is offered only what it may do, and the audit tells what it 
   await fleet.api("PATCH", `${CONFIG_MAPS}/argocd-rbac-cm`, { data: { "policy.csv": "g, kim, role:readonly" } });
   await kim.follow("History");
   await kim.sees("billing:bad", "del");
+  const syncs = "g, kim, role:readonly\np, kim, applications, sync, */*, allow";
+  await fleet.api("PATCH", `${CONFIG_MAPS}/argocd-rbac-cm`, { data: { "policy.csv": syncs } });
+  await kim.open("/applications/job-kept");
+  await kim.find("button", "Sync").waitFor();
+  // Under a policy, a sync passes gates.
+  const answered = kim.page.waitForResponse((response) => response.request().postData()?.includes('"verb":"sync"'));
+  await kim.open("/applications/shop-dublin");
+  assert.equal((await (await answered).json()).status.allowed, false);
+  assert.deepEqual(await kim.page.locator("main header button").allInnerTexts(), ["Refresh"]);
   await kim.page.close();
   assert.deepEqual(kim.errors, []);
 

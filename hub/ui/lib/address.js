@@ -50,6 +50,27 @@ function translate() {
   };
   history.replaceState(null, "", moved[location.pathname]);
   if (param("operation") === "true") setParams({ operation: "", tab: "operation" });
+  if (param("rollback")) setParams({ rollback: "", tab: "history" });
+  if (param("node")) {
+    // Its last part is the number of a container, and its tabs are those of the node.
+    const [group, kind, namespace, name] = param("node").split("/");
+    const tab = param("tab") === "manifest" ? "" : param("tab");
+    if (group === "argoproj.io" && kind === "Application" && location.pathname.endsWith(`/${name}`)) setParams({ node: "" });
+    else setParams({ node: "", resource: [group, kind, namespace, name].join("/"), tab: "", part: tab });
+  } else if (/^(kind|name|health|sync):/.test(param("resource"))) {
+    // There it is a filter.
+    const {
+      kind = "",
+      name = "",
+      health,
+      sync = "",
+    } = Object.fromEntries(
+      param("resource")
+        .split(",")
+        .map((one) => one.split(":")),
+    );
+    setParams({ resource: "", kind, search: name, state: health ?? sync });
+  }
   if (!["", "tiles"].includes(param("view"))) setParams({ view: "" });
   // Its labels are encoded twice.
   const labels = new URLSearchParams(`labels=${param("labels")}`).get("labels");

@@ -33,7 +33,7 @@ export class ApiError extends Error {
 /** @param {unknown} error @param {number} code */
 export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
 
-/** @type {{loggedIn: boolean, username?: string, groups?: string[], csrfToken?: string, sso?: {name: string}} | undefined} */
+/** @type {{loggedIn: boolean, username?: string, groups?: string[], csrfToken?: string, sso?: {name: string}, refusal?: string} | undefined} */
 export let session;
 
 /** @param {string} method @param {string} path @param {Options} options */

@@ -40,3 +40,6 @@ export function canI(...words) {
 export function mayApp(action, { project, namespace = "", name }, resource = "applications") {
   return canI(resource, action, project, ...(namespace === api.CONTROL_NAMESPACE ? [name] : [namespace, name]));
 }
+
+/** Under a rollout policy that takes more than `sync`. @param {App} app */
+export const maySync = (app) => may("sync", "applications", app);

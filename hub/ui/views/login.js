@@ -5,12 +5,12 @@ import { field, valuesOf } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button, notice } from "../lib/parts.js";
 import { define, redraw, View } from "../lib/view.js";
-import { messageOf } from "../lib/words.js";
+import { messageOf, sentence } from "../lib/words.js";
 
 /** @extends {View<{}>} */
 class Login extends View {
   #byToken = false;
-  #refusal = "";
+  #refusal = sentence(api.session?.refusal ?? "");
 
   render() {
     const sso = api.session?.sso;

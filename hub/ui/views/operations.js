@@ -6,7 +6,7 @@ import { attempt, columns, dialog, field, select, tick } from "../lib/dialog.js"
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { button, tags } from "../lib/parts.js";
-import { mayApp } from "../lib/rights.js";
+import { mayApp, maySync } from "../lib/rights.js";
 import { list, sourcesOf } from "../lib/status.js";
 import { count, messageOf, number } from "../lib/words.js";
 
@@ -91,7 +91,12 @@ export function sync(apps, whole, resource) {
         if (held && !values.pass && !values.dryRun) throw new Error(`${held.message}\nTick "Pass the gates" to sync it all the same.`);
         // The boxes show the options of one Application; to those of many they add.
         const kept = whole ? own.filter((option) => !(option in SYNC_OPTIONS)) : list(now.spec.syncPolicy?.syncOptions);
-        const body = { ...syncRequest(values, kept), appNamespace: app.namespace, resources: resource && [resource] };
+        const passes = held?.type === "Quarantined" && values.pass && (await api.review("override", "applications", app));
+        const body = {
+          ...syncRequest(values, passes ? [...kept, "Override=true"] : kept),
+          appNamespace: app.namespace,
+          resources: resource && [resource],
+        };
         return api.argo("POST", ["applications", app.name, "sync"], { body });
       });
       return `A ${values.dryRun ? "dry run" : "sync"} of ${what} is asked for.`;
@@ -146,13 +151,12 @@ function remove(apps) {
 
 /** @param {App[]} apps @param {Json} [whole] @param {Content} [more] buttons before the last */
 export function operationButtons(apps, whole, more) {
-  /** @param {string} action */
-  const isOffered = (action) => apps.slice(0, NAMED_MAX).some((app) => mayApp(action, app));
+  const asked = apps.slice(0, NAMED_MAX);
   return [
-    isOffered("sync") && button("Sync", () => sync(apps, whole), "primary"),
+    asked.some(maySync) && button("Sync", () => sync(apps, whole), "primary"),
     apps.length > 0 && button("Refresh", () => refresh(apps)),
     more,
-    isOffered("delete") && button("Delete", () => remove(apps), "danger"),
+    asked.some((app) => mayApp("delete", app)) && button("Delete", () => remove(apps), "danger"),
   ];
 }
 

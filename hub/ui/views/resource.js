@@ -6,7 +6,7 @@ import { confirm, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { drift, manifest } from "../lib/manifest.js";
 import { actions, answered, button, row, status, table, tabs, tags, time } from "../lib/parts.js";
-import { mayApp } from "../lib/rights.js";
+import { mayApp, maySync } from "../lib/rights.js";
 import { list } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { logs } from "./logs.js";
@@ -77,7 +77,7 @@ class Resource extends View {
     const remove = () =>
       confirm("Delete", `${kind} ${name}`, effect, () => api.below("DELETE", "applications", app, "managedresources", { query }));
     return [
-      isManaged && mayApp("sync", app) && button("Sync", () => sync([app], whole, { group, kind, namespace, name })),
+      isManaged && maySync(app) && button("Sync", () => sync([app], whole, { group, kind, namespace, name })),
       allowed.map((action) => button(action.name.charAt(0).toUpperCase() + action.name.slice(1), () => this.#act(action))),
       node.uid && mayApp(`delete/${group}/${kind}/${namespace}/${name}`, app) && button("Delete", remove, "danger"),
     ];

@@ -31,6 +31,8 @@ import { count, countdown, number, sentence } from "../lib/words.js";
 
 /** Members that are named of those that wait for the same. */
 const SAME_MAX = 3;
+/** Members that are named before they are skipped. */
+const SKIPPED_MAX = 12;
 /** @type {Record<string, Kind | undefined>} */
 const OWNERS = { Application: "applications", ApplicationSet: "applicationsets" };
 /** @type {Record<string, [label: string, right: string, effect: string, look?: "primary" | "danger"]>} */
@@ -103,6 +105,13 @@ function applicationOf(member) {
 /** @param {Json} said an explanation */
 const currentStep = (said) => list(said.steps).find(({ state }) => state === "Current");
 
+/** @param {Json} said */
+function leftOut(said) {
+  const names = list(said.members).flatMap((member) => (member.stuck ? [applicationOf(member).name] : []));
+  const more = names.length > SKIPPED_MAX ? ` and ${number(names.length - SKIPPED_MAX)}${said.more > 0 ? " or more" : ""} others` : "";
+  return names.length > 0 ? ` Left out: ${names.slice(0, SKIPPED_MAX).join(", ")}${more}.` : "";
+}
+
 /** @param {Summary} found @param {Json} said */
 function decisions(found, said) {
   const step = currentStep(said);
@@ -112,10 +121,13 @@ function decisions(found, said) {
       // A yes to one step is none to the next, which may have begun while the dialog was open.
       const now = right === "override" && (await api.below("GET", "rollouts", found, "explanation")).status;
       if (now && currentStep(now)?.name !== step?.name) throw new Error("The rollout has moved on meanwhile. Look at it again.");
+      if (now && decision === "skip" && leftOut(now) !== leftOut(said))
+        throw new Error("Other members would be left out by now. Look at it again.");
       await api.annotate("rollouts", found, { "windlass.io/decision": decision });
       if (decision === "retry") go("/rollouts");
     };
-    const ask = () => confirm(label, `the rollout of ${found.object.spec.owner.name}`, where + effect, decide, look === "danger");
+    const words = where + effect + (decision === "skip" ? leftOut(said) : "");
+    const ask = () => confirm(label, `the rollout of ${found.object.spec.owner.name}`, words, decide, look === "danger");
     return list(said.decisions).includes(decision) && may(right, "rollouts", found) && button(label, ask, look);
   });
 }
