@@ -1,7 +1,7 @@
 // What open tabs cost the hub, beside as many plain watches: node tabs.js [TABS [MINUTES]]
 // One real tab is listened to for that time; then all that it asked for is asked again by each of many connections, at the same moments.
 
-import { once } from "node:events";
+import { once, setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { setTimeout } from "node:timers/promises";
@@ -11,7 +11,8 @@ import { launch, Person } from "./person.js";
 const [tabs = 500, minutes = 3] = process.argv.slice(2).map(Number);
 const SIZE = 200;
 /** In which all of them connect; it does not count. */
-const ARRIVAL_MS = 30_000;
+const ARRIVAL_MS = 60_000;
+const SETTLE_MS = 5000;
 /** Of a unit of processor time in /proc. */
 const TICK_MS = 10;
 const fleet = new Fleet();
@@ -33,7 +34,7 @@ async function listen() {
     const [asked, begun] = [[], Date.now()];
     me.page.on("request", (request) => asked.push({ at: Date.now() - begun, request, headers: request.allHeaders() }));
     await me.open("/");
-    await changeFor(ARRIVAL_MS + minutes * 60_000);
+    await changeFor(ARRIVAL_MS + SETTLE_MS + minutes * 60_000);
     const replay = async ({ at, request, headers }) => {
       const path = request.url().slice(fleet.url.length);
       return { at, headers: { ...(await headers), ":method": request.method(), ":path": path }, body: request.postData() ?? undefined };
@@ -47,6 +48,7 @@ async function listen() {
 /** A connection of its own that makes these requests; counts what it reads. */
 function client(requests, delay, version) {
   const state = { bytes: 0, failures: [], connection: connect(fleet.url, { ca: fleet.ca }), end: new AbortController() };
+  setMaxListeners(requests.length, state.end.signal);
   const ask = async ({ at, headers, body }) => {
     await setTimeout(delay + at, undefined, { signal: state.end.signal });
     const path = headers[":path"].replace(/(resourceVersion(=|%3D))\d+/g, `$1${version}`);
@@ -72,9 +74,9 @@ async function measure(what, requests) {
   await fleet.killHub();
   await fleet.startHub();
   const version = (await fleet.api("GET", `${OWN}/clusters?limit=1`)).metadata.resourceVersion;
-  const clients = Array.from({ length: tabs }, (_, index) => client(requests, (index * ARRIVAL_MS) / 2 / tabs, version));
+  const clients = Array.from({ length: tabs }, (_, index) => client(requests, (index * ARRIVAL_MS) / tabs, version));
   const read = () => clients.reduce((sum, { bytes }) => sum + bytes, 0);
-  await changeFor(ARRIVAL_MS);
+  await setTimeout(ARRIVAL_MS + SETTLE_MS);
   const [before, readBefore] = [usage(), read()];
   await changeFor(minutes * 60_000);
   const [after, bytes] = [usage(), read() - readBefore];
@@ -92,7 +94,7 @@ try {
   await fleet.start();
   await fleet.fill(SIZE, SIZE);
   const requests = await listen();
-  console.log(`a tab made ${requests.filter(({ at }) => at > ARRIVAL_MS).length} requests in ${minutes} minutes, beside its watch`);
+  console.log(`after its first minute, a tab made ${requests.filter(({ at }) => at > ARRIVAL_MS).length} requests beside its watch`);
   const ofTabs = await measure("tabs", requests);
   // What kubectl asks for with --watch, of the two kinds that change.
   const watch = (path) => ({

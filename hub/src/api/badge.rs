@@ -13,7 +13,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    answer, entry::ApiServer, error::ApiError, object::View, query::Query, read::off_thread, summary::summary,
+    answer, entry::ApiServer, error::ApiError, object::View, query::Query, read::off_thread, summary::summary_value,
 };
 
 /// Badges of projects that are made at a time: each reads all Applications, and strangers may ask.
@@ -57,7 +57,7 @@ fn status<'a>(application: &'a Value, of: &str) -> &'a str {
 fn of_application(view: &View, name: &str, query: &Query) -> Result<Vec<String>, ApiError> {
     let key = ObjectKey::new(Kind::Application, query.get("namespace").unwrap_or(CONTROL_NAMESPACE), name);
     let Some(record) = view.state.object(&key) else { return Ok(vec!["Not Found".to_owned()]) };
-    let found = summary(view, &key, record)?;
+    let found = summary_value(view, &key, record)?;
     let revision = found.pointer("/status/sync/revisions/0").or_else(|| found.pointer("/status/sync/revision"));
     let revision = revision.and_then(Value::as_str).filter(|_| query.flag("revision"));
     let revision = revision.map(|full| full.get(..SHORT).filter(|_| !query.flag("keepFullRevision")).unwrap_or(full));
@@ -68,7 +68,8 @@ fn of_application(view: &View, name: &str, query: &Query) -> Result<Vec<String>,
 
 /// Healthy and Synced where all of their Applications are.
 fn of_projects(view: &View, query: &Query) -> Vec<String> {
-    let all = view.state.objects(Kind::Application, None).filter_map(|(key, record)| summary(view, key, record).ok());
+    let all =
+        view.state.objects(Kind::Application, None).filter_map(|(key, record)| summary_value(view, key, record).ok());
     let theirs = all.filter(|one| query.all("project").any(|project| project == application::project(one)));
     let each = theirs.map(|one| (status(&one, "health") == "Healthy", status(&one, "sync") == "Synced"));
     let words = each.reduce(|a, b| (a.0 && b.0, a.1 && b.1)).map_or([UNKNOWN; 2], |(healthy, synced)| {

@@ -34,6 +34,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "lib/words.js",
     "lib/yaml.js",
     "main.js",
+    "start.js",
     "views.css",
     "views/accounts.js",
     "views/application.js",

@@ -4,12 +4,9 @@
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json, value::RawValue};
 use windlass_hub_core::{ObjectKey, ObjectRecord};
-use windlass_protocol::{
-    json,
-    resource::{Kind, WITHHELD_ANNOTATION},
-};
+use windlass_protocol::resource::{Kind, WITHHELD_ANNOTATION};
 
 use super::{error::ApiError, object::View};
 
@@ -36,21 +33,22 @@ const ROLLOUT: Pick = Pick(&["status"], &[METADATA, ("spec", only(&["ownerKind",
 const SET_METADATA: Pick = Pick(NAMES, &[("annotations", only(&[WITHHELD_ANNOTATION]))]);
 const SET: Pick = Pick(&[], &[("metadata", SET_METADATA), ("status", only(&["conditions"]))]);
 
-/// The summary of an object. It holds all that the columns of its kind are made of.
-pub(super) fn summary(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
+/// Adds the summary of an object to a text.
+pub(super) fn summary(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
     match key.kind {
         Kind::Application => {
-            let mut value = APPLICATION.of(&record.body)?;
+            APPLICATION.copy(&record.body, text)?;
             // A destination may name its cluster by any of its URLs.
             let assignment = view.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid);
             if let Some(cluster) = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster)) {
-                json::set(&mut value, &["cluster"], json!(cluster.name));
+                text.pop();
+                text.extend([",\"cluster\":", &json!(cluster.name).to_string(), "}"]);
             }
-            Ok(value)
+            Ok(())
         }
-        Kind::Cluster => CLUSTER.of(&record.body),
-        Kind::Rollout => ROLLOUT.of(&view.text(key, record)?),
-        Kind::ApplicationSet => SET.of(&record.body),
+        Kind::Cluster => CLUSTER.copy(&record.body, text),
+        Kind::Rollout => ROLLOUT.copy(&view.text(key, record)?, text),
+        Kind::ApplicationSet => SET.copy(&record.body, text),
         Kind::AppProject
         | Kind::RolloutPolicy
         | Kind::Namespace
@@ -63,45 +61,70 @@ pub(super) fn summary(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Re
     }
 }
 
+/// The same for whoever reads it here.
+pub(super) fn summary_value(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
+    let mut text = String::new();
+    summary(view, key, record, &mut text)?;
+    serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))
+}
+
 impl Pick {
-    fn of(self, text: &str) -> Result<Value, ApiError> {
+    fn copy(self, stored: &str, text: &mut String) -> Result<(), ApiError> {
+        let begun = text.len();
+        let mut copy = |pick: Self| {
+            text.truncate(begun);
+            Copier { pick, text }.deserialize(&mut serde_json::Deserializer::from_str(stored))
+        };
         // What was stored before it was checked may have anything where a map belongs, and must not break the list of all others.
-        let read = |pick: Self| pick.deserialize(&mut serde_json::Deserializer::from_str(text));
-        let picked = read(self).or_else(|_| read(Self(&[], &[METADATA])));
-        picked.map_err(|error| ApiError::internal(format!("a stored object cannot be read: {error}")))
+        let copied = copy(self).or_else(|_| copy(Self(&[], &[METADATA])));
+        copied.map_err(|error| ApiError::internal(format!("a stored object cannot be read: {error}")))
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Pick {
-    type Value = Value;
+/// Writes what is picked as it stands in the stored text.
+struct Copier<'a> {
+    pick: Pick,
+    text: &'a mut String,
+}
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+impl<'de> DeserializeSeed<'de> for Copier<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for Pick {
-    type Value = Value;
+impl<'de> Visitor<'de> for Copier<'_> {
+    type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("a map")
     }
 
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_unit<E>(self) -> Result<(), E> {
+        self.text.push_str("null");
+        Ok(())
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let (Self(whole, parts), mut picked) = (self, Map::new());
-        while let Some(key) = map.next_key::<String>()? {
-            if whole.contains(&key.as_str()) {
-                picked.insert(key, map.next_value()?);
-            } else if let Some((_, part)) = parts.iter().find(|(name, _)| *name == key) {
-                picked.insert(key, map.next_value_seed(*part)?);
-            } else {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let (Self { pick: Pick(whole, parts), text }, mut between) = (self, "");
+        text.push('{');
+        while let Some(quoted) = map.next_key::<&RawValue>()?.map(RawValue::get) {
+            // No name that is picked needs an escape.
+            let key = quoted.trim_matches('"');
+            let part = parts.iter().find(|(name, _)| *name == key);
+            if part.is_none() && !whole.contains(&key) {
                 map.next_value::<IgnoredAny>()?;
+                continue;
+            }
+            text.extend([std::mem::replace(&mut between, ","), quoted, ":"]);
+            match part {
+                Some((_, pick)) => map.next_value_seed(Copier { pick: *pick, text })?,
+                None => text.push_str(map.next_value::<&RawValue>()?.get()),
             }
         }
-        Ok(Value::Object(picked))
+        text.push('}');
+        Ok(())
     }
 }

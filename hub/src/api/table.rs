@@ -74,8 +74,11 @@ impl Presentation {
             Form::Full => view.text(key, record).map(std::borrow::Cow::into_owned),
             Form::Partial => Ok(partial(&mut record.value()).to_string()),
             Form::Table => {
-                let row = self.row(view, key, record)?;
-                Ok(self.table(vec![row], record.revision, header).to_string())
+                let mut row = String::new();
+                self.row(view, key, record, &mut row)?;
+                // The rows are the last field of a table.
+                let table = self.table(Vec::new(), record.revision, header).to_string();
+                Ok([table.strip_suffix("]}").unwrap_or_default(), &row, "]}"].concat())
             }
         }
     }
@@ -113,7 +116,7 @@ impl Presentation {
         match self.form {
             Form::Full => text.push_str(&view.text(key, record)?),
             Form::Partial => text.push_str(&partial(&mut record.value()).to_string()),
-            Form::Table => text.push_str(&self.row(view, key, record)?.to_string()),
+            Form::Table => self.row(view, key, record, text)?,
         }
         Ok(())
     }
@@ -141,7 +144,7 @@ impl Presentation {
             Form::Full => json!({"kind": info.name, "apiVersion": info.api_version(), "metadata": metadata}),
             Form::Partial => partial,
             Form::Table => {
-                let cells: Vec<Value> = columns(self.kind).iter().map(|_| json!("")).collect();
+                let cells: Vec<Value> = self.columns().map(|_| json!("")).collect();
                 self.table(vec![json!({"cells": cells, "object": partial})], revision, header)
             }
         }
@@ -166,21 +169,31 @@ impl Presentation {
                 "description": column.description, "priority": column.priority,
             })
         };
-        columns(self.kind).iter().map(definition).collect()
+        self.columns().map(definition).collect()
     }
 
-    fn row(&self, view: &View, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
+    /// A summary says in its object what the cells would.
+    fn columns(&self) -> impl Iterator<Item = &'static Column> {
+        columns(self.kind).iter().take(if self.included == Included::Summary { 1 } else { usize::MAX })
+    }
+
+    fn row(&self, view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
         // Few cells need more than the stored text.
         let mut value = match (self.included, key.kind) {
-            (Included::Summary, _) => summary(view, key, record)?,
+            (Included::Summary, _) => {
+                text.extend(["{\"cells\":[", &json!(key.name.name).to_string(), "],\"object\":"]);
+                return summary(view, key, record, text).map(|()| text.push('}'));
+            }
             (Included::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout) => view.value(key, record)?,
             _ => record.value(),
         };
         let cells = cells(self.kind, &value, self.now);
-        Ok(match self.included {
+        let row = match self.included {
             Included::Nothing => json!({"cells": cells}),
             Included::Object | Included::Summary => [("cells", cells.into()), ("object", value)].into_iter().collect(),
             Included::Metadata => json!({"cells": cells, "object": partial(&mut value)}),
-        })
+        };
+        text.push_str(&row.to_string());
+        Ok(())
     }
 }

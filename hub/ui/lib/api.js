@@ -86,7 +86,18 @@ function pathOf(kind, { namespace, name } = {}) {
 
 // Who asks, and what they may do.
 
-export async function renewSession() {
+/** @type {Promise<void> | undefined} */
+let renewal;
+
+/** One at a time: a refusal is told only once. */
+export function renewSession() {
+  renewal ??= renew().finally(() => {
+    renewal = undefined;
+  });
+  return renewal;
+}
+
+async function renew() {
   const before = session;
   session = await call("GET", "/auth/session");
   if (before?.loggedIn && !session?.loggedIn && document.querySelector("dialog[open] textarea")) {

@@ -11,10 +11,17 @@ const GATHER_MS = 250;
 const SILENCE_MS = 70_000;
 const PAUSE_MS = 250;
 const PAUSE_MAX_MS = 8000;
-const collator = new Intl.Collator("en", { numeric: true });
+/** Digits up to which numbers in names are sorted by their value. */
+const DIGITS = 10;
 
 /** @param {Named} named */
 const keyOf = ({ namespace, name }) => `${name} ${namespace ?? ""}`;
+
+/** `c-9` before `c-10`, in a fraction of the time that a collator takes. @param {string[]} keys */
+function sorted(keys) {
+  const padded = keys.map((key) => `${key.replace(/\d+/g, (digits) => digits.padStart(DIGITS, "0"))}\n${key}`);
+  return padded.sort().map((text) => text.slice(text.indexOf("\n") + 1));
+}
 
 /** @template {Summary} Row */
 class LiveList {
@@ -37,7 +44,7 @@ class LiveList {
 
   /** By name; the same array until something changes. */
   get all() {
-    this.#order ??= [...this.#rows.keys()].sort(collator.compare);
+    this.#order ??= sorted([...this.#rows.keys()]);
     this.#all ??= this.#order.map((key) => /** @type {Row} */ (this.#rows.get(key)));
     return this.#all;
   }

@@ -47,12 +47,12 @@ async fn strangers_get_the_page_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_summary_has_the_cells_of_the_whole_and_little_else() {
+async fn a_summary_has_names_and_states_and_little_else() {
     let hub = Hub::start().await;
     hub.make(APPLICATIONS, &application("a")).await;
     let table = "application/json;as=Table;g=meta.k8s.io;v=v1";
     let row = &hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body["rows"][0];
-    assert_eq!(row["cells"], hub.get_as(APPLICATIONS, table).await.body["rows"][0]["cells"]);
+    assert_eq!(row["cells"], json!(["a"]));
     assert_eq!(row["object"]["spec"], json!({"project": "default", "destination": {"name": "c", "namespace": "n"}}));
     assert_eq!(row["object"]["metadata"].get("managedFields"), None);
 }
