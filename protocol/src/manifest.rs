@@ -149,6 +149,32 @@ pub fn is_secret(manifest: &Value) -> bool {
     kind(manifest) == "Secret" && api_version(manifest) == "v1"
 }
 
+/// The field of a Secret that should hold values by their keys and does not, with a sentence about it. Such a Secret must not be
+/// taken for one without values.
+#[must_use]
+pub fn misshapen_values(secret: &Value) -> Option<(&'static str, String)> {
+    let is_misshapen = |field: &&str| secret.get(*field).is_some_and(|values| !values.is_object() && !values.is_null());
+    let field = ["stringData", "data"].into_iter().find(is_misshapen).filter(|_| is_secret(secret))?;
+    Some((
+        field,
+        format!("{field} of the Secret '{}' is no map: write `key: value`, with a blank after the colon", name(secret)),
+    ))
+}
+
+/// Takes from a Secret what may hold its values outside of the maps that are masked: fields that are mistyped or of another shape, and
+/// kubectl's copy of the whole.
+pub fn drop_stray_values(secret: &mut Value) {
+    json::remove(secret, &["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"]);
+    let Some(fields) = secret.as_object_mut() else { return };
+    for (field, value) in fields {
+        match field.as_str() {
+            "apiVersion" | "kind" | "metadata" | "type" | "immutable" => {}
+            "data" | "stringData" if value.is_object() || value.is_null() => {}
+            _ => *value = Value::from("++++++++"),
+        }
+    }
+}
+
 /// The canonical bytes of a manifest: JSON with sorted keys and no blanks. Digests are taken of these.
 #[must_use]
 pub fn canonical(manifest: &Value) -> Vec<u8> {

@@ -14,6 +14,8 @@ pub const DISK_ERROR: &str = "diskError";
 
 /// What an operation says that has nothing left but a hook: Argo CD's words.
 pub const HOOK_AWAITED: &str = "waiting for completion of hook";
+/// The same of one that waits for a person's consent to a deletion.
+pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
 
 /// In what is said of a dry run: nothing was changed.
 pub const DRY_RUN: &str = "(dry run)";

@@ -174,10 +174,16 @@ fn waves_wait_for_real_health_and_survive_the_leader() -> Result<()> {
 }
 
 #[test]
-fn a_child_that_left_git_stays_while_the_rollout_of_its_parent_can_go_back() -> Result<()> {
+fn a_child_and_a_claim_that_left_git_stay_while_the_rollout_can_go_back() -> Result<()> {
     scenario(async {
         let setting = Setting::start(23).await?;
         setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
+        let claim = json!({
+            "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data", "namespace": "default"},
+            "spec": {"resources": {"requests": {"storage": "1Gi"}}},
+        });
+        setting.repository.write("apps/claim.yaml", &claim.to_string())?;
+        setting.repository.commit("claim")?;
         setting.group.must(Method::POST, APPLICATIONS, Some(&parent(&setting.url()))).await?;
         setting.settled("platform").await?;
         let policy = json!({"metadata": {"name": "slow"}, "spec": {"soak": "1h"}});
@@ -186,19 +192,23 @@ fn a_child_that_left_git_stays_while_the_rollout_of_its_parent_can_go_back() -> 
             move |object: &mut Value| json::set(object, &["metadata", "annotations", name], json!(value))
         };
         setting.edit(&format!("{APPLICATIONS}/platform"), annotate("windlass.io/rollout-policy", "slow")).await?;
-        std::fs::remove_file(setting.repository.path().join("apps/web.yaml"))?;
+        for file in ["apps/web.yaml", "apps/claim.yaml"] {
+            std::fs::remove_file(setting.repository.path().join(file))?;
+        }
         let commit = setting.repository.commit("without web")?;
         setting.until("platform", |platform| is(platform, "/status/history/1/revision", &commit)).await?;
         let web = setting.application("web").await?.context("the child is gone")?;
         is(&web, "/metadata/deletionTimestamp", "")?;
+        let has_claim = || setting.in_cluster("PersistentVolumeClaim", "data").is_some();
+        ensure!(has_claim(), "the agent has pruned the claim");
 
         let rollouts = setting.group.must(Method::GET, &format!("{OWN}/rollouts"), None).await?;
         let mut all = rollouts["items"].as_array().into_iter().flatten();
         let rollout = all.find(|it| text(it, "/spec/revision") == commit).context("its rollout")?;
         let path = format!("{OWN}/rollouts/{}", text(rollout, "/metadata/name"));
         setting.edit(&path, annotate("windlass.io/decision", "promote")).await?;
-        wait_until(Duration::from_secs(120), "the child to go", async || {
-            Ok(setting.application("web").await?.is_none().then_some(()))
+        wait_until(Duration::from_secs(120), "both to go", async || {
+            Ok((setting.application("web").await?.is_none() && !has_claim()).then_some(()))
         })
         .await
     })

@@ -48,6 +48,12 @@ pub struct ResumePoint {
     /// What was not pruned because a rollout could still go back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<ResourceKey>,
+    /// What was there before a release took it over that is not proven yet: it is not ours to delete.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub adopted: BTreeSet<ResourceKey>,
+    /// The last good bundle at that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub adopted_after: Option<Digest>,
     /// What was sick before the newest release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sickness: Option<Sickness>,
@@ -72,7 +78,7 @@ pub struct Sickness {
 pub enum Excuse {
     /// It has touched the object.
     Void,
-    /// While the object stays as it was: suspended, or without an address.
+    /// While the object stays as it was: suspended, without an address, or removed after its work.
     While(HealthStatus),
     /// The object was on its way.
     UntilHealthy,

@@ -153,7 +153,8 @@ fn add(placed: &mut Placed, manifest: &Value, place: &Place<'_>) {
     let homeless = (is_known && scope == Scope::Namespaced && key.namespace.is_empty()).then(|| {
         format!("Namespace for {} {version}, Kind={} is missing: set spec.destination.namespace", key.name, key.kind)
     });
-    let denied = objection.or(homeless).or_else(|| checked.err().map(|denied| denied.to_string()));
+    let misshapen = manifest::misshapen_values(manifest).map(|(_, words)| words);
+    let denied = objection.or(homeless).or(misshapen).or_else(|| checked.err().map(|denied| denied.to_string()));
     let item = Item { key: key.clone(), version: version.to_owned(), manifest: Arc::new(object), denied };
     match role {
         Role::Skipped => placed.skipped.push(key),

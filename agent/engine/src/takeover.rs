@@ -17,12 +17,10 @@ use crate::{
 /// Field manager of `kubectl apply` without `--server-side`.
 pub(crate) const KUBECTL_APPLY: &str = "kubectl-client-side-apply";
 
-/// Field managers of tools that deploy, and people's commands that create. `kubectl edit`, `patch` and `scale` are not among them: what
-/// they set is somebody's wish.
-const TOOLS: [&str; 12] = [
+/// Field managers of tools that deploy. `kubectl create`, `replace`, `edit`, `patch` and `scale` are not among them: what they set is
+/// somebody's wish, such as the password in a Secret whose other keys come from Git.
+const TOOLS: [&str; 10] = [
     KUBECTL_APPLY,
-    "kubectl-create",
-    "kubectl-replace",
     "kubectl",
     "argocd-controller",
     "argocd-application-controller",
@@ -293,7 +291,9 @@ mod tests {
         let fields = json!({"f:spec": {}});
         let ours = entry(FIELD_MANAGER, "Apply", &fields);
         assert_eq!(takeover(&live(&[ours, entry("helm", "Update", &fields)]), &json!({})), None);
-        assert_eq!(takeover(&live(&[entry("kubectl-edit", "Update", &fields)]), &json!({})), None);
+        for person in ["kubectl-edit", "kubectl-create", "kubectl-replace"] {
+            assert_eq!(takeover(&live(&[entry(person, "Update", &fields)]), &json!({})), None);
+        }
         assert_eq!(takeover(&json!({}), &json!({})), None);
     }
 }

@@ -9,7 +9,7 @@ use windlass_protocol::{
     application,
     ids::NamespacedName,
     resource::{Decision, Kind, RolloutMember, RolloutPhase, RolloutStep},
-    status::OperationPhase,
+    status::{HealthStatus, OperationPhase},
     time::Millis,
 };
 
@@ -17,7 +17,7 @@ use crate::{
     gating::{StepRules, Verdict},
     state::{
         AssignmentRecord, GatesRecord, Held, MemberState, ObjectKey, OpenMember, Owner, RolloutRecord, Stage, State,
-        TriedOutcome, Wait, complaint,
+        TriedOutcome, Wait, awaits_consent, complaint,
     },
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
@@ -425,6 +425,9 @@ impl Explainer<'_> {
                 let silence = self.silence(member).unwrap_or_else(|| "its agent could not be reached".to_owned());
                 let has_it = record.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(member.digest));
                 let what = match (keeps_it, self.goes_back()) {
+                    (_, true) if self.state.may_have_change(self.rollout, member) => {
+                        ": it may run the change until it is back"
+                    }
                     (_, true) => "",
                     (true, false) if has_it => ": it has the change, and proves nothing",
                     (true, false) => ": the change is released to it, and nobody knows whether it has arrived",
@@ -498,6 +501,12 @@ impl Explainer<'_> {
             return wait
                 .or(format!("windlass proj windows list {}", self.project(&member.application)), "shows the windows");
         }
+        if awaits_consent(record) {
+            let wait = Wait::new(format!("{}; that counts for no deadline", self.words(member, record)));
+            return wait
+                .or(format!("windlass app confirm-deletion {}", member.application), "lets it go on")
+                .and(&self.exits);
+        }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
         let receipt = record.receipt.as_ref();
         let operation = receipt.and_then(|receipt| receipt.operation.as_ref());
@@ -505,7 +514,12 @@ impl Explainer<'_> {
         let why = match (receipt, running) {
             (_, Some(operation)) if operation.message.is_empty() => format!("its sync is {}", operation.phase.as_str()),
             (_, Some(operation)) => format!("its sync is {}: {}", operation.phase.as_str(), operation.message),
-            (Some(receipt), None) if receipt.applied == released => self.words(member, record),
+            (Some(receipt), None)
+                if receipt.applied == released
+                    || receipt.health == HealthStatus::Healthy && !receipt.message.is_empty() =>
+            {
+                self.words(member, record)
+            }
             _ => "its agent has not begun".to_owned(),
         };
         Wait::new(format!("{why}{patience}")).and(&self.exits)
@@ -528,7 +542,9 @@ impl Explainer<'_> {
                 silence.since.rfc3339()
             ));
         }
-        cluster.session.is_none().then(|| format!("the agent of cluster {} is not connected", cluster.name))
+        self.state
+            .is_unheard(&member.cluster)
+            .then(|| format!("the agent of cluster {} is not connected", cluster.name))
     }
 
     /// What the sync windows of its project say, while they hold it.

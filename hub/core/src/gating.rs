@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
-    resource::{LabelSelector, StepWindow},
+    resource::{LabelExpression, LabelOperator, LabelSelector, StepWindow},
     time::Millis,
 };
 
@@ -186,6 +186,10 @@ impl Policy {
                 let blocked_by = "no cluster has the labels that it selects".to_owned();
                 cohorts.push((StepRules { blocked_by, ..rules.clone() }, Vec::new()));
             }
+            let values = taken.iter().filter_map(|index| member(index)?.cluster.get(&step.group_by));
+            if let Some(blocked_by) = step.mistyped(values, &exists).filter(|_| !taken.is_empty()) {
+                cohorts.push((StepRules { blocked_by, ..rules.clone() }, Vec::new()));
+            }
             let mut groups: BTreeMap<(usize, &str), Vec<usize>> = BTreeMap::new();
             for index in taken {
                 let value = member(&index).and_then(|member| member.cluster.get(&step.group_by));
@@ -230,6 +234,25 @@ impl Step {
             selector.as_ref().is_none_or(|selector| selector.matches(|key| labels.get(key).map(String::as_str)))
         };
         matches(&self.clusters, cluster) && matches(&self.applications, application)
+    }
+
+    /// What looks like a slip in `groupBy` or `order`, by which members with these values would go all at once, or out of their turn.
+    fn mistyped<'a>(
+        &self,
+        mut values: impl Iterator<Item = &'a String>,
+        exists: impl Fn(&LabelSelector) -> bool,
+    ) -> Option<String> {
+        let key = Some(&self.group_by).filter(|key| !key.is_empty())?;
+        let has = |operator, values| {
+            let match_expressions = vec![LabelExpression { key: key.clone(), operator, values }];
+            exists(&LabelSelector { match_expressions, ..LabelSelector::default() })
+        };
+        if !has(LabelOperator::Exists, Vec::new()) {
+            return Some(format!("no cluster has the label {key} of its groupBy"));
+        }
+        let unlisted = values.find(|value| !self.order.contains(value))?;
+        let unknown = self.order.iter().find(|value| !has(LabelOperator::In, vec![(*value).clone()]))?;
+        Some(format!("its order names {key}={unknown}, which no cluster has, and not {unlisted}"))
     }
 
     /// Where a group comes: as `order` says, then by name, those without the label last.

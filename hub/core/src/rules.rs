@@ -270,7 +270,9 @@ fn applications(state: &State, cluster: &str, moment: Moment<'_>, changes: usize
 
 /// What a member of a rollout with a policy goes back to, until that has succeeded and the member has proven its release.
 fn way_back(state: &State, cluster: &str, application: &NamespacedName) -> Option<Digest> {
-    let record = state.assignment(application).filter(|record| record.cluster == cluster)?;
+    // An agent's part of what the hub syncs has other digests than the whole: it only learns that there is a way back.
+    let has_part = state.on_agent(application).is_some_and(|part| part.cluster == cluster);
+    let record = state.assignment(application).filter(|record| record.cluster == cluster || has_part)?;
     let gates = state.gates(record.rollout.as_ref()?)?;
     let (good, released) = (record.last_good.as_ref()?.digest, record.released.as_ref()?.digest);
     let is_of_policy = |rules: &StepRules| match rules.failure {

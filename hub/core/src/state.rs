@@ -58,7 +58,7 @@ pub use self::{
 pub(crate) use self::{
     candidates::{BY_ROLLOUT, Testimony},
     owners::{Origin, is_shared},
-    waits::{SYNC_FAILED, complaint, has_sync_failed},
+    waits::{SYNC_FAILED, awaits_consent, complaint, has_sync_failed},
 };
 use crate::{
     app_of_apps::{self, ParentRecord},

@@ -83,6 +83,7 @@ pub(super) fn change(live: Option<&Value>, new: &Value) -> Result<(), Failure> {
     }
     let fields: &[&[&str]] = match kind {
         "Deployment" | "DaemonSet" | "StatefulSet" => &[&["spec", "selector"]],
+        "ConfigMap" | "Secret" if live.get("immutable") == Some(&Value::Bool(true)) => &[&["data"], &["immutable"]],
         "Job" => &[&["spec", "template"]],
         "PersistentVolumeClaim" => &[&["spec", "storageClassName"]],
         _ => &[],

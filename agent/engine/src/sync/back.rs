@@ -15,6 +15,7 @@ use super::{
 use crate::{
     hook,
     neighbours::may_hold_data,
+    pair::Owner,
     prune, quantity,
     resume::{Cause, Undo},
 };
@@ -57,6 +58,7 @@ impl Reconciler {
     pub(super) fn note_way_back(&mut self, now: Millis) {
         let way_back = self.rules.way_back;
         self.record_changed |= self.record.undo.take_if(|undo| Some(undo.to) != way_back).is_some();
+        self.note_adopted();
         if self.is_undecided() {
             self.spared_until = None;
             let prunes = self.assignment.policy.automated.is_some_and(|automated| automated.prune);
@@ -72,6 +74,19 @@ impl Reconciler {
             if now < until {
                 self.wake(until);
             }
+        }
+    }
+
+    /// With the next proven bundle it is ours for good, and what was given back needs no note.
+    fn note_adopted(&mut self) {
+        let good = digest(self.assignment.last_good.as_ref());
+        let is_proven =
+            good.is_some() && good != self.record.adopted_after && good == digest(self.record.applied.as_ref());
+        let is_given_back =
+            |key: &ResourceKey| self.record.running.is_none() && !self.world.inventory().contains_key(key);
+        let is_over = |key: &&ResourceKey| is_proven || is_given_back(key);
+        for key in self.record.adopted.iter().filter(is_over).cloned().collect::<Vec<_>>() {
+            self.record_changed |= self.record.adopted.remove(&key);
         }
     }
 
@@ -93,6 +108,10 @@ impl Reconciler {
                 TaskWork::Apply { .. } if matches!(self.world.find(&task.key), Known::Absent) => {
                     self.record_changed |= undo.created.insert(task.key.clone());
                 }
+                TaskWork::Apply { .. } if self.world.get(&task.key).is_some_and(|live| live.owner != Owner::Ours) => {
+                    self.record.adopted_after = Some(to);
+                    self.record_changed |= self.record.adopted.insert(task.key.clone());
+                }
                 TaskWork::Hook { manifest, .. } if hook::is_passive(manifest) => {
                     self.record_changed |= !std::mem::replace(&mut undo.has_hooks, true);
                 }
@@ -112,7 +131,14 @@ impl Reconciler {
     /// Whether the way back to a bundle has something to do that no comparison shows.
     pub(super) fn has_to_undo(&self, bundle: Digest) -> bool {
         let undo = self.record.undo.as_ref().filter(|undo| undo.to == bundle);
+        let is_left = |key: &ResourceKey| self.comparisons.get(&bundle).is_some_and(|bundle| !bundle.desires(key));
         undo.is_some_and(|undo| undo.has_hooks || undo.created.iter().any(|key| self.undoes(bundle, key)))
+            || self.record.adopted.iter().any(is_left)
+    }
+
+    /// Whether the running operation brings back what ran before a rollout.
+    pub(super) fn is_on_way_back(&self) -> bool {
+        self.record.running.as_ref().is_some_and(|running| Some(running.bundle.digest) == self.rules.way_back)
     }
 
     /// A claim cannot shrink: on a way back it keeps its size, or its refusal would hold everything else.

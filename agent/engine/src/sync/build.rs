@@ -116,6 +116,7 @@ impl Reconciler {
             prune,
             spares: &|key| !asked.is_some_and(|asked| asked.prune) && self.is_spared(key),
             undoes: &|key| is_of_release(&running.cause) && self.undoes(running.bundle.digest, key),
+            adopted: &self.record.adopted,
             only: Some(&only).filter(|only| !only.is_empty()),
             asked: asked.filter(|_| !operation.resumed),
             changes: &running.changes,

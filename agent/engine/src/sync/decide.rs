@@ -13,6 +13,7 @@ use windlass_protocol::{
 
 use super::{
     Reconciler,
+    back::is_of_release,
     compare::{Comparison, Verdict},
     plan,
     run::Operation,
@@ -84,8 +85,9 @@ impl Reconciler {
             }
             return;
         }
+        let is_by_step = asked.sync_options.iter().any(|option| option == BY_STEP_OPTION);
         let Some(running) = &self.record.running else {
-            if asked.sync_options.iter().any(|option| option == BY_STEP_OPTION) && self.closed(now).is_some() {
+            if is_by_step && self.closed(now).is_some() {
                 self.withheld = self.rules.windows.as_ref().map(|windows| windows.sentence(now));
                 return;
             }
@@ -99,6 +101,8 @@ impl Reconciler {
         let patience = match &running.cause {
             _ if asked.bundle.as_ref().is_some_and(|bundle| self.takes_back(bundle)) => Patience::None,
             _ if asked.dry_run => Patience::All,
+            // A step must not wait for ever behind a way back that hangs.
+            Cause::Asked(_) if is_by_step && is_of_release(&running.cause) => Patience::Hooks,
             // As in Argo CD, one asked operation after the other.
             Cause::Asked(_) => Patience::All,
             Cause::Automatic | Cause::Heal(_) | Cause::End(_) => Patience::Hooks,

@@ -65,7 +65,9 @@ impl Reconciler {
         let tasks = operation.tasks.iter_mut().flatten();
         for task in tasks.filter(|task| task.state == TaskState::Applied && task.stage() == stage) {
             let (TaskWork::Apply { .. }, Some(live)) = (&task.work, self.world.get(&task.key)) else { continue };
-            if !ends {
+            if self.is_no_news(task) {
+                task.state = TaskState::Done;
+            } else if !ends {
                 judge(task, live);
             } else if !is_application(&task.key) || is_settled(live) {
                 task.state = TaskState::Done;

@@ -279,11 +279,14 @@ impl Reconciler {
             if is_others { HANDED_OVER } else { "pruned" }.clone_into(&mut task.message);
             return None;
         };
+        let uid = Some(pair::uid(&live.object).to_owned());
+        if self.record.adopted.contains(&task.key) {
+            return Some(Work::Untrack { key: task.key.clone(), uid });
+        }
         if !self.may_prune(&live.object) {
             NEEDS_CONFIRMATION.clone_into(&mut task.message);
             return None;
         }
-        let uid = Some(pair::uid(&live.object).to_owned());
         let propagation = match self.sync_options().value_for(&live.object, "PrunePropagationPolicy") {
             Some("background") => Propagation::Background,
             Some("orphan") => Propagation::Orphan,
@@ -380,7 +383,8 @@ impl Reconciler {
             }
             Outcome::Applied(object) if task.is_prune() => {
                 task.state = TaskState::Done;
-                HANDED_OVER.clone_into(&mut task.message);
+                if self.record.adopted.contains(&task.key) { GIVEN_BACK } else { HANDED_OVER }
+                    .clone_into(&mut task.message);
                 self.world.drop_from_inventory(&task.key);
                 self.with_world(|world, lens| world.insert(object, lens));
             }
@@ -655,6 +659,8 @@ fn is_unknown_field(message: &str) -> bool {
     message.contains("field not declared in schema") || message.contains("unknown field \"")
 }
 
+/// What a pruning says of an object that only an unproven release had taken over.
+const GIVEN_BACK: &str = "left in place: it was there before the commit that took it over";
 /// What a pruning says of an object that another application has now.
 const HANDED_OVER: &str = "handed over: it is part of another application";
 /// What a pruning says that waits for a person's consent.

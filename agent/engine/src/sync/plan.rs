@@ -239,6 +239,8 @@ pub(super) struct Scheme<'a> {
     pub(super) spares: &'a dyn Fn(&ResourceKey) -> bool,
     /// What goes also without `prune`, and beyond the budget: see [`super::Reconciler::undoes`].
     pub(super) undoes: &'a dyn Fn(&ResourceKey) -> bool,
+    /// What is given back, whatever `prune` says, and never deleted.
+    pub(super) adopted: &'a BTreeSet<ResourceKey>,
     /// Only these; all when `None`. A partial sync runs no hooks.
     pub(super) only: Option<&'a BTreeSet<ResourceKey>>,
     /// Somebody asks for it, for the first time.
@@ -393,6 +395,7 @@ impl Scheme<'_> {
             let mut task = Task::new(key.clone(), version, Phase::Sync, wave, TaskWork::Prune);
             let verdict = prune::verdict(&live.object, self.options);
             let reason = match verdict {
+                _ if self.adopted.contains(key) && self.comparison.placed.complete => None,
                 PruneVerdict::Kept => Some("ignored (no prune)".to_owned()),
                 _ if (self.undoes)(key) && self.comparison.placed.complete => None,
                 _ if !self.prune => Some("ignored (requires pruning)".to_owned()),

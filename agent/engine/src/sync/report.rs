@@ -78,6 +78,7 @@ impl Reconciler {
 
     /// The same after a change of one object: all are looked at only where it is worse than what is remembered.
     pub(super) fn note_health_of(&mut self, key: &ResourceKey) {
+        self.note_job(key);
         let health = match self.world.get(key) {
             Some(live) => live.health.as_ref().map(|(health, _)| self.with_pods(key, health.clone()).status),
             None => Some(HealthStatus::Missing),
@@ -293,7 +294,11 @@ impl Reconciler {
         let known = |line: &&ResourceStatus| line.health.as_ref().is_some_and(|it| it.status == health) && counts(line);
         let unknown = |line: &&ResourceStatus| line.status == SyncStatus::Unknown && !line.message.is_empty();
         match health {
-            HealthStatus::Healthy => return String::new(),
+            // What ran before is well, and the change does not come.
+            HealthStatus::Healthy => {
+                let guard = self.guard.as_ref().filter(|_| self.rules.way_back.is_some());
+                return guard.map(|guard| guard.message.clone()).unwrap_or_default();
+            }
             // What holds the sync holds what is not there.
             HealthStatus::Missing => {
                 let refused = resources.iter().filter(|line| !line.message.is_empty()).find(known);

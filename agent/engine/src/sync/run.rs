@@ -16,7 +16,7 @@ use windlass_protocol::{
     manifest::ResourceKey,
     message::{OperationReport, RetryPolicy},
     retry::OperationRetry,
-    status::{HOOK_AWAITED, HealthStatus, OperationPhase},
+    status::{CONSENT_AWAITED, HOOK_AWAITED, HealthStatus, OperationPhase},
     time::Millis,
 };
 
@@ -526,7 +526,7 @@ fn unconfirmed(tasks: &[Task]) -> Option<String> {
         0 => String::new(),
         count => format!(" and {count} more resources"),
     };
-    Some(format!("Waiting for pruning confirmation of {group}{slash}{version}/{kind}/{name}{more}"))
+    Some(format!("{CONSENT_AWAITED} {group}{slash}{version}/{kind}/{name}{more}"))
 }
 
 /// The wait before a retry: initial, then each by the factor longer, up to the cap.

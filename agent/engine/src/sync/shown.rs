@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use windlass_protocol::{ask::LiveObject, json, manifest};
+use windlass_protocol::{ask::LiveObject, manifest};
 
 use super::managed::Managed;
 use crate::extension::Extension;
@@ -46,13 +46,9 @@ fn mask(object: &mut LiveObject) {
     let mut known: BTreeMap<(String, String), String> = BTreeMap::new();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for state in &mut states {
-        json::remove(state, &["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"]);
+        manifest::drop_stray_values(state);
         for field in ["data", "stringData"] {
-            let Some(Value::Object(values)) = state.get_mut(field) else {
-                // Of another shape than Kubernetes knows: nothing of it is shown.
-                json::remove(state, &[field]);
-                continue;
-            };
+            let Some(Value::Object(values)) = state.get_mut(field) else { continue };
             for (name, value) in values.iter_mut() {
                 let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                 let mask = known.entry((name.clone(), text)).or_insert_with(|| {
@@ -69,6 +65,7 @@ fn mask(object: &mut LiveObject) {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use windlass_protocol::json;
 
     use super::*;
 

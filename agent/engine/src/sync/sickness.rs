@@ -1,8 +1,12 @@
 //! What was sick before a release, and what the release answers for all the same: only who has seen every object before the first change
 //! can tell. What follows for a rollout, the hub decides.
 
+use std::sync::Arc;
+
+use serde_json::Value;
 use windlass_protocol::{
     ids::Digest,
+    json,
     manifest::ResourceKey,
     message::ReleaseHealth,
     status::{Health, HealthStatus},
@@ -11,6 +15,7 @@ use windlass_protocol::{
 use super::{
     Reconciler,
     compare::{Comparison, Verdict},
+    plan::Task,
     report::complaint,
     world::Known,
 };
@@ -19,6 +24,8 @@ use crate::{
     resume::{Excuse, Sickness},
     scope::Item,
 };
+
+const EXPIRED: Excuse = Excuse::While(HealthStatus::Missing);
 
 impl Reconciler {
     /// Looks at a new release as soon as an operation could begin with it. The note is written with the first change, not for itself.
@@ -30,6 +37,7 @@ impl Reconciler {
         let Some(comparison) = self.comparisons.get(&release).filter(|_| self.is_ready(&release)) else { return };
         let good = self.assignment.last_good.as_ref().map(|bundle| bundle.digest);
         let mut objects = self.sick_objects(comparison);
+        let jobs: Vec<ResourceKey> = comparison.placed.items.keys().filter(|key| self.expires(key)).cloned().collect();
         let is_late = self.record.sickness.is_none() && self.has_begun(release);
         if is_late && self.blameless != Some(release) {
             // As after an upgrade, or the loss of the disk: nobody knows what the release has done.
@@ -40,10 +48,11 @@ impl Reconciler {
                 let now = excuse_of(&objects, &key).filter(|_| before != Excuse::Void);
                 (key, now.unwrap_or(Excuse::Void))
             };
-            objects = known.objects.into_iter().map(judged).collect();
+            objects = known.objects.into_iter().filter(|(_, excuse)| *excuse != EXPIRED).map(judged).collect();
         }
         self.record.sickness = Some(Sickness { release, good, is_settled: is_late, objects });
         self.worst_of_release = None;
+        jobs.iter().for_each(|key| self.note_job(key));
     }
 
     /// How the assignment is but for what was sick before; `None` where nothing was, and while not everything is known.
@@ -68,6 +77,49 @@ impl Reconciler {
         let message = new.or(touched).map(|(key, it)| complaint(key, it.status, &it.message)).unwrap_or_default();
         let worst_health = self.worst_of_release.map_or(health, |worst| worst.max(health));
         Some(ReleaseHealth { health, worst_health, new_health, message })
+    }
+
+    /// Whether a wave of a rollout does not wait for an object: it was sick before, or the way back does not touch it.
+    pub(super) fn is_no_news(&self, task: &Task) -> bool {
+        let Some(running) = self.record.running.as_ref().filter(|_| self.rules.way_back.is_some()) else {
+            return false;
+        };
+        let sickness = self.record.sickness.as_ref().filter(|known| known.release == running.bundle.digest);
+        let excuse = sickness.and_then(|known| excuse_of(&known.objects, &task.key));
+        if self.is_on_way_back() {
+            return !task.is_judged || excuse.is_some();
+        }
+        match excuse {
+            Some(Excuse::Lasting | Excuse::UntilHealthy) => true,
+            Some(Excuse::While(was)) => self.status_of(&task.key) == Some(was),
+            Some(Excuse::Void) | None => false,
+        }
+    }
+
+    /// A Job that Kubernetes removes after its work may be missing once it was seen to succeed.
+    pub(super) fn note_job(&mut self, key: &ResourceKey) {
+        if !self.expires(key) {
+            return;
+        }
+        let is_complete = self.status_of(key) == Some(HealthStatus::Healthy);
+        let Some(known) = &mut self.record.sickness else { return };
+        match known.objects.binary_search_by(|(known, _)| known.cmp(key)) {
+            Err(index) if is_complete => known.objects.insert(index, (key.clone(), EXPIRED)),
+            Ok(index) if !is_complete && excuse_of(&known.objects, key) == Some(EXPIRED) => {
+                drop(known.objects.remove(index))
+            }
+            Ok(_) | Err(_) => return,
+        }
+        self.record_changed = true;
+    }
+
+    fn expires(&self, key: &ResourceKey) -> bool {
+        let has_limit = |job: &Arc<Value>| json::at(job, &["spec", "ttlSecondsAfterFinished"]).is_some();
+        key.kind == "Job" && key.group == "batch" && self.world.object(key).is_some_and(has_limit)
+    }
+
+    fn status_of(&self, key: &ResourceKey) -> Option<HealthStatus> {
+        Some(self.world.get(key)?.health.as_ref()?.0.status)
     }
 
     /// What was on its way has arrived, and so may a way back have.

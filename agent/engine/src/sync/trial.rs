@@ -177,6 +177,8 @@ impl Reconciler {
         match failure.reason {
             // It was only to show that somebody answers.
             reason if !task.acts() && reason != FailureReason::Unavailable => {}
+            // What can go back does, although something else cannot.
+            FailureReason::Invalid if self.is_on_way_back() => task.is_doubtful = true,
             FailureReason::Invalid if !self.may_recreate(task, &failure) => {
                 task.state = TaskState::Failed;
                 task.message = failure.message;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_engine::{Environment, Settings};
+use windlass_engine::{DryRun, Environment, Settings};
 use windlass_protocol::{
     message::Automated,
     resource::BY_STEP_OPTION,
@@ -194,4 +194,56 @@ fn a_bundle_that_could_not_be_had_is_read_again() {
     driver.reconciler.retry_bundles();
     driver.run(MINUTE);
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
+}
+
+#[test]
+fn what_was_there_before_the_failed_release_is_given_back() {
+    for automated in [None, Some(ALL), Some(Automated { prune: false, ..ALL })] {
+        let mut driver = Driver::new(automated);
+        driver.roll_out(&[config("a", "1")]);
+        let mut theirs = config("theirs", "1");
+        theirs["metadata"]["namespace"] = json!("default");
+        theirs["data"]["own"] = json!("by hand");
+        driver.cluster.apply(&theirs, "kubectl-create", DryRun::No).unwrap();
+        driver.roll_out(&[config("a", "1"), config("theirs", "1")]);
+        driver.roll_back();
+        driver.release(&[config("a", "1")]);
+        driver.run(Millis(600_000));
+        assert_eq!(driver.live("ConfigMap", "theirs").unwrap()["data"], theirs["data"]);
+        driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
+        // What a proven release took over is ours.
+        driver.roll_out(&[config("a", "1"), config("theirs", "1")]);
+        driver.roll_out(&[config("a", "1")]);
+        assert_eq!(driver.live("ConfigMap", "theirs").is_none(), automated.is_some_and(|it| it.prune));
+    }
+}
+
+#[test]
+fn no_wave_waits_for_what_a_rollout_does_not_touch() {
+    let mut stuck = deployment("stuck", "bad");
+    stuck["spec"]["progressDeadlineSeconds"] = json!(100_000);
+    for automated in [None, Some(ALL)] {
+        let mut driver = Driver::new(automated);
+        driver.roll_out(&[stuck.clone(), config("a", "1")]);
+        for value in ["2", "3"] {
+            driver.roll_out(&[stuck.clone(), wave(config("a", value), 1), hook("after", "PostSync", "ok")]);
+            assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{:?}", driver.phase());
+        }
+        driver.roll_back();
+        assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "2");
+    }
+}
+
+#[test]
+fn what_can_go_back_does_although_something_else_is_refused() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.roll_out(&[config("a", "1"), config("b", "1")]);
+    let mut frozen = config("a", "2");
+    frozen["immutable"] = json!(true);
+    driver.roll_out(&[frozen, config("b", "2")]);
+    driver.assignment.released.clone_from(&driver.assignment.last_good);
+    driver.assign();
+    driver.run(MINUTE);
+    assert_eq!(driver.live("ConfigMap", "b").unwrap()["data"]["value"], "1");
+    assert!(driver.phase().1.contains("immutable"), "{:?}", driver.phase());
 }

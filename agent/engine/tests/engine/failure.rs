@@ -137,3 +137,18 @@ fn a_renamed_application_goes_once_the_new_one_has_taken_over() {
     assert!(driver.live("Application", "old").is_none(), "{:?}", driver.phase());
     assert_eq!(driver.phase().0, OperationPhase::Succeeded);
 }
+
+#[test]
+fn a_secret_whose_values_are_no_map_keeps_those_that_it_has() {
+    let secret =
+        |values| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}, "stringData": values});
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[secret(json!({"password": "a"}))]);
+    driver.run(Millis(60_000));
+    for values in [json!("password:b"), json!([{"password": "b"}])] {
+        driver.release(&[secret(values)]);
+        driver.run(Millis(600_000));
+        assert!(driver.phase().1.contains("stringData of the Secret 'db' is no map"), "{:?}", driver.phase());
+        assert_eq!(driver.live("Secret", "db").unwrap()["data"]["password"], "YQ==");
+    }
+}

@@ -1,7 +1,9 @@
 //! What was sick before a release, and what the release answers for.
 
 use serde_json::{Value, json};
+use windlass_engine::Propagation;
 use windlass_protocol::{
+    manifest::ResourceKey,
     rules::{ApplicationRules, LastWord},
     status::HealthStatus::{self, Degraded, Healthy, Suspended},
     time::Millis,
@@ -118,5 +120,21 @@ fn without_its_disk_an_agent_excuses_only_what_the_hub_remembers() {
         driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
         driver.run(MINUTE);
         assert_eq!(driver.charged().0, health);
+    }
+}
+
+#[test]
+fn a_job_may_expire_once_it_has_succeeded() {
+    for (image, charged) in [("ok", Healthy), ("bad", HealthStatus::Missing)] {
+        let mut job = hook("once", "", image);
+        job["metadata"]["annotations"] = json!({});
+        job["spec"]["ttlSecondsAfterFinished"] = json!(100);
+        let mut driver = Driver::new(None);
+        driver.roll_out(&[config("a", "1")]);
+        driver.roll_out(&[config("a", "1"), job]);
+        let key = ResourceKey::of(driver.live("Job", "once").unwrap());
+        driver.cluster.delete(&key, None, Propagation::Background).unwrap();
+        driver.run(MINUTE);
+        assert_eq!(driver.charged().0, charged);
     }
 }

@@ -143,6 +143,11 @@ impl Transaction {
         self.dirty_applications.insert(application.clone());
     }
 
+    /// The agent that runs an Application, or a part of it, has to hear its rules anew.
+    pub(super) fn tell_rules(&mut self, application: &NamespacedName) {
+        self.ruled.extend(self.state.on_agent(application).map(|record| record.cluster.clone()));
+    }
+
     pub(super) fn next_generation(&mut self, cluster: &str) -> Generation {
         let Some(record) = self.state.cluster(cluster).cloned() else { return Generation::ZERO };
         let mut record = (*record).clone();

@@ -259,7 +259,7 @@ impl Transaction {
             let record = self.state.assignment(application).filter(|record| record.rollout.as_ref() == Some(name));
             if let Some(record) = record.filter(|_| has_it).cloned() {
                 // Its agent learns by its rules that there is no way back any more.
-                self.ruled.insert(record.cluster.clone());
+                self.tell_rules(application);
                 let last_good = record.released.clone();
                 if let Some(good) = &last_good {
                     // What it still had of a failed one was not what failed.

@@ -12,7 +12,10 @@ use crate::{
     app_of_apps,
     command::Rejection,
     explain,
-    state::{AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, complaint, has_sync_failed},
+    state::{
+        AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, awaits_consent, complaint,
+        has_sync_failed,
+    },
 };
 
 impl Transaction {
@@ -100,10 +103,13 @@ impl Transaction {
         }
     }
 
-    /// Time has passed: members may have been unhealthy for too long, and soaks may be over.
+    /// Time has passed: members may have been unhealthy for too long, and soaks may be over. A leader's first tick tells no time.
     pub(super) fn pass_gates(&mut self, elapsed: Millis) {
         let running: Vec<NamespacedName> = self.state.gated().map(|(name, ..)| name.clone()).collect();
         for name in running {
+            if elapsed == Millis(0) {
+                self.await_everybody(&name);
+            }
             self.end_patience(&name);
             self.return_again(&name, elapsed);
             self.lapse_checks(&name);
@@ -139,6 +145,9 @@ impl Transaction {
                 // Who cannot be reached is waited for, or left out at once, as the policy says.
                 return rules.skips_unreachable;
             }
+            if !rules.skips_unreachable && self.state.is_away(application) {
+                return false;
+            }
             // What ran before may need a while to recover.
             !gates.is_returning() && open.fails_at().is_some_and(|at| at <= now)
                 || open.patience_ends(rules.deadline, &self.state.meta) <= now
@@ -153,8 +162,8 @@ impl Transaction {
         for application in late {
             let is_in_time =
                 gates.open.get(&application).is_some_and(|it| it.patience_ends(deadline, &self.state.meta) > now);
-            if let Some(open) = gates.open.get(&application).filter(|_| self.awaits_children(&application)).copied() {
-                // Their steps may take hours: that counts for no deadline.
+            if let Some(open) = gates.open.get(&application).filter(|_| self.awaits_others(&application)).copied() {
+                // They may take hours: that counts for no deadline.
                 let closed_until = Some(self.state.meta.wall);
                 gates.open.insert_mut(application, OpenMember { closed_until, ..open });
                 continue;
@@ -194,6 +203,12 @@ impl Transaction {
         gates.is_as_before(application) && record.receipt.as_ref().is_some_and(|now| runs(now, released))
     }
 
+    /// Whether a member waits for a person, or for other Rollouts.
+    fn awaits_others(&self, application: &NamespacedName) -> bool {
+        self.state.assignment(application).is_some_and(|record| awaits_consent(record))
+            || self.awaits_children(application)
+    }
+
     /// Whether an Application that the hub syncs cannot be healthy yet, since what it makes waits for Rollouts.
     fn awaits_children(&self, application: &NamespacedName) -> bool {
         let record = self.state.assignment(application).filter(|record| record.cluster == app_of_apps::CLUSTER);
@@ -205,8 +220,7 @@ impl Transaction {
     /// What to hold of a member that is still not healthy.
     fn judge_late(&self, gates: &GatesRecord, application: &NamespacedName) -> MemberState {
         let Some(record) = self.state.assignment(application) else { return MemberState::Gone };
-        let is_away = self.state.cluster(&record.cluster).is_some_and(|cluster| cluster.session.is_none());
-        if is_away || self.state.silent(&record.cluster).is_some() {
+        if self.state.is_away(application) {
             // It proves nothing, for or against the change.
             return MemberState::Unreached;
         }

@@ -105,7 +105,7 @@ impl Transaction {
         if proven && is_decided && receipt.applied == released {
             if gates.is_some() && record.last_good != record.released {
                 // Its rules name the way back.
-                self.ruled.insert(record.cluster.clone());
+                self.tell_rules(&receipt.application);
             }
             record.last_good.clone_from(&record.released);
             self.state.replaced.remove_mut(&receipt.application);

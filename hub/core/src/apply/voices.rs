@@ -3,10 +3,12 @@
 use windlass_protocol::{ids::NamespacedName, resource::RolloutMember, time::Millis};
 
 use super::Transaction;
-use crate::state::{AssignmentRecord, GatesRecord, MemberState, RolloutRecord, Stage};
+use crate::state::{AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, Stage};
 
 /// Who is back has so long to say how it is before a soak can end.
 const WORD: Millis = Millis::from_secs(10);
+/// For so long a new leader does not know who can be reached.
+const UNKNOWN: Millis = Millis::from_secs(60);
 
 /// Of the members that have proven a change, fewer can be heard than not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +38,7 @@ impl Transaction {
         let (mut silent, mut members, mut lasts) = (0_usize, 0_usize, Millis(u64::MAX));
         for member in proven {
             members += 1;
-            if self.state.cluster(&member.cluster).is_some_and(|cluster| cluster.session.is_none()) {
+            if self.state.is_unheard(&member.cluster) {
                 silent += 1;
                 let silence = self.state.silent(&member.cluster);
                 lasts = lasts.min(silence.map(|it| self.state.meta.wall.since(it.since)).unwrap_or_default());
@@ -45,7 +47,27 @@ impl Transaction {
         (silent > members - silent).then_some(SilenceAmong { silent, members, lasts })
     }
 
-    /// An agent is back: a soak that is about to end waits for its word.
+    /// Another hub leads, or the group stood still: no deadline ends before the agents have found it.
+    pub(super) fn await_everybody(&mut self, name: &NamespacedName) {
+        let open = self.state.gates(name).into_iter().flat_map(|gates| gates.open.keys().cloned());
+        self.have_patience(name, &open.collect::<Vec<_>>(), |_| UNKNOWN);
+    }
+
+    /// Leaves members that are on their way at least this much time, by the deadline of their step.
+    fn have_patience(&mut self, name: &NamespacedName, members: &[NamespacedName], least: impl Fn(Millis) -> Millis) {
+        let Some((gates, rollout)) = self.state.gates(name).zip(self.state.rollout(name)) else { return };
+        let Some(deadline) = gates.rule(rollout.step).map(|rules| rules.deadline) else { return };
+        let since = self.state.meta.now.plus(least(deadline)).since(deadline);
+        let mut gates = gates.clone();
+        for application in members {
+            if let Some(open) = gates.open.get(application).copied().filter(|open| open.since < since) {
+                gates.open.insert_mut(application.clone(), OpenMember { since, ..open });
+            }
+        }
+        self.put_gates(name, gates);
+    }
+
+    /// An agent is back: a soak that is about to end waits for its word, and the deadline for a release of which it has not heard begins.
     pub(super) fn hear_again(&mut self, cluster: &str) {
         let now = self.state.meta.now;
         let left = |gates: &GatesRecord, soak: Millis| gates.calm_since.plus(soak).since(now);
@@ -64,6 +86,15 @@ impl Transaction {
             }
         }
         waiting.into_iter().for_each(|(name, gates)| self.put_gates(&name, gates));
+        let is_news = |record: &AssignmentRecord| record.receipt.as_ref().is_none_or(|it| it.ordinal != record.ordinal);
+        let new = self.state.assignments_of(cluster).filter(|(_, record)| is_news(record));
+        let new = new.filter_map(|(application, record)| {
+            let name = record.rollout.as_ref()?;
+            self.state.gates(name)?.open.contains_key(application).then(|| (name.clone(), application.clone()))
+        });
+        for (name, application) in new.collect::<Vec<_>>() {
+            self.have_patience(&name, &[application], |deadline| deadline);
+        }
         // Who was left out while it was away counts again, with what it said last.
         let is_left_out = |application: &NamespacedName, record: &AssignmentRecord| {
             let rollout = record.rollout.as_ref().and_then(|name| self.state.rollout(name));

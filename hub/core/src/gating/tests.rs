@@ -106,6 +106,23 @@ fn a_step_whose_labels_no_cluster_has_holds_the_others() {
     assert_eq!(steps(true).collect::<Vec<_>>(), [(String::new(), vec![0])], "this set has none there");
 }
 
+#[test]
+fn a_slip_in_groups_or_their_order_holds_them() {
+    let (eu, us, nothing) = (labels("eu", "prod"), labels("us", "prod"), Labels::new());
+    let members = [changes(&eu, &nothing, true), changes(&us, &nothing, true)];
+    let exists =
+        |selector: &LabelSelector| [&eu, &us].iter().any(|it| selector.matches(|key| it.get(key).map(String::as_str)));
+    for (key, order, held) in [
+        ("regoin", json!([]), "no cluster has the label regoin of its groupBy"),
+        ("region", json!(["uss", "eu"]), "its order names region=uss, which no cluster has, and not us"),
+        ("region", json!(["us", "ap", "eu"]), ""),
+        ("region", json!(["us"]), ""),
+    ] {
+        let policy = Policy::read(&json!({"steps": [{"groupBy": key, "order": order}]})).unwrap();
+        assert_eq!(policy.cohorts(&members, exists)[0].0.blocked_by, held);
+    }
+}
+
 /// The fields that a policy is told of.
 fn fields(spec: &Value) -> Vec<String> {
     Policy::problems(spec).into_iter().map(|problem| problem.path).collect()

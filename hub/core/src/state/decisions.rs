@@ -127,10 +127,13 @@ impl State {
 
     /// Whether nobody hears of the cluster of an Application.
     pub(crate) fn is_away(&self, application: &NamespacedName) -> bool {
-        self.assignment(application).is_some_and(|record| {
-            let has_no_session = self.cluster(&record.cluster).is_some_and(|cluster| cluster.session.is_none());
-            has_no_session || self.silent(&record.cluster).is_some()
-        })
+        let cluster = self.assignment(application).map(|record| record.cluster.as_str());
+        cluster.is_some_and(|cluster| self.is_unheard(cluster) || self.silent(cluster).is_some())
+    }
+
+    /// Whether the agent of a cluster has no session. The hub needs none for what it syncs itself.
+    pub(crate) fn is_unheard(&self, cluster: &str) -> bool {
+        cluster != crate::app_of_apps::CLUSTER && self.cluster(cluster).is_some_and(|cluster| cluster.session.is_none())
     }
 
     /// Whether a member is not where it was when its Rollout began.

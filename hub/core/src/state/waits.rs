@@ -5,13 +5,13 @@ use std::fmt;
 use serde::Serialize;
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
-    message::AssignmentReceipt,
+    message::{AssignmentReceipt, OperationReport},
     resource::{Decision, RolloutMember},
-    status::OperationPhase,
+    status::{CONSENT_AWAITED, HealthStatus, OperationPhase},
     time::Millis,
 };
 
-use super::{GatesRecord, MemberState, Meta, RolloutRecord, Stage, State};
+use super::{AssignmentRecord, GatesRecord, MemberState, Meta, RolloutRecord, Stage, State};
 use crate::gating::{Opening, StepRules};
 
 /// How a complaint about a sync begins.
@@ -111,8 +111,8 @@ impl State {
                 offer(offer(wait, Decision::Skip, "does not wait for it"), Decision::Rollback, "goes back instead")
             }
             Stage::Succeeded => {
-                let left =
-                    rollout.done.iter().filter(|(_, it)| matches!(it, MemberState::Failed | MemberState::Skipped));
+                let is_left = |it| matches!(it, MemberState::Failed | MemberState::Skipped | MemberState::Unreached);
+                let left = rollout.done.iter().filter(|(_, it)| is_left(*it));
                 let left = some(left.map(|(name, _)| name));
                 Wait::new(left.map(|left| format!("went on without a proof from {left}")).unwrap_or_default())
             }
@@ -123,13 +123,26 @@ impl State {
                 let by_hand = rollout.members().filter(|member| self.is_overridden(name, member));
                 let by_hand = some(by_hand.map(|member| &member.application));
                 let by_hand = by_hand.map(|it| format!("; a person has synced it to {it} all the same"));
-                let beside: String = ahead.into_iter().chain(by_hand).collect();
+                let away =
+                    some(rollout.members().filter(|it| self.may_have_change(rollout, it)).map(|it| &it.application));
+                let away =
+                    away.map(|it| format!("; {it} could not be reached, and may run the change until it is back"));
+                let beside: String = ahead.into_iter().chain(by_hand).chain(away).collect();
                 let wait = Wait::new(format!("went back to what ran before: {}{beside}", gates.reason));
                 offer(wait, Decision::Retry, "tries it again")
             }
             Stage::Superseded => Wait::new("a newer change took its place"),
             Stage::Aborted => offer(Wait::new(gates.reason.clone()), Decision::Retry, "begins anew"),
         }
+    }
+
+    /// Whether a member that nobody reaches has not said that it went back.
+    pub(crate) fn may_have_change(&self, rollout: &RolloutRecord, member: &RolloutMember) -> bool {
+        let is_unsure = |record: &AssignmentRecord| {
+            record.receipt.as_ref().is_some_and(|it| it.ordinal != record.ordinal || it.applied == Some(member.digest))
+        };
+        rollout.done.get(&member.application) == Some(MemberState::Unreached)
+            && self.assignment(&member.application).is_some_and(|record| is_unsure(record))
     }
 
     /// Whether a member has the change although its Rollout went back, and no other one has brought it.
@@ -245,14 +258,36 @@ fn opens(opening: &Opening) -> String {
     }
 }
 
-/// What an agent says of a member that is not healthy: of its sync, if that has failed, else of its resources.
+/// What an agent says of a member that has no proof: of its sync, if that has failed or is what holds it, else of its resources.
 pub(crate) fn complaint(receipt: &AssignmentReceipt, released: Option<Digest>) -> String {
     let operation = receipt.operation.as_ref().filter(|_| has_sync_failed(receipt, released));
     if let Some(operation) = operation {
         return format!("{SYNC_FAILED}: {}", operation.message);
     }
+    let is_well = matches!(receipt.health, HealthStatus::Healthy | HealthStatus::Missing);
+    match running(receipt, released).filter(|operation| !operation.message.is_empty()) {
+        Some(operation) if is_well || operation.retries > 0 => {
+            return format!("its sync is not over: {}", operation.message);
+        }
+        None if receipt.health == HealthStatus::Healthy && receipt.applied != released => {
+            let colon = if receipt.message.is_empty() { "" } else { ": " };
+            return format!("its agent has not applied it{colon}{}", receipt.message);
+        }
+        Some(_) | None => {}
+    }
     let health = receipt.health.as_str();
     if receipt.message.is_empty() { health.to_owned() } else { format!("{health}: {}", receipt.message) }
+}
+
+fn running(receipt: &AssignmentReceipt, released: Option<Digest>) -> Option<&OperationReport> {
+    receipt.operation.as_ref().filter(|it| Some(it.bundle) == released && it.phase == OperationPhase::Running)
+}
+
+/// Whether the sync of what was released waits for a person's consent to a deletion.
+pub(crate) fn awaits_consent(record: &AssignmentRecord) -> bool {
+    let released = record.released.as_ref().map(|bundle| bundle.digest);
+    let operation = record.receipt.as_ref().and_then(|receipt| running(receipt, released));
+    operation.is_some_and(|operation| operation.message.starts_with(CONSENT_AWAITED))
 }
 
 /// Whether the sync of what was released has failed for good.

@@ -1,7 +1,7 @@
 //! Secrets in Git.
 
 use serde_json::Value;
-use windlass_protocol::json;
+use windlass_protocol::{json, manifest};
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
@@ -19,13 +19,21 @@ static NEWLINE: Rule = Rule::new(
     Severity::Warning,
     "A generator takes a file as it is. The line break at its end becomes a part of the password, which is then wrong.",
 );
-pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE];
+static SHAPE: Rule = Rule::new(
+    "secrets/shape",
+    Severity::Error,
+    "The values of a Secret stand in a map. Without a blank after the colon, YAML reads key and value as one text, and the sync fails.",
+);
+pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE, &SHAPE];
 
 const HELP: &str =
     "commit it encrypted (SealedSecret, SOPS) or as a reference (ExternalSecret), and change what has been committed";
 
 pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
     for secret in repository.of_kind("", "Secret") {
+        if let Some((field, message)) = manifest::misshapen_values(secret.value) {
+            findings.push(Finding::new(&SHAPE, secret.file, secret.at(&[field]).place(), message));
+        }
         let full = |field: &str| secret.value.get(field).and_then(Value::as_object).is_some_and(|map| !map.is_empty());
         let field = ["stringData", "data"].into_iter().find(|field| full(field));
         // SOPS adds a part with its name to what it encrypts.

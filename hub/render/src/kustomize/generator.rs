@@ -167,8 +167,10 @@ fn load_data(
             add(key, value.into_bytes()).map_err(|problem| problem.in_file(&file).at_line(line))?;
         }
     }
-    for literal in &generator.literals {
-        let (key, value) = literal_pair(literal)?;
+    for (literal, number) in generator.literals.iter().zip(1..) {
+        // It may be the value of a Secret, and whoever sees the Application reads this.
+        let refusal = || format!("invalid literal source: literal {number} of {} is not key=value", generator.name);
+        let (key, value) = literal_pair(literal).ok_or_else(|| Problem::field(refusal()))?;
         add(key, value.into_bytes())?;
     }
     for source in &generator.files {
@@ -200,17 +202,13 @@ fn env_lines(file: &str, content: &[u8]) -> Result<Vec<NumberedPair>, Problem> {
     Ok(pairs)
 }
 
-fn literal_pair(literal: &str) -> Result<(String, String), Problem> {
-    let refuse = || Problem::field(format!("invalid literal source {literal}, expected key=value"));
-    let (key, value) = literal.split_once('=').ok_or_else(refuse)?;
-    if key.is_empty() {
-        return Err(refuse());
-    }
+fn literal_pair(literal: &str) -> Option<(String, String)> {
+    let (key, value) = literal.split_once('=').filter(|(key, _)| !key.is_empty())?;
     let unquoted = ['"', '\''].iter().find_map(|quote| {
         let inner = value.strip_prefix(*quote)?;
         inner.strip_suffix(*quote)
     });
-    Ok((key.to_owned(), unquoted.unwrap_or(value).to_owned()))
+    Some((key.to_owned(), unquoted.unwrap_or(value).to_owned()))
 }
 
 fn file_pair(source: &str) -> Result<(&str, &str), Problem> {
