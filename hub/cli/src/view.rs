@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use serde_json::Value;
+use windlass_hub_core::access::without_password;
 use windlass_protocol::{application::project_or_default, json, sources, time::Millis};
 
 pub(crate) use self::result::operation_rows;
@@ -96,7 +97,7 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
     let empty = Value::Null;
     let spec = app.get("spec").unwrap_or(&empty);
     let source = |field: &str| {
-        let texts = sources(spec).into_iter().map(|source| json::text(source, &[field]));
+        let texts = sources(spec).into_iter().map(|source| without_password(json::text(source, &[field])));
         texts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(",")
     };
     let path = source("path");
@@ -177,7 +178,7 @@ pub(crate) fn source_lines(output: &mut Output, spec: &Value) -> Result<()> {
         ] {
             let value = json::text(source, path);
             if !value.is_empty() || matches!(key, "- Repo" | "  Target") {
-                output.field(key, value)?;
+                output.field(key, &without_password(value))?;
             }
         }
         let values: Vec<&str> = items(source, &["helm", "valueFiles"]).filter_map(Value::as_str).collect();

@@ -21,6 +21,7 @@ mod sieve;
 mod tests;
 mod writes;
 
+pub(crate) use self::objects::{PROJECTS_LABEL, projects_label};
 pub use self::{
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},

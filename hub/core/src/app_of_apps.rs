@@ -117,7 +117,7 @@ pub enum NotAllowed {
     },
     /// A setting of the hub, or somebody else's.
     #[error(
-        "{object} {why}: whoever may change AppProject '{project}' can allow it by listing '{name}' in its annotation {HUB_OBJECTS}",
+        "{object} {why}: an administrator can allow it by listing '{name}' in the annotation {HUB_OBJECTS} of AppProject '{project}'",
         name = object.name.name
     )]
     Setting {

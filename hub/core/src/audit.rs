@@ -1,7 +1,7 @@
 //! What the audit says of a request. It names the fields that changed, and their values only where those are never secret.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_protocol::{
     audit::Decision,
     ids::NamespacedName,
@@ -14,7 +14,7 @@ use crate::{
     Command, Envelope, ObjectKey, State,
     access::{POLICY_CONFIG_MAP, applications::is_rollback},
     changes::{self, FieldChange},
-    command::Write,
+    command::{Part, Write},
 };
 
 /// Key of `argocd-cm`: how many records are kept.
@@ -157,50 +157,52 @@ pub(crate) fn deeds(state: &State, envelope: &Envelope) -> Vec<Deed> {
 fn written(state: &State, write: &Write) -> Option<(&'static str, String, String)> {
     let key = write.key();
     let read = |body: &str| serde_json::from_str::<Value>(body).unwrap_or_default();
-    let (verb, detail) =
-        match write {
-            Write::Create { body, .. } if key.name.name == POLICY_CONFIG_MAP => {
-                let new = read(body);
-                let data = new.get("data").and_then(Value::as_object).into_iter().flatten();
-                (
-                    "create",
-                    listed(data.map(|(field, new)| {
-                        told(key, &FieldChange { path: vec!["data", field], old: &Value::Null, new })
-                    })),
-                )
+    let (verb, detail) = match write {
+        Write::Create { body, .. } if gives_rights(key) => {
+            let (nothing, new) = (json!({"spec": {}}), read(body));
+            let changes = changes::of_write(Part::Main, &nothing, &new);
+            let is_shown =
+                |change: &&FieldChange<'_>| matches!(change.path.as_slice(), ["data" | "spec", ..] | [_, "labels", ..]);
+            ("create", listed(changes.iter().filter(is_shown).map(|change| told(key, change))))
+        }
+        Write::Create { body, .. } if key.kind == Kind::Application => {
+            let new = read(body);
+            let said = |field| Some(format!("spec.{field}: {}", json::at(&new, &["spec", field])?));
+            ("create", listed(["project", "destination"].into_iter().filter_map(said)))
+        }
+        Write::Create { body, .. } if body.contains(TOKEN_IDS_ANNOTATION) => ("create", tokens(&read(body))),
+        Write::Create { .. } => ("create", String::new()),
+        Write::Delete { .. } => ("delete", String::new()),
+        Write::Replace { part, body, sealed, .. } => {
+            let (old, new) = (state.object(key)?.value(), read(body));
+            let changes = changes::of_write(*part, &old, &new);
+            if changes.is_empty() && sealed.is_none() {
+                return None;
             }
-            Write::Create { body, .. } if key.kind == Kind::Application => {
-                let new = read(body);
-                let said = |field| Some(format!("spec.{field}: {}", json::at(&new, &["spec", field])?));
-                ("create", listed(["project", "destination"].into_iter().filter_map(said)))
-            }
-            Write::Create { body, .. } if body.contains(TOKEN_IDS_ANNOTATION) => ("create", tokens(&read(body))),
-            Write::Create { .. } => ("create", String::new()),
-            Write::Delete { .. } => ("delete", String::new()),
-            Write::Replace { part, body, sealed, .. } => {
-                let (old, new) = (state.object(key)?.value(), read(body));
-                let changes = changes::of_write(*part, &old, &new);
-                if changes.is_empty() && sealed.is_none() {
-                    return None;
-                }
-                let is_sync = changes.iter().any(|change| change.path == ["operation"] && change.new.is_object());
-                let shown = changes
-                    .iter()
-                    .filter(|change| change.path.last() != Some(&"kubectl.kubernetes.io/last-applied-configuration"));
-                let holder =
-                    manifest::annotation(&new, TOKEN_HOLDER_ANNOTATION).map(|holder| format!("tokens of {holder}"));
-                let fields = holder.into_iter().chain(shown.map(|change| told(key, change)));
-                let fields = fields.chain(sealed.as_ref().map(|_| "data".to_owned()));
-                let verb = match new.pointer("/operation/sync").filter(|_| is_sync) {
-                    Some(sync) if is_rollback(&old, sync) => "rollback",
-                    Some(_) => "sync",
-                    None => "update",
-                };
-                let target = json::text(&old, &["status", "sync", "revision"]);
-                (verb, listed(fields.chain((is_sync && !target.is_empty()).then(|| format!("Git was at {target}")))))
-            }
-        };
+            let is_sync = changes.iter().any(|change| change.path == ["operation"] && change.new.is_object());
+            let shown = changes
+                .iter()
+                .filter(|change| change.path.last() != Some(&"kubectl.kubernetes.io/last-applied-configuration"));
+            let holder =
+                manifest::annotation(&new, TOKEN_HOLDER_ANNOTATION).map(|holder| format!("tokens of {holder}"));
+            let fields = holder.into_iter().chain(shown.map(|change| told(key, change)));
+            let fields = fields.chain(sealed.as_ref().map(|_| "data".to_owned()));
+            let verb = match new.pointer("/operation/sync").filter(|_| is_sync) {
+                Some(sync) if is_rollback(&old, sync) => "rollback",
+                Some(_) => "sync",
+                None => "update",
+            };
+            let target = json::text(&old, &["status", "sync", "revision"]);
+            (verb, listed(fields.chain((is_sync && !target.is_empty()).then(|| format!("Git was at {target}")))))
+        }
+    };
     Some((verb, key.to_string(), detail))
+}
+
+/// Whether an object says who may do what, or where.
+fn gives_rights(key: &ObjectKey) -> bool {
+    matches!(key.kind, Kind::AppProject | Kind::Cluster)
+        || key.kind == Kind::ConfigMap && [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].contains(&key.name.name.as_str())
 }
 
 /// Whose tokens a Secret holds, and which.
@@ -216,10 +218,17 @@ fn told(key: &ObjectKey, FieldChange { path, old, new }: &FieldChange<'_>) -> St
         (Kind::Secret, ["metadata", "annotations", TOKEN_IDS_ANNOTATION]) => format!("{field}: {old} -> {new}"),
         (Kind::Secret, _) => field,
         (Kind::ConfigMap, ["data", _]) if key.name.name == POLICY_CONFIG_MAP => format!("{field}: {}", lines(old, new)),
+        (Kind::ConfigMap, ["data", name]) if key.name.name == SETTINGS_CONFIG_MAP && is_of_account(name) => {
+            format!("{field}: {old} -> {new}")
+        }
         (Kind::AppProject, ["spec", "roles" | "sourceNamespaces"]) => format!("{field}: {}", lines(old, new)),
         (_, ["operation"]) if new.is_object() => {
             let said = |name: &str| json::at(new, &["sync", name]).map(|value| format!(" {name}={value}"));
-            field + &["revision", "revisions", "prune", "dryRun"].into_iter().filter_map(said).collect::<String>()
+            field
+                + &["revision", "revisions", "prune", "dryRun", "syncOptions", "syncStrategy", "resources"]
+                    .into_iter()
+                    .filter_map(said)
+                    .collect::<String>()
         }
         (_, ["metadata", "annotations", name]) if name.starts_with("windlass.io/") => {
             format!("{field}: {old} -> {new}")
@@ -233,6 +242,14 @@ fn told(key: &ObjectKey, FieldChange { path, old, new }: &FieldChange<'_>) -> St
         ) => format!("{field}: {old} -> {new}"),
         _ => field,
     }
+}
+
+/// Whether a key of `argocd-cm` gives an account its capabilities, or enables it. A password may have strayed into another one.
+fn is_of_account(key: &str) -> bool {
+    matches!(
+        key.split('.').collect::<Vec<_>>().as_slice(),
+        ["accounts", _] | ["accounts", .., "enabled"] | ["admin", "enabled"]
+    )
 }
 
 /// The lines of all texts inside that came and went.

@@ -75,6 +75,8 @@ pub enum Feature {
     MovesBetweenSets,
     /// Join tokens that nobody has used end when their cluster moves to another project.
     MovedClusters,
+    /// A Rollout says in a label which projects it is about.
+    RolloutProjects,
 }
 
 impl Feature {
@@ -118,7 +120,8 @@ impl Feature {
             | Self::UnreadableBudgets
             | Self::TimedEpochs
             | Self::MovesBetweenSets
-            | Self::MovedClusters => 6,
+            | Self::MovedClusters
+            | Self::RolloutProjects => 6,
         }
     }
 }

@@ -101,14 +101,20 @@ pub fn check_application(
     }
     for source in spec.all_sources() {
         if !source.repo_url.is_empty() && !is_source_permitted(&project.source_repos, &source.repo_url) {
-            let message = format!("application repo {} is not permitted in project '{project_name}'", source.repo_url);
+            let message = format!(
+                "application repo {} is not permitted in project '{project_name}'",
+                crate::access::without_password(&source.repo_url)
+            );
             denials.push(Denial::new(Rule::SourceRepo, message));
         }
     }
     let namespace = &spec.destination.namespace;
     let is_named = !destination.server.is_empty() || !destination.name.is_empty();
     if is_named && !is_destination_permitted(project_name, project, destination, namespace) {
-        let server = if destination.server.is_empty() { &destination.name } else { &destination.server };
+        // Where the cluster of another tenant is, is not for this one to know.
+        let is_others = !destination.project.is_empty() && !is_project_scoped(project_name, destination);
+        let is_by_name = destination.server.is_empty() || is_others && spec.destination.server.is_empty();
+        let server = if is_by_name { &destination.name } else { &destination.server };
         let message = format!(
             "application destination server '{server}' and namespace '{namespace}' do not match any of the allowed destinations in project \
              '{project_name}'"

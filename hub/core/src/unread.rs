@@ -71,7 +71,7 @@ fn settings(object: &Value) -> impl Iterator<Item = String> {
     let keys = object.get("data").and_then(Value::as_object).into_iter().flat_map(|data| data.keys());
     keys.filter_map(|key| match key.split('.').collect::<Vec<_>>().as_slice() {
         ["globalProjects"] => Some(format!("{key}: no project inherits anything: write the rules into each project")),
-        ["accounts", _] | ["accounts", _, "enabled"] | ["admin", "enabled"] => None,
+        ["accounts", _] | ["accounts", _, .., "enabled"] | ["admin", "enabled"] => None,
         ["accounts" | "admin", ..] => {
             Some(format!("{key}: is not read: there are accounts.NAME, accounts.NAME.enabled and admin.enabled"))
         }

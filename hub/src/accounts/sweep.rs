@@ -1,19 +1,20 @@
 //! The leader deletes sessions that are over, and the tokens of accounts and roles that are gone.
 //!
-//! Neither counts any more before that: this frees the room, and keeps a later role of the same name from inheriting tokens.
+//! Neither counts any more before that: this frees the room, and keeps a later role of the same name from inheriting tokens, and a password that is put back from reviving its sessions.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
-use windlass_hub_core::State;
+use windlass_hub_core::{ObjectKey, State};
 use windlass_protocol::{
     ids::StateRevision,
-    resource::{CONTROL_NAMESPACE, Kind},
+    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
 };
 
 use super::{
-    ACCOUNTS_SECRET, sessions,
-    settings::Settings,
+    ACCOUNTS_SECRET,
+    sessions::{self, Basis, Session},
+    settings::{SETTINGS_SECRET, Settings},
     tokens::{SECRET_PREFIX, Tokens},
     vault::{Vault, VaultError, secret_key, unchanged},
 };
@@ -24,7 +25,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until `shutdown`.
 pub(crate) async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: CancellationToken) {
-    let (vault, mut swept) = (Vault { replica, sealer }, Vec::new());
+    let (vault, mut swept) = (Vault { replica, sealer }, Swept::default());
     let passes = async {
         loop {
             tokio::time::sleep(PERIOD).await;
@@ -38,11 +39,18 @@ pub(crate) async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: Cance
     shutdown.run_until_cancelled(passes).await;
 }
 
-async fn pass(vault: &Vault, swept: &mut Vec<StateRevision>) -> Result<(), VaultError> {
+/// Revisions of what the last pass has seen.
+#[derive(Default)]
+struct Swept {
+    holders: Vec<StateRevision>,
+    passwords: [Option<StateRevision>; 2],
+}
+
+async fn pass(vault: &Vault, swept: &mut Swept) -> Result<(), VaultError> {
     let (state, now) = (vault.replica.state(), vault.now());
     let mut ended = Vec::new();
     let revisions = holders(&state);
-    if revisions != *swept {
+    if revisions != swept.holders {
         let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
         for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
             if key.name.name.starts_with(SECRET_PREFIX)
@@ -53,11 +61,23 @@ async fn pass(vault: &Vault, swept: &mut Vec<StateRevision>) -> Result<(), Vault
             }
         }
     }
+    let passwords =
+        [secret_key(SETTINGS_SECRET), ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP)];
+    let passwords = passwords.map(|key| state.object(&key).map(|record| record.revision));
+    if passwords != swept.passwords {
+        let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
+        let has_lost_password = |session: Session| {
+            matches!(session.basis, Basis::Password { .. }) && session.identity(vault, &state, &settings).is_none()
+        };
+        let all = sessions::all(&state).map(|(_, key, _)| key);
+        let lost = all.filter(|key| vault.get(&state, &key.name.name).is_some_and(has_lost_password));
+        ended.extend(lost.map(|key| (key.clone(), Vec::new())));
+    }
     ended.extend(sessions::all(&state).filter(|(end, ..)| *end <= now).map(|(_, key, _)| (key.clone(), Vec::new())));
     for (key, preconditions) in ended {
         vault.remove(key, preconditions).await?;
     }
-    *swept = revisions;
+    *swept = Swept { holders: revisions, passwords };
     Ok(())
 }
 

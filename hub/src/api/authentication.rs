@@ -108,9 +108,16 @@ impl ApiServer {
         identity.ok_or_else(|| self.authenticator.failed(address))
     }
 
-    /// Fails without the group's key, where a right credential would be called wrong.
+    /// Fails without the group's key or state, where a right credential would be called wrong.
     fn vault(&self) -> Result<&Vault, ApiError> {
         self.context.sealer.key_id()?;
+        if self.context.replica.state().meta().cluster_id.is_empty() {
+            return Err(ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "ServiceUnavailable",
+                "this hub is joining its group",
+            ));
+        }
         Ok(&self.authenticator.vault)
     }
 

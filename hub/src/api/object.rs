@@ -211,8 +211,7 @@ pub(super) fn mask_secret(value: &mut Value) {
             map.values_mut().for_each(|value| *value = json!(MASK));
         }
     }
-    // kubectl's last-applied annotation holds the whole Secret.
-    json::remove(value, &["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"]);
+    windlass_protocol::manifest::drop_stray_values(value);
 }
 
 /// The same for a Secret of the hub, but for what says which repository or cluster it is.
@@ -267,6 +266,13 @@ mod tests {
 
     #[test]
     fn secrets_are_masked() {
+        for (field, values) in
+            [("stringData", json!("a:hunter2")), ("data", json!(["hunter2"])), ("stringdata", json!({"a": "hunter2"}))]
+        {
+            let mut secret = json!({"apiVersion": "v1", "kind": "Secret", field: values});
+            mask_secret(&mut secret);
+            assert_eq!(secret[field], MASK);
+        }
         let last = "kubectl.kubernetes.io/last-applied-configuration";
         let mut secret = json!({
             "apiVersion": "v1", "kind": "Secret", "data": {"a": "eA=="}, "metadata": {"annotations": {last: "x"}},

@@ -41,7 +41,8 @@ pub(super) struct Recorder {
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: VecDeque<Deed>,
+    /// Each with the time at which it happened.
+    waiting: VecDeque<(Instant, Deed)>,
     lost: u64,
     /// By subject: since when refusals are counted, and how many there were.
     refusals: BTreeMap<String, (Instant, u64)>,
@@ -78,7 +79,7 @@ impl Recorder {
     async fn write(&self) {
         let Ok(_alone) = tokio::time::timeout(PATIENCE, self.writing.lock()).await else { return };
         for _ in 0..WAITING_MAX / BATCH {
-            let deeds: Vec<Deed> = self.queue().waiting.iter().take(BATCH).cloned().collect();
+            let deeds: Vec<Deed> = self.queue().waiting.iter().take(BATCH).map(dated).collect();
             let count = deeds.len();
             if count == 0 {
                 return;
@@ -96,6 +97,16 @@ impl Recorder {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A record has the time at which it is written: one that had to wait says for how long.
+fn dated((at, deed): &(Instant, Deed)) -> Deed {
+    let waited = at.elapsed();
+    if waited <= PATIENCE {
+        return deed.clone();
+    }
+    let detail = format!("({} s before this record) {}", waited.as_secs(), deed.detail);
+    Deed { detail: detail.trim_end().to_owned(), ..deed.clone() }
 }
 
 /// Runs while anything waits or is counted.
@@ -125,7 +136,7 @@ impl Queue {
         let Deed { subject, address, verb, object, verdict, detail } = &deed;
         tracing::info!(subject, address, verb, object, ?verdict, detail, "audit");
         if self.waiting.len() < WAITING_MAX {
-            self.waiting.push_back(deed);
+            self.waiting.push_back((now, deed));
         } else {
             self.lost += 1;
         }
@@ -133,13 +144,18 @@ impl Queue {
 
     /// Makes records of what was only counted; says whether anything is left to do.
     fn sum_up(&mut self, now: Instant) -> bool {
-        let sum = |subject: &str, verdict, detail| Deed {
-            subject: subject.to_owned(),
-            address: String::new(),
-            verb: "more".to_owned(),
-            object: String::new(),
-            verdict,
-            detail,
+        let sum = |subject: &str, verdict, detail| {
+            (
+                now,
+                Deed {
+                    subject: subject.to_owned(),
+                    address: String::new(),
+                    verb: "more".to_owned(),
+                    object: String::new(),
+                    verdict,
+                    detail,
+                },
+            )
         };
         if self.waiting.is_empty() {
             for (subject, (_, count)) in
@@ -185,7 +201,7 @@ mod tests {
         assert_eq!(queue.waiting.drain(..).count(), 121);
         assert!(queue.sum_up(start + RATION_TIME));
         let sums: Vec<String> =
-            queue.waiting.drain(..).map(|deed| format!("{}: {}", deed.subject, deed.detail)).collect();
+            queue.waiting.drain(..).map(|(_, deed)| format!("{}: {}", deed.subject, deed.detail)).collect();
         assert_eq!(sums, [": 480 more refusals", "ann: 400 more refusals"]);
         assert!(!queue.sum_up(start + RATION_TIME));
     }

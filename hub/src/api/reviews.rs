@@ -6,7 +6,10 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_hub_core::access::{Guarded, Identity, Permission, Resource, Rights, Verb};
+use windlass_hub_core::{
+    ObjectKey,
+    access::{Guarded, Identity, Permission, Resource, Rights, Verb},
+};
 use windlass_protocol::{
     ids::NamespacedName,
     json,
@@ -122,7 +125,15 @@ impl Reviewed<'_> {
         if let Some(action) = OPERATIONS.into_iter().find(|known| *known == verb) {
             let named = NamespacedName::new(namespace, name);
             let somewhere = Permission::Somewhere(Resource::Applications, action, place.map(str::to_owned));
-            return match info.kind {
+            let seen = if name.is_empty() {
+                self.objects.on_some(Verb::Get, info.kind, place)
+            } else {
+                self.objects.on_name(Verb::Get, &ObjectKey { kind: info.kind, name: named.clone() })
+            };
+            let own = match info.kind {
+                Kind::Application if action == "rollback" => {
+                    Some(self.objects.on_going_back(Some(&named).filter(|_| !name.is_empty()), place))
+                }
                 Kind::Application | Kind::Rollout if name.is_empty() => Some(somewhere),
                 Kind::Application if action == "sync" => Some(somewhere.and(self.objects.on_sync(&named))),
                 Kind::Application => {
@@ -131,6 +142,7 @@ impl Reviewed<'_> {
                 Kind::Rollout => Some(self.objects.on_rollout(action, &named)),
                 _ => None,
             };
+            return own.map(|own| own.and(seen));
         }
         if name.is_empty() && part == "logs" {
             let logs = Permission::Somewhere(Resource::Logs, "get", place.map(str::to_owned));

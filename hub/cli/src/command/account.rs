@@ -13,6 +13,7 @@ use base64::{
 use clap::{Args, Subcommand};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
+use windlass_hub_core::audit::TOKEN_IDS_ANNOTATION;
 use windlass_protocol::{
     ids::Digest,
     json, percent,
@@ -206,7 +207,12 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
     }
     let token = new_token()?;
     let kept = STANDARD.encode(Digest::of(token.as_bytes()).to_string());
-    client.patch(&address(), &json!({"data": {name.as_str(): kept}})).await?;
+    keep(client, &name, Some(&kept)).await?;
+    if account.is_none() {
+        output.say(format!(
+            "account '{name}' is new: its token never expires, and a password that argocd-secret has for this name signs it in"
+        ));
+    }
     if name == own {
         output.say("this is the account of your context: write the new token into it with `windlass relogin`");
     }
@@ -233,8 +239,15 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         output.say("the token is kept");
         return Ok(());
     }
-    client.patch(&address(), &json!({"data": {name.as_str(): null}})).await?;
+    keep(client, &name, None).await?;
     output.line(format!("token of account '{name}' deleted"))
+}
+
+/// Sets or removes the hash of a primary token. The audit shows no data of Secrets, so an annotation says whose it is.
+async fn keep(client: &Client, account: &str, hash: Option<&str>) -> Result<Value, ApiError> {
+    let what = hash.map_or_else(|| "deleted".to_owned(), |hash| format!("is {}", Digest::of(hash.as_bytes()).short()));
+    let annotations = json!({TOKEN_IDS_ANNOTATION: format!("primary token of {account} {what}")});
+    client.patch(&address(), &json!({"metadata": {"annotations": annotations}, "data": {account: hash}})).await
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Value>> {

@@ -151,7 +151,10 @@ async fn list_sets(client: &Client, options: List, output: &mut Output) -> Resul
 fn row(set: &Value) -> Vec<String> {
     let spec = template(set);
     let source = |field: &str| {
-        let texts: Vec<&str> = view::sources(spec).into_iter().map(|source| json::text(source, &[field])).collect();
+        let texts: Vec<String> = view::sources(spec)
+            .into_iter()
+            .map(|source| windlass_hub_core::access::without_password(json::text(source, &[field])))
+            .collect();
         texts.join(",")
     };
     vec![

@@ -112,7 +112,7 @@ async fn find(client: &Client, named: &str) -> Result<Option<Value>, ApiError> {
         return Ok(Some(rollout));
     }
     let own = of_name(client, &namespace, &name).await?.into_iter();
-    Ok(own.max_by_key(|rollout| (!is_over(rollout), age(rollout))))
+    Ok(own.max_by_key(rank))
 }
 
 /// Fails where there is none; with the reason, where something waits for its first one.
@@ -133,12 +133,23 @@ async fn find_or_fail(client: &Client, named: &str) -> Result<Value> {
 
 /// The ApplicationSet of a name with its Applications, or the Application, or the AppProject with those that people write into it.
 async fn owned(client: &Client, namespace: &str, name: &str) -> Result<(Option<Value>, Vec<Value>), ApiError> {
-    let Some(set) = client.find(&path(Kind::ApplicationSet, Some(namespace), Some(name))).await? else {
+    let set = client.find(&path(Kind::ApplicationSet, Some(namespace), Some(name))).await;
+    if matches!(set, Err(ApiError::Forbidden { .. })) {
+        // Who sees only Applications knows a set by what it owns.
+        let is_it = |object: &Value, field: &[&str]| json::text(object, field) == name;
+        let mut all = client.list(Kind::Application, Some(namespace), &Query::default()).await?;
+        all.retain(|app| {
+            is_it(app, &["metadata", "name"])
+                || view::items(app, &["metadata", "ownerReferences"]).any(|it| is_it(it, &["name"]))
+        });
+        return Ok((None, all));
+    }
+    let Some(set) = set? else {
         let application = client.find(&path(Kind::Application, Some(namespace), Some(name))).await?;
         if application.is_some() || namespace != CONTROL_NAMESPACE {
             return Ok((None, application.into_iter().collect()));
         }
-        let Some(project) = client.find(&path(Kind::AppProject, Some(namespace), Some(name))).await? else {
+        let Some(project) = or_nothing(client.find(&path(Kind::AppProject, Some(namespace), Some(name))).await)? else {
             return Ok((None, Vec::new()));
         };
         let mut all = client.list(Kind::Application, Some(namespace), &Query::default()).await?;
@@ -154,6 +165,11 @@ async fn owned(client: &Client, namespace: &str, name: &str) -> Result<(Option<V
     let mut all = client.list(Kind::Application, Some(namespace), &Query::default()).await?;
     all.retain(is_own);
     Ok((Some(set), all))
+}
+
+/// Does without what the caller may not see: a Rollout is for all who get its Applications.
+fn or_nothing<T: Default>(answer: Result<T, ApiError>) -> Result<T, ApiError> {
+    if matches!(answer, Err(ApiError::Forbidden { .. })) { Ok(T::default()) } else { answer }
 }
 
 /// The Rollouts of an ApplicationSet, an Application or an AppProject.
@@ -208,7 +224,7 @@ fn releases(rollout: &Value, application: &Value) -> bool {
 pub(crate) async fn newest_of(client: &Client, namespace: &str, name: &str) -> Result<Option<String>, ApiError> {
     let is_its = |rollout: &Value| json::text(rollout, &["spec", "ownerKind"]) == Kind::ApplicationSet.info().name;
     let own = of_owner(client, namespace, name).await?.into_iter().filter(is_its);
-    let Some(rollout) = own.max_by_key(|rollout| (!is_over(rollout), age(rollout))) else {
+    let Some(rollout) = own.max_by_key(rank) else {
         let (_, applications) = owned(client, namespace, name).await?;
         let waiting = explain::waiting(&applications, &[conditions::ROLLOUT_PENDING]);
         return Ok(waiting.first().map(|(application, why)| format!("none yet: {application}: {why}")));
@@ -216,6 +232,11 @@ pub(crate) async fn newest_of(client: &Client, namespace: &str, name: &str) -> R
     let (phase, message) = (json::text(&rollout, &["status", "phase"]), json::text(&rollout, &["status", "message"]));
     let message = if message.is_empty() { String::new() } else { format!(": {message}") };
     Ok(Some(format!("{} is {phase}{message}", view::qualified(&rollout))))
+}
+
+/// Which one is meant by its owner's name: the newest that still has steps to go, else the newest. One without a policy may never end.
+fn rank(rollout: &Value) -> (bool, (String, u64)) {
+    (!is_over(rollout) && json::at(rollout, &["status", "stepName"]).is_some(), age(rollout))
 }
 
 /// Which one is newer: of two that began in the same second, the one that was changed last.

@@ -198,7 +198,7 @@ async fn watching_ends_when_a_newer_commit_waits_for_an_approval() {
             }
             let mut waiting = explanation("Paused");
             json::set(&mut waiting, &["status", "rollout", "until"], json!(until));
-            hub.put(&format!("{ROLLOUTS}/r3"), rollout("r3", &json!({"phase": "Paused"})));
+            hub.put(&format!("{ROLLOUTS}/r3"), rollout("r3", &json!({"phase": "Paused", "stepName": "fleet"})));
             hub.put(&format!("{ROLLOUTS}/r3/explanation"), waiting);
             hub.put(&format!("{ROLLOUTS}/r2/explanation"), explanation("Succeeded"));
         };

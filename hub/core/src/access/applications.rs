@@ -37,6 +37,17 @@ impl Guarded<'_> {
         self.on_operation(&key, &old, &new)
     }
 
+    /// For going back to an entry of its history; without a name, of some Application.
+    #[must_use]
+    pub fn on_going_back(&self, application: Option<&NamespacedName>, namespace: Option<&str>) -> Permission {
+        let some = |action| Permission::Somewhere(Resource::Applications, action, namespace.map(str::to_owned));
+        match application.and_then(|name| Some((name, self.state.object(&ObjectKey::application(name))?))) {
+            Some((name, record)) => self.policy.on_rollback(&qualified(record.project(), name)),
+            None if self.policy.switches.rollback_is_apart => some("rollback"),
+            None => some("rollback").or(some("sync")),
+        }
+    }
+
     /// For anything that the agent of an Application is asked.
     #[must_use]
     pub fn on_its_cluster(&self, application: &NamespacedName) -> Permission {
@@ -116,7 +127,8 @@ fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
         .filter(|value| !value.is_null() && **value != "" && value.as_array().is_none_or(|list| !list.is_empty()))
 }
 
-/// Whether it deploys exactly what the history says was deployed before.
+/// Whether it deploys exactly what the history says was deployed before, and in no other way than the Application does: with force,
+/// or options of its own, it could delete anything.
 pub(crate) fn is_rollback(application: &Value, sync: &Value) -> bool {
     let is_it = |entry: &Value| {
         ["revision", "revisions"].into_iter().all(|field| given(sync, field) == given(entry, field))
@@ -125,7 +137,17 @@ pub(crate) fn is_rollback(application: &Value, sync: &Value) -> bool {
                 .all(|field| given(sync, field).is_none_or(|asked| Some(asked) == entry.get(field)))
     };
     let is_whole = given(sync, "source").or_else(|| given(sync, "sources")).is_some();
-    (is_whole || names_revision(application, sync)) && items(application.pointer("/status/history")).any(is_it)
+    let is_own = |option: &Value| items(application.pointer("/spec/syncPolicy/syncOptions")).any(|own| own == option);
+    let is_plain = !is_forced(sync) && given(sync, "resources").is_none() && items(sync.get("syncOptions")).all(is_own);
+    is_plain
+        && (is_whole || names_revision(application, sync))
+        && items(application.pointer("/status/history")).any(is_it)
+}
+
+fn is_forced(sync: &Value) -> bool {
+    ["apply", "hook"]
+        .into_iter()
+        .any(|way| json::at(sync, &["syncStrategy", way, "force"]).is_some_and(|it| *it != false))
 }
 
 /// Whether it names a revision that is neither the target nor the commit that the target is at.

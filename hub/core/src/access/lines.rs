@@ -52,7 +52,9 @@ impl Lines {
             return Some(format!("{problem}: the line allows nothing"));
         }
         let quoted = bare.split('"').skip(1).take(1);
-        let meant = words().take(2).chain(bare.split(',').take(2).map(str::trim)).chain(quoted);
+        // Lines may have run together.
+        let later = words().zip(words().skip(1)).filter(|(word, _)| *word == "p").map(|(_, subject)| subject);
+        let meant = words().take(2).chain(bare.split(',').take(2).map(str::trim)).chain(quoted).chain(later);
         for subject in role.map_or_else(|| meant.collect(), |role| vec![role]) {
             let (action, object) = (Pattern::anything(), Pattern::anything());
             self.add(subject, Rule { resources: Resource::ALL.to_vec(), action, object, effect: Effect::Deny });
@@ -68,10 +70,18 @@ impl Lines {
         self.roles.entry(member.to_owned()).or_default().push(role.to_owned());
     }
 
-    /// Roles that somebody is given, and that no line says anything of.
-    pub(super) fn empty_roles(&self) -> BTreeSet<&String> {
-        let given = self.roles.values().flatten().filter(|role| role.starts_with("role:"));
-        given.filter(|role| !self.rules.contains_key(*role) && !self.roles.contains_key(*role)).collect()
+    /// What looks like a slip in the name of a role: one is given and no line says anything of it, or it only denies and nobody has it.
+    pub(super) fn idle_roles(&self, default: &String) -> Vec<String> {
+        let is_role = |name: &&String| name.starts_with("role:");
+        let given: BTreeSet<&String> = self.roles.values().flatten().chain([default]).filter(is_role).collect();
+        let empty = given.iter().filter(|role| !self.rules.contains_key(**role) && !self.roles.contains_key(**role));
+        let denies = |rule: &Arc<Rule>| rule.effect == Effect::Deny;
+        let unused = self
+            .rules
+            .iter()
+            .filter(|(role, rules)| is_role(role) && !given.contains(role) && rules.iter().all(denies));
+        let empty = empty.map(|role| format!("{role} is given to somebody, and no line says what it may do"));
+        empty.chain(unused.map(|(role, _)| format!("{role} only denies, and nobody has it"))).collect()
     }
 
     /// `Ok` may tell why a line that was taken has no effect.
@@ -133,6 +143,8 @@ impl Rule {
             format!("{resource} have no action {action:?}")
         } else if is_word(object) && self.resources.iter().all(|resource| resource.is_always_in_project()) {
             format!("the object {object:?} is not PROJECT/NAME")
+        } else if object.contains(['\'', '‘', '’', '“', '”']) {
+            format!("the quotation marks are a part of the object {object}")
         } else {
             return None;
         };

@@ -1,9 +1,11 @@
 //! What each kind of the hub's API is in the words of policies.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use windlass_protocol::{
     application,
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
     json, manifest,
     resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL, own_server},
 };
@@ -61,9 +63,10 @@ impl Guarded<'_> {
         }
         if key.kind == Kind::Rollout && self.state.rollout(&key.name).is_some() {
             let mut members = self.members(&key.name).peekable();
-            if members.peek().is_some() {
-                return members.all(|(project, name)| rights.show_application(project, name));
+            if members.peek().is_some() && !members.all(|(project, name)| rights.show_application(project, name)) {
+                return false;
             }
+            return rights.have(&self.on_rollout("get", &key.name));
         }
         rights.have(&self.on_record(Verb::Get, key, record))
     }
@@ -142,7 +145,9 @@ impl Guarded<'_> {
     /// An action on every Application of a Rollout.
     #[must_use]
     pub fn on_rollout(&self, action: &'static str, name: &NamespacedName) -> Permission {
-        on_members(action, self.members(name))
+        let record = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
+        let label = record.and_then(|record| record.labels.get(PROJECTS_LABEL));
+        on_members(action, label.map(String::as_str), self.members(name))
     }
 
     /// Who may add a cluster may let its first agent in; a later token takes the cluster over.
@@ -205,7 +210,8 @@ impl Guarded<'_> {
                 let names =
                     members.filter_map(|member| serde_json::from_value(member.get("application")?.clone()).ok());
                 let names: Vec<NamespacedName> = names.collect();
-                on_members("get", self.members(&key.name).chain(names.iter().filter_map(|name| self.member(name))))
+                let members = self.members(&key.name).chain(names.iter().filter_map(|name| self.member(name)));
+                on_members("get", manifest::label(object, PROJECTS_LABEL), members)
             }
             (Kind::RolloutPolicy, _) => self.on_policies(verb, Some(namespace)),
             (Kind::PlacementDecision, _) => on_decisions(verb),
@@ -296,11 +302,29 @@ pub(super) fn servers(cluster: &Value) -> impl Iterator<Item = &str> {
     items(cluster.pointer("/spec/servers")).filter_map(Value::as_str)
 }
 
-fn on_members<'a>(action: &'static str, members: impl Iterator<Item = (&'a str, &'a NamespacedName)>) -> Permission {
-    let each: Vec<_> = members
-        .map(|(project, name)| Permission::to(Resource::Applications, action, qualified(project, name)))
-        .collect();
-    if each.is_empty() { Permission::Everywhere(Resource::Applications, action) } else { Permission::All(each) }
+/// On a Rollout: the projects that its members had when it began. Another project may use their names later.
+pub(crate) const PROJECTS_LABEL: &str = "windlass.io/project";
+
+/// The name of the one project, else a digest.
+pub(crate) fn projects_label<'a>(projects: impl Iterator<Item = &'a str>) -> String {
+    const LABEL_MAX: usize = 63;
+    let all = projects.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(",");
+    if all.len() > LABEL_MAX || all.contains(',') { Digest::of(all.as_bytes()).short() } else { all }
+}
+
+fn on_members<'a>(
+    action: &'static str,
+    label: Option<&str>,
+    members: impl Iterator<Item = (&'a str, &'a NamespacedName)>,
+) -> Permission {
+    let members: Vec<_> = members.collect();
+    let are_others = label.is_some_and(|label| label != projects_label(members.iter().map(|(project, _)| *project)));
+    if members.is_empty() || are_others {
+        return Permission::Everywhere(Resource::Applications, action);
+    }
+    let each =
+        members.iter().map(|(project, name)| Permission::to(Resource::Applications, action, qualified(project, name)));
+    Permission::All(each.collect())
 }
 
 /// They say where Applications go, as the labels of clusters do.

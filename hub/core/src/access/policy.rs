@@ -8,6 +8,7 @@ use windlass_protocol::{
     ids::StateRevision,
     json, manifest,
     resource::{AppProjectSpec, CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+    yaml,
 };
 
 use super::{
@@ -104,8 +105,10 @@ impl Policy {
                 problems.push(format!("{key}: is not read: the key must be policy.csv, policy.NAME.csv, policy.default or policy.matchMode"));
             }
         }
-        let empty = policy.common.empty_roles().into_iter();
-        problems.extend(empty.map(|role| format!("{role} is given to somebody, and no line says what it may do")));
+        problems.extend(policy.common.idle_roles(&policy.default_role));
+        if !setting("scopes").is_empty() && !yaml::value(setting("scopes")).is_ok_and(|scopes| scopes.is_array()) {
+            problems.push("scopes: write a list, such as [groups, email]".to_owned());
+        }
         policy.problems.extend(problems.into_iter().map(|problem| (config_map(POLICY_CONFIG_MAP), problem)));
         projects.into_iter().for_each(|project| policy.add_project(&project, mode));
         Self { mode, ..policy }

@@ -91,11 +91,21 @@ impl Rights {
         self.given.is_admin || self.grants(need.resource.project_of(&need.object)).any(|grant| grant.allows(need))
     }
 
-    /// What somebody wants to know who asks: a rollback may come with `sync`.
+    /// What somebody wants to know who asks: a rollback may come with `sync`, and what is asked of an Application takes `get`.
     #[must_use]
     pub fn suffice(&self, need: &Need) -> bool {
-        let is_rollback = need.resource == Resource::Applications && need.action == "rollback";
-        if is_rollback { self.have(&self.policy.on_rollback(&need.object)) } else { self.allow(need) }
+        let to = |action: &str| self.allow(&Need::new(Resource::Applications, action, need.object.as_str()));
+        match (need.resource, need.action.split_once('/')) {
+            (Resource::Applications, Some((verb @ ("update" | "delete"), _))) => {
+                to("get") && (self.allow(need) || self.policy.switches.objects_inherit && to(verb))
+            }
+            (Resource::Applications, _) if need.action == "rollback" => {
+                to("get") && self.have(&self.policy.on_rollback(&need.object))
+            }
+            (Resource::Applications, None) if !matches!(need.action.as_str(), "sync" | "override") => self.allow(need),
+            (Resource::Applications | Resource::Logs, _) => to("get") && self.allow(need),
+            _ => self.allow(need),
+        }
     }
 
     #[must_use]

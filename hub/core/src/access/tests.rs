@@ -32,6 +32,7 @@ fn a_denial_that_cannot_be_read_is_named_and_widens_nothing() {
         "p; ann; applications; delete; a/*; deny",
         "p, \"ann, applications, delete, a/*, deny",
         "p, ann, applications, delete, a/[, deny",
+        "p, role:x, applications, get, a/*, allow p, ann, applications, delete, a/*, deny",
         "g, ann, role:careful,",
         "g, ann, role:careful # new",
     ] {
@@ -48,8 +49,21 @@ fn lines_are_read_as_people_save_them() {
     assert_eq!(policy(lines).problems(), []);
     assert!(may(lines, &Identity::named("ann", vec!["CN=Ops, O=\"X\"".to_owned()]), "app get b/x"));
     assert!(policy("g, ann, role:admn").problems()[0].1.starts_with("role:admn is given"));
-    for idle in ["application, get, */*", "applications, snyc, */*", "applications, get, shop"] {
+    for idle in
+        ["application, get, */*", "applications, snyc, */*", "applications, get, shop", "applications, get, 'shop/*'"]
+    {
         assert!(policy(&format!("p, ann, {idle}, deny")).problems()[0].1.ends_with("has no effect"), "{idle}");
+    }
+}
+
+#[test]
+fn settings_and_roles_that_do_nothing_are_named() {
+    for (key, text, said) in [
+        ("policy.default", "role:read-only", "role:read-only is given"),
+        ("scopes", "[groups, email", "scopes: write a list"),
+        ("policy.csv", "p, role:devs, applications, delete, */*, deny", "role:devs only denies"),
+    ] {
+        assert!(Policy::new(&json!({"data": {key: text}}), []).problems()[0].1.starts_with(said), "{text}");
     }
 }
 

@@ -13,6 +13,7 @@ use windlass_protocol::{
 
 use super::Transaction;
 use crate::{
+    access,
     command::{Rejection, Write},
     feature::Feature,
     gating::Rolling,
@@ -63,6 +64,9 @@ impl Transaction {
         if self.state.rollout(name).is_some() {
             return Err(Rejection::Precondition(format!("rollout {name} exists already: plan again")));
         }
+        let members = steps.iter().flat_map(|step| &step.members);
+        let projects = members.filter_map(|it| self.state.object(&ObjectKey::application(&it.application)));
+        let projects = access::projects_label(projects.map(|record| record.project()));
         let spec = RolloutSpec {
             owner_kind: owner.kind.info().name.to_owned(),
             owner: owner.name.clone(),
@@ -82,10 +86,13 @@ impl Transaction {
         let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
         // Its owner and its phase are written at the end of the envelope: nobody sees it without them.
         self.unfinished.insert(key.clone());
-        let body = json!({
+        let mut body = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "Rollout",
             "metadata": {"name": name.name, "namespace": name.namespace},
         });
+        if self.state.has(Feature::RolloutProjects) {
+            json::set(&mut body, &["metadata", "labels", access::PROJECTS_LABEL], json!(projects));
+        }
         self.write(&Write::Create { key, uid: uid.to_owned(), body: body.to_string(), sealed: None })
     }
 

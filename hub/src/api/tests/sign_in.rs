@@ -177,6 +177,8 @@ async fn a_new_password_takes_the_old_one_and_ends_its_sessions() {
         assert_eq!(answer.code, code, "{new}: {answer:?}");
     }
     assert_eq!((whose(&hub, &session).await.as_str(), log_in(&hub, "alice", PASSWORD).await.code), ("401", 401));
+    // Or the password of before would bring it back.
+    swept(&hub, "windlass-session-").await;
     assert_eq!(log_in(&hub, "alice", "battery staple").await.code, 200);
     assert_eq!(log_in(&hub, "admin", PASSWORD).await.code, 200, "other keys of the Secret stay");
 }

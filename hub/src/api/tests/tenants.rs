@@ -169,6 +169,23 @@ async fn each_change_of_an_application_needs_its_own_action() {
             );
         }
     }
+    hub.grant(&["applications, get, shop/*", "applications, rollback, shop/*"]).await;
+    for (field, more) in [
+        ("syncOptions", json!(["Replace=true"])),
+        ("syncStrategy", json!({"hook": {"force": true}})),
+        ("resources", json!([{"kind": "Secret", "name": "db"}])),
+    ] {
+        hub.refuses("PATCH", SHOP, &sync(json!({"revision": "old", field: more})), "applications, sync").await;
+    }
+    for (line, verb, is_allowed) in [("sync", "sync", false), ("{get,sync}", "rollback", true)] {
+        hub.grant(&[&format!("applications, \"{line}\", shop/*")]).await;
+        let attributes = json!({"verb": verb, "resource": "applications", "namespace": "shop", "name": "web"});
+        let question = json!({"spec": {"resourceAttributes": attributes}});
+        let review = hub.allows("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &question).await;
+        let path = format!("/api/v1/account/can-i/applications/{verb}/shop%2Fshop%2Fweb");
+        let said = hub.allows("GET", &path, &Value::Null).await;
+        assert_eq!((review["status"]["allowed"] == true, said["value"] == "yes"), (is_allowed, is_allowed), "{verb}");
+    }
     hub.grant(&["applications, get, shop/*", "applications, sync, shop/*", "applications, rollback, *, deny"]).await;
     hub.refuses("PATCH", SHOP, &sync(json!({"revision": "old"})), "applications, rollback, shop/shop/web").await;
     hub.refuses("PATCH", &format!("{SHOP}/status"), &json!({"status": {"history": []}}), "the hub writes the status")

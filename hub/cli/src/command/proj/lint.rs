@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use windlass_hub_core::app_of_apps::{CHILD_PROJECTS, HUB_OBJECTS};
 use windlass_hub_core::{
     access::Policy,
     projects::{self, ClusterEntry, Destinations, ResolvedDestination},
@@ -124,9 +125,18 @@ fn denials(
     let destination = resolved.unwrap_or_else(|| ResolvedDestination::as_written(&spec.destination));
     let mut denials = projects::check_application(name, Some(project), &key, CONTROL_NAMESPACE, &spec, &destination);
     let permitted = projects::permitted(name, project, &destination);
-    // Only a sync finds out that the namespace of `CreateNamespace=true` is missing.
+    // Only a sync finds out that the namespace of `CreateNamespace=true` is missing, and what the hub does not let be written.
+    let last = json::text(app, &["status", "operationState", "message"]);
+    let may_create = last.is_empty()
+        && view::items(app, &["spec", "syncPolicy", "syncOptions"]).any(|it| it == "CreateNamespace=true");
     let refused = permitted.check("", "Namespace", Scope::Cluster, "").err().map(|denied| denied.to_string());
-    let refused = refused.filter(|denied| json::text(app, &["status", "operationState", "message"]).contains(denied));
+    let refused = refused.and_then(|denied| match may_create {
+        true => Some(format!("{denied}: CreateNamespace=true fails unless the namespace is there")),
+        false => last.contains(&denied).then_some(denied),
+    });
+    let refused = refused
+        .into_iter()
+        .chain([HUB_OBJECTS, CHILD_PROJECTS].iter().any(|it| last.contains(it)).then(|| last.to_owned()));
     if clusters.is_none() {
         // Without the clusters, what depends on the destination is as the hub has found it.
         denials.retain(|denial| denial.rule != projects::Rule::Destination);

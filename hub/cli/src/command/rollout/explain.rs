@@ -205,7 +205,7 @@ async fn without_rollout(client: &Client, options: &Explain, output: &mut Output
             .first()
             .map(|app| path(Kind::AppProject, Some(CONTROL_NAMESPACE), Some(application::project(app))));
         let project = match project {
-            Some(project) => client.find(&project).await?,
+            Some(project) => super::or_nothing(client.find(&project).await)?,
             None => None,
         };
         let policy = applications

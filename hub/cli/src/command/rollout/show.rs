@@ -194,7 +194,7 @@ async fn page(client: &Client, rollout: &Value, output: &mut Output) -> Result<(
     for name in &failed {
         output.line(format!("- {}", clean(name)))?;
     }
-    let clusters = client.list(Kind::Cluster, None, &Query::default()).await?;
+    let clusters = super::or_nothing(client.list(Kind::Cluster, None, &Query::default()).await)?;
     let cluster = |uid: &str| {
         let known = clusters.iter().find(|cluster| json::text(cluster, &["metadata", "uid"]) == uid);
         known.map_or_else(|| uid.to_owned(), list::plain_name)

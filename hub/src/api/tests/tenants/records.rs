@@ -40,3 +40,13 @@ async fn writes_refusals_and_reads_of_secrets_are_chained_records_without_secret
     let text = json!(all).to_string();
     assert!(!text.contains("hunter") && !text.contains("aHVudGVy"), "{text}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_say_who_was_given_what() {
+    let hub = Hub::shared(&[]).await;
+    hub.make(SETTINGS, &json!({"metadata": {"name": "argocd-cm"}, "data": {"accounts.bob.enabled": "false"}})).await;
+    let all = hub.get(RECORDS).await.body.to_string().replace('\\', "");
+    for said in ["spec.sourceNamespaces: +[bank]", "spec.project: null -> \"bank\"", "bob.enabled: null -> \"false\""] {
+        assert!(all.contains(said), "{said}: {all}");
+    }
+}

@@ -1,5 +1,12 @@
 //! Members that fall silent, and first steps that are not left to chance.
 
+use std::sync::Arc;
+
+use windlass_protocol::{
+    message::OperationReport,
+    status::{CONSENT_AWAITED, OperationPhase},
+};
+
 use super::*;
 use crate::gating::Policy;
 
@@ -122,4 +129,77 @@ fn a_rollout_says_what_it_releases_and_moves_until_it_is_over() {
     assert!(refused.ends_with("has paused it: resume it first"), "{refused}");
     hub.decide("abort").unwrap();
     user(&mut hub, Write::Delete { key }).unwrap();
+}
+
+#[test]
+fn no_deadline_ends_in_the_first_minute_of_a_leader() {
+    let mut hub = fleet(CANARY);
+    hub.policy_becomes(r#"{"deadline": "30s", "steps": [{"take": 1}, {}]}"#);
+    hub.commit("v2");
+    hub.wait(20);
+    hub.apply(Command::Tick { elapsed: Millis(0) }).unwrap();
+    hub.wait(50);
+    assert_eq!(hub.newest().1, Stage::Releasing);
+    hub.wait(10);
+    assert_eq!(hub.newest().1, Stage::Returning);
+}
+
+#[test]
+fn the_deadline_begins_when_a_member_hears_of_its_release() {
+    let mut hub = fleet(CANARY);
+    hub.policy_becomes(r#"{"deadline": "30s", "unreachable": "wait", "steps": [{"take": 1}, {}]}"#);
+    hub.disconnect(1);
+    hub.commit("v2");
+    hub.wait(60);
+    hub.connect(1);
+    hub.wait(20);
+    assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Releasing));
+    hub.wait(10);
+    assert_eq!(hub.newest().1, Stage::Returning);
+}
+
+#[test]
+fn a_sync_that_does_not_end_is_named_and_one_that_waits_for_consent_has_no_deadline() {
+    for (words, stage) in [("waiting for completion of hook", Stage::Returning), (CONSENT_AWAITED, Stage::Releasing)] {
+        let mut hub = fleet(CANARY);
+        hub.commit("v2");
+        let record = hub.state.assignment(&app("a")).unwrap().clone();
+        let operation = Some(OperationReport {
+            id: None,
+            bundle: record.released.as_ref().unwrap().digest,
+            phase: OperationPhase::Running,
+            message: words.to_owned(),
+            started_at: Millis(0),
+            finished_at: None,
+            retries: 0,
+        });
+        let receipt = AssignmentReceipt { ordinal: record.ordinal, operation, ..record.receipt.clone().unwrap() };
+        hub.receipts(hub.requests + 1, Receipt::of(receipt, None)).unwrap();
+        hub.wait(620);
+        let (_, now, message) = hub.newest();
+        assert!(now == stage && message.contains(words) == (stage == Stage::Returning), "{message}");
+    }
+}
+
+#[test]
+fn who_takes_the_name_of_a_member_gets_nothing_of_its_rollouts() {
+    use crate::access::{self, Guarded, Identity, Rights};
+    let mut hub = fleet(CANARY);
+    let may_get = |hub: &Hub, project: &str| {
+        let lines = format!("p, ann, applications, get, {project}/*, allow");
+        let policy = Arc::new(access::Policy::new(&json!({"data": {"policy.csv": lines}}), []));
+        let objects = Guarded { state: &hub.state, policy: &policy, unseal: &|_| Value::Null };
+        let key = ObjectKey { kind: Kind::Rollout, name: hub.newest().0 };
+        let rights = Rights::new(Arc::clone(&policy), &Identity::account("ann"));
+        objects.is_shown(&rights, &key, hub.state.object(&key).unwrap())
+    };
+    assert!(may_get(&hub, "default"));
+    for name in ["a", "b", "c", "d"] {
+        let key = ObjectKey::application(&app(name));
+        let mut value = hub.state.object(&key).unwrap().value();
+        value["spec"]["project"] = json!("shop");
+        let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    }
+    assert!(!may_get(&hub, "shop"));
 }
