@@ -7,12 +7,15 @@ use serde::{Deserialize, Serialize};
 use windlass_protocol::{
     ids::{Digest, OperationId},
     manifest::ResourceKey,
-    message::{BundleRef, Cascade, Operation, OperationReport},
+    message::{BundleRef, Cascade, Operation, OperationReport, SyncResultResource},
     status::HealthStatus,
     time::Millis,
 };
 
 use crate::order::Phase;
+
+/// They are written with every resume point.
+pub const RESULTS_KEPT_MAX: usize = 500;
 
 /// The state of one assignment between two processes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -34,6 +37,9 @@ pub struct ResumePoint {
     pub running: Option<RunningPoint>,
     /// The newest operation's report.
     pub report: Option<OperationReport>,
+    /// What it did to single objects; the first [`RESULTS_KEPT_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub results: Vec<SyncResultResource>,
     /// What the API server makes of manifests, where that differs from what was sent.
     pub baselines: Vec<Baseline>,
     /// Set once the assignment is being ended.

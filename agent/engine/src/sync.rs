@@ -79,7 +79,7 @@ use crate::{
     discovery::Kinds,
     drift::Heals,
     pair,
-    resume::{Baseline, Cause, EndStage, InventoryItem, ResumePoint},
+    resume::{Baseline, Cause, EndStage, InventoryItem, RESULTS_KEPT_MAX, ResumePoint},
     settings::Environment,
 };
 
@@ -167,6 +167,7 @@ impl Reconciler {
         record.uid.clone_from(&assignment.uid);
         let inventory = std::mem::take(&mut record.inventory).into_iter().map(|item| (item.key, item.uid));
         let world = World::new(inventory, std::mem::take(&mut record.baselines));
+        let results = std::mem::take(&mut record.results);
         let ignore = ignore_rules(&assignment, &environment);
         let operation = record.running.as_ref().map(|_| Operation::resumed());
         let ending = record.ending.map(Ending::new);
@@ -184,7 +185,7 @@ impl Reconciler {
             record_ahead: false,
             record_retry: Millis(0),
             operation,
-            results: Vec::new(),
+            results,
             ended: Vec::new(),
             is_blank,
             heals: Heals::default(),
@@ -466,6 +467,7 @@ impl Reconciler {
             baselines: baselines
                 .map(|(key, (sent, fields))| Baseline { key: key.clone(), sent: *sent, fields: fields.clone() })
                 .collect(),
+            results: self.results.iter().take(RESULTS_KEPT_MAX).cloned().collect(),
             ..self.record.clone()
         }
     }

@@ -242,3 +242,13 @@ fn consent_of_before_a_lost_disk_prunes_nothing() {
     assert!(driver.live("ConfigMap", "precious").is_some());
     assert_eq!(driver.phase().0, OperationPhase::Running);
 }
+
+#[test]
+fn the_results_of_the_last_sync_outlive_the_process() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[config("a", "1")]);
+    driver.run(Millis(60_000));
+    driver.restart();
+    driver.run(Millis(60_000));
+    assert_eq!(driver.status().sync_result.iter().map(|it| &it.message).collect::<Vec<_>>(), ["configmap/a created"]);
+}

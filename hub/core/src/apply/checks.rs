@@ -37,7 +37,9 @@ impl Transaction {
         let key = (name.clone(), application.clone());
         // What the hub syncs itself are Applications: each of them has checks of its own.
         let has_agent = record.cluster != app_of_apps::CLUSTER;
-        let is_due = gates.stage == Stage::Releasing && rollout.step_of(application) == Some(rollout.step);
+        // Also while a person is asked: `skip` would take a member without checks for one that has passed them.
+        let is_in_step = matches!(gates.stage, Stage::Releasing | Stage::Halted | Stage::Unhealthy);
+        let is_due = is_in_step && rollout.step_of(application) == Some(rollout.step);
         if is_due && has_agent && !self.state.checked.contains_key(&key) {
             let checks = vec![Checked::asked(self.state.meta.now); rules.checks.len()];
             self.ruled.insert(record.cluster.clone());

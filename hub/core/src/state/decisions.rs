@@ -33,6 +33,13 @@ impl State {
                     "nobody is left to release it to: Git has something else by now"
                 }
             }
+            // No new Rollout would begin, and this one could not go back any more.
+            Decision::Retry
+                if !gates.is_over()
+                    && rollout.members().all(|it| !self.awaits_again(it) || self.is_away(&it.application)) =>
+            {
+                "only members that cannot be reached are left to release it to"
+            }
             Decision::Retry => return None,
             Decision::Rollback if stage == Stage::Succeeded => {
                 "it is over: git revert takes everyone back step by step, windlass app rollback one member at once"

@@ -131,6 +131,9 @@ impl State {
                 let wait = Wait::new(format!("went back to what ran before: {}{beside}", gates.reason));
                 offer(wait, Decision::Retry, "tries it again")
             }
+            Stage::Superseded if gates.decisions.last().is_some_and(|last| last.decision == Decision::Retry) => {
+                Wait::new("it is tried again as another rollout")
+            }
             Stage::Superseded => Wait::new("a newer change took its place"),
             Stage::Aborted => offer(Wait::new(gates.reason.clone()), Decision::Retry, "begins anew"),
         }

@@ -130,6 +130,9 @@ fn silence_asks_for_a_person_and_never_goes_back() {
     let (_, stage, message) = hub.newest();
     assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Halted));
     assert!(message.contains("step canary has stood still for 10m: argocd/a: check errors has no answer"), "{message}");
+    hub.says("a", HealthStatus::Progressing);
+    hub.says("a", HealthStatus::Healthy);
+    assert_eq!(asked(&hub.state).len(), 1, "a restart is no answer");
     hub.decide("skip").unwrap();
     hub.proceed();
     assert_eq!(hub.runs(), "v2 v2 v2 v2", "a person has decided");

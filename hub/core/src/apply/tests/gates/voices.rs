@@ -182,6 +182,16 @@ fn a_sync_that_does_not_end_is_named_and_one_that_waits_for_consent_has_no_deadl
 }
 
 #[test]
+fn a_retry_that_would_begin_nothing_is_refused() {
+    let mut hub = fleet(CANARY);
+    hub.commit("v2");
+    hub.disconnect(1);
+    hub.wait(620);
+    assert_eq!(hub.newest().1, Stage::Halted);
+    assert!(hub.decide("retry").unwrap_err().to_string().contains("only members that cannot be reached"));
+}
+
+#[test]
 fn who_takes_the_name_of_a_member_gets_nothing_of_its_rollouts() {
     use crate::access::{self, Guarded, Identity, Rights};
     let mut hub = fleet(CANARY);
