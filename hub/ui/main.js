@@ -1,6 +1,6 @@
 // The frame of the page: who is signed in, the navigation, which view an address means, and the keys.
 
-import { go, param, setParams } from "./lib/address.js";
+import { go, param } from "./lib/address.js";
 import * as api from "./lib/api.js";
 import { attempt, dialog } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
@@ -16,6 +16,7 @@ import { audit } from "./views/audit.js";
 import { cluster } from "./views/cluster.js";
 import { fleet } from "./views/fleet.js";
 import { login } from "./views/login.js";
+import { closeResource } from "./views/resource.js";
 import { rollout } from "./views/rollout.js";
 import { rollouts } from "./views/rollouts.js";
 import { set, sets } from "./views/sets.js";
@@ -99,7 +100,12 @@ function sidebar(open) {
     const mark = count > 0 && h(`span.count.${tone}`, { title }, number(count));
     return h("a", { href: `/${place.path}`, "aria-current": place === open }, place.sign, place.title, mark);
   });
-  const who = h("div.who", {}, h("strong", {}, api.session?.username), live.trouble ? status("Offline", "warn") : status("Live", "good"));
+  const who = h(
+    "div.who",
+    {},
+    h("strong", { title: api.session?.username }, api.session?.username),
+    live.trouble ? status("Offline", "warn") : status("Live", "good"),
+  );
   const tools = [
     button("Theme", switchTheme, "plain"),
     button("Keys", explainKeys, "plain"),
@@ -163,7 +169,7 @@ const KEYS = {
   t: switchTheme,
   j: () => walk(1),
   k: () => walk(-1),
-  Escape: () => param("resource") && setParams({ resource: "", part: "" }),
+  Escape: () => param("resource") && closeResource(),
 };
 let lastKey = "";
 

@@ -5,6 +5,6 @@ import { follow } from "./lib/live.js";
 
 // The frame asks again, and says what went wrong.
 api.renewSession().then(
-  () => api.session?.loggedIn && follow(),
+  () => (api.session?.loggedIn ? follow() : undefined),
   () => {},
 );

@@ -12,7 +12,7 @@ type Tone = "bad" | "silent" | "warn" | "busy" | "good" | "idle";
 type Kind = "applications" | "applicationsets" | "appprojects" | "clusters" | "configmaps" | "rolloutpolicies" | "rollouts";
 type Named = { namespace?: string; name: string };
 /** Neither while the first answer is on its way. */
-type Answer = { value?: Json; error?: Error };
+type Answer = { value?: Json; error?: Error & { code?: number } };
 type Column<Row> = [title: string, cell: (row: Row) => Content, classes?: string];
 type Cell = { name: string; href: string; tone: Tone; note: string };
 

@@ -76,7 +76,10 @@ chapter("an Application is made, compared, tried and synced", async () => {
   fleet.commit("billing", workload("billing", "1.0"));
   await me.follow("Applications");
   await me.press("New application");
-  await me.fill({ Name: "billing", Repository: fleet.repoURL, "Path, or chart": "billing", Cluster: "berlin", Namespace: "billing" });
+  await me.fill({ Name: "billing", Repository: fleet.repoURL, "Path, or chart": "billing", Cluster: "berln", Namespace: "billing" });
+  await me.press("Create");
+  await me.sees("there is none named");
+  await me.fill({ Cluster: "berlin" });
   await me.inspect("create");
   await me.agree("Create");
   await me.seesState("Missing");
@@ -112,6 +115,9 @@ chapter("the tree leads to Pods, logs, events, manifests and actions", async () 
   await me.agree("Delete");
   await me.page.keyboard.press("Escape");
   await me.page.locator(".split section").waitFor({ state: "detached" });
+  await me.follow(/^Service/);
+  await me.press("Close");
+  await me.page.locator(".node:focus").waitFor();
   await me.follow(/^Deployment/);
   await me.sees("readyReplicas: 2");
   await me.inspect("resource");
@@ -324,7 +330,7 @@ chapter("projects and repositories are set up", async () => {
   await me.fill({ YAML: "apiVersion: windlass.io/v1alpha1\nkind: RolloutPolicy\nmetadata: {name: typo}\nspec: {steps: [{soak: soon}]}" });
   await me.press("Check");
   await me.sees("changes that follow this policy are held");
-  await me.page.keyboard.press("Escape");
+  for (const _ of "many") await me.page.keyboard.press("Escape");
   await me.sees("Your text is not saved");
   await me.agree("Cancel");
   await me.open("/settings/repos");
@@ -337,7 +343,11 @@ chapter("projects and repositories are set up", async () => {
   await me.press("Test");
   await me.sees("The repository answers");
   await me.inspect("repositories");
-  await me.press("Delete");
+  const isDeaf = await me.find("button", "Delete").evaluate((button) => {
+    button.click();
+    return getComputedStyle(document.querySelector("dialog .primary")).pointerEvents === "none";
+  });
+  assert.ok(isDeaf, "a double tap would answer the question");
   await me.agree("Delete");
   await me.sees("None yet");
 });
@@ -433,7 +443,7 @@ chapter("an account is offered only what it may do, and the audit tells what it 
   await kim.press("Sync");
   await kim.agree("Sync");
   await kim.seesState("Healthy");
-  assert.deepEqual(await kim.page.locator("main header button").allInnerTexts(), ["Sync", "Refresh"]);
+  assert.deepEqual(await kim.page.locator("main header button").allInnerTexts(), ["Sync", "Refresh", "Hard refresh"]);
   await kim.press("Refresh");
   await kim.sees("Git is asked again");
   assert.equal(await kim.find("link", "Audit").count(), 0);
@@ -450,7 +460,7 @@ chapter("an account is offered only what it may do, and the audit tells what it 
   const answered = kim.page.waitForResponse((response) => response.request().postData()?.includes('"verb":"sync"'));
   await kim.open("/applications/shop-dublin");
   assert.equal((await (await answered).json()).status.allowed, false);
-  assert.deepEqual(await kim.page.locator("main header button").allInnerTexts(), ["Refresh"]);
+  assert.deepEqual(await kim.page.locator("main header button").allInnerTexts(), ["Refresh", "Hard refresh"]);
   await kim.page.close();
   assert.deepEqual(kim.errors, []);
 

@@ -179,7 +179,9 @@ fn may_only_ask(route: &Route, method: &Method) -> bool {
 fn is_incidental(route: &Route, asked: &Asked) -> bool {
     let Route::Resource(Target { kind, name, .. }) = route else { return matches!(route, Route::HubStatus) };
     let is_setting = asked.is_for_argo && matches!(kind, Kind::ConfigMap | Kind::Secret);
-    asked.method == Method::GET && (is_setting || *kind == Kind::Cluster && name.is_none())
+    let is_overview =
+        *kind == Kind::Cluster || asked.query.get("includeObject") == Some("Summary") && *kind != Kind::Secret;
+    asked.method == Method::GET && (is_setting || is_overview && name.is_none())
 }
 
 /// `kubectl --as` asks about somebody else. Nothing is done in another name, nor in the caller's own where another was meant.

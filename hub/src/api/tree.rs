@@ -18,12 +18,15 @@ pub(super) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
         let own = nodes.iter_mut().find(|node| seen.owner.is_none() && is_of(node, &seen.key));
         if let Some(node) = own {
             put_seen(node, &seen);
-        } else if let Some(owner) = seen.owner.as_ref().filter(|_| nodes.len() < NODES_MAX) {
+        } else if nodes.len() < NODES_MAX {
+            // Without an owner it is a hook, or something that no report has yet, or any more.
             let mut node = of_key(&seen.key);
             answer::put(&mut node, "version", json!(seen.version));
-            let mut parent = of_key(&owner.key);
-            answer::put(&mut parent, "uid", json!(owner.uid));
-            answer::put(&mut node, "parentRefs", json!([parent]));
+            if let Some(owner) = &seen.owner {
+                let mut parent = of_key(&owner.key);
+                answer::put(&mut parent, "uid", json!(owner.uid));
+                answer::put(&mut node, "parentRefs", json!([parent]));
+            }
             put_seen(&mut node, &seen);
             nodes.push(node);
         }

@@ -44,11 +44,12 @@ function translate() {
   /** @type {Record<string, string | undefined>} */
   const moved = {
     "/settings/accounts": "/settings?tab=accounts",
+    "/settings/certs": "/settings?tab=configuration",
     "/settings/clusters": "/clusters",
     "/settings/repos": "/settings?tab=repositories",
     "/user-info": "/settings?tab=accounts",
   };
-  history.replaceState(null, "", moved[location.pathname]);
+  history.replaceState(null, "", moved[location.pathname.split("/").slice(0, 3).join("/")]);
   if (param("operation") === "true") setParams({ operation: "", tab: "operation" });
   if (param("rollback")) setParams({ rollback: "", tab: "history" });
   if (param("node")) {
@@ -74,8 +75,8 @@ function translate() {
   if (!["", "tiles"].includes(param("view"))) setParams({ view: "" });
   // Its labels are encoded twice.
   const labels = new URLSearchParams(`labels=${param("labels")}`).get("labels");
-  const words = [labels?.replaceAll(",", " "), param("cluster"), param("namespace")].filter(Boolean).join(" ");
-  if (words) setParams({ labels: "", cluster: "", namespace: "", search: `${param("search")} ${words}`.trim() });
+  const words = [labels?.replaceAll(",", " "), param("cluster")].filter(Boolean).join(" ");
+  if (words) setParams({ labels: "", cluster: "", search: `${param("search")} ${words}`.trim() });
 }
 
 translate();

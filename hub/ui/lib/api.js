@@ -36,8 +36,10 @@ export const hasCode = (error, code) => error instanceof ApiError && error.code 
 /** @type {{loggedIn: boolean, username?: string, groups?: string[], csrfToken?: string, sso?: {name: string}, refusal?: string} | undefined} */
 export let session;
 
-/** @param {string} method @param {string} path @param {Options} options */
-async function send(method, path, { query = {}, body, type = "application/json", accept = "application/json", signal }) {
+/** @param {string} method @param {string} path @param {Options} options @returns {Promise<Response>} */
+async function send(method, path, options) {
+  const { query = {}, body, type = "application/json", accept = "application/json", signal } = options;
+  const before = session;
   const url = new URL(path, location.origin);
   for (const [name, value] of Object.entries(query)) {
     if (value !== undefined && value !== "") url.searchParams.set(name, String(value));
@@ -58,6 +60,8 @@ async function send(method, path, { query = {}, body, type = "application/json",
   // The session may be over, or another tab may have begun a new one.
   const isDoubted = response.status === 401 || (response.status === 403 && method !== "GET");
   if (isDoubted && path !== "/auth/session") await renewSession();
+  const isSameAnew = session?.loggedIn && session.username === before?.username && session.csrfToken !== before?.csrfToken;
+  if (isDoubted && isSameAnew) return send(method, path, options);
   const status = await response.json().catch(() => ({}));
   throw new ApiError(response.status, status.message ?? `The hub answers with status ${response.status}.`);
 }
@@ -134,6 +138,14 @@ export async function review(verb, resource, { namespace, name }) {
 
 /** @param {Kind} kind @param {Partial<Named>} [named] */
 export const get = (kind, named) => call("GET", pathOf(kind, named));
+
+/** For writing it back: integers that a number cannot hold stay as they are written. @param {Kind} kind @param {Named} named */
+export async function getExact(kind, named) {
+  /** @param {string} _ @param {Json} value @param {Json} [context] */
+  const exact = (_, value, context) =>
+    Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value;
+  return JSON.parse(await (await send("GET", pathOf(kind, named), {})).text(), exact);
+}
 
 /** @param {Kind} kind @param {Json} body */
 export function create(kind, body) {

@@ -24,6 +24,10 @@ addEventListener("popstate", () => {
   for (const open of document.querySelectorAll("dialog")) if (!open.oncancel) open.close();
 });
 
+addEventListener("beforeunload", (event) => {
+  if ([...document.querySelectorAll("dialog")].some((open) => open.oncancel)) event.preventDefault();
+});
+
 /** For what needs no confirmation. @param {Promise<unknown>} work @param {string} done */
 export function attempt(work, done) {
   work.then(
@@ -77,10 +81,14 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
     if (run) carryOut(run);
   };
   form.oninput = ({ target }) => {
-    if (!(target instanceof HTMLTextAreaElement)) return;
+    if (!(target instanceof Element) || !target.matches("textarea, .field input:not([name=typed])")) return;
     element.oncancel = (event) => {
       event.preventDefault();
       draw(notice("warn", "Your text is not saved", "Cancel throws it away."));
+    };
+    // A browser lets a dialog refuse to be cancelled only twice.
+    element.onkeydown = (event) => {
+      if (event.key === "Escape") element.oncancel?.(event);
     };
   };
   element.onclose = () => element.remove();

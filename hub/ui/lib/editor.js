@@ -15,7 +15,8 @@ function written({ apiVersion, kind, metadata, status, ...rest }, resourceVersio
 
 /** @param {string} title @param {Json} object @param {(text: string, isDryRun: boolean) => Promise<Json>} write */
 function editor(title, object, write) {
-  const owner = object.metadata.ownerReferences?.[0];
+  const parent = object.metadata.annotations?.["argocd.argoproj.io/tracking-id"]?.split(":")[0];
+  const owner = object.metadata.ownerReferences?.[0] ?? (parent && { kind: "Application", name: parent });
   dialog({
     title,
     body: [
@@ -40,13 +41,13 @@ function editor(title, object, write) {
 
 /** @param {Kind} kind @param {Named} named */
 async function edit(kind, named) {
-  const opened = await api.get(kind, named);
+  const opened = await api.getExact(kind, named);
   let known = opened;
   /** @param {Json} object */
   const versionLine = ({ metadata }) => `resourceVersion: "${metadata.resourceVersion}"`;
   editor(`Edit ${named.name}`, opened, async (text, isDryRun) => {
     // A status that has moved on meanwhile is no conflict; what somebody else has written is.
-    const now = await api.get(kind, named);
+    const now = await api.getExact(kind, named);
     const [before, after] = [known, now].map((object) => written(object, "").split("\n"));
     if (String(before) !== String(after)) {
       known = now;
@@ -75,7 +76,8 @@ export function newButton(label, kind, example) {
 /** @param {Kind} kind @param {Named} named @param {string} effect */
 export function deleteButton(kind, named, effect) {
   const pattern = named.name.replaceAll(".", "\\.");
-  const typed = kind === "applicationsets" && field(`Type “${named.name}” to confirm`, "typed", { required: true, pattern });
+  const typed =
+    ["applicationsets", "clusters"].includes(kind) && field(`Type “${named.name}” to confirm`, "typed", { required: true, pattern });
   const ask = () => confirm("Delete", named.name, [effect, typed], () => api.remove(kind, named));
   return may("delete", kind, named) && button("Delete", ask, "danger");
 }

@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { forgetRights } from "./rights.js";
 import { appOf } from "./status.js";
-import { redraw } from "./view.js";
+import { askAgain, redraw } from "./view.js";
 
 /** Changes of this time are drawn together. */
 const GATHER_MS = 250;
@@ -126,14 +126,15 @@ function redrawSoon() {
 function startOver() {
   for (const list of LISTS) list.version = "";
   forgetRights();
+  askAgain();
 }
 
 /** @param {typeof LISTS} lists */
 async function watch(lists) {
   if (lists.length === 0) {
-    // Nothing tells of rights that are given later, and each refusal is a line of the audit.
+    // Nothing tells of rights that are given later: the lists are asked for again.
     trouble = "";
-    return new Promise((resolve) => addEventListener("focus", resolve, { once: true }));
+    return forgetRights();
   }
   const connection = new AbortController();
   let silence = setTimeout(() => connection.abort(), SILENCE_MS);

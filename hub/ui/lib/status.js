@@ -62,5 +62,9 @@ export function phaseOf({ object: { status } }) {
 /** @param {Summary} rollout */
 export const isOver = (rollout) => ["Succeeded", "RolledBack", "Superseded", "Aborted"].includes(rollout.object.status?.phase);
 
+/** One that has left all its members to a sync by hand says nothing of how that went. @param {Summary} rollout @returns {string} */
+export const outcomeOf = ({ object: { status } }) =>
+  status?.phase === "Succeeded" && status.manual > 0 && !status.proven ? "By hand" : status?.phase;
+
 /** The name of what a set's brake holds, if anything. @param {Json} set @returns {string | undefined} */
 export const withheld = (set) => set.metadata.annotations?.["windlass.io/withheld"];

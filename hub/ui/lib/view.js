@@ -67,7 +67,9 @@ export class View extends HTMLElement {
     this.#answers.set(name, answer);
     this.#asked.add(name);
     const wanted = `${writes} ${version}`;
-    if (!answer.isOpen && (answer.version !== wanted || Date.now() > (answer.retryAt ?? Infinity))) {
+    // Each refusal is a record of the audit: the same question is not asked again by the clock.
+    const isRefused = answer.error?.code === 403 && answer.version?.startsWith(`${writes} `);
+    if (!answer.isOpen && !isRefused && (answer.version !== wanted || Date.now() > (answer.retryAt ?? Infinity))) {
       Object.assign(answer, { isOpen: true, version: wanted, retryAt: undefined });
       question()
         .then((value) => Object.assign(answer, { isOpen: false, value, error: undefined }))

@@ -9,6 +9,7 @@ const UNPRINTABLE = /[\u007f-\u009f\u2028\u2029\ufeff]/g;
 
 /** @param {Json} value */
 function scalar(value) {
+  if (typeof value === "bigint") return String(value);
   if (typeof value === "string" && PLAIN.test(value)) return value;
   return JSON.stringify(value).replace(UNPRINTABLE, (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }

@@ -24,7 +24,7 @@ import {
   time,
 } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
-import { list, revisionsOf, sourcesOf } from "../lib/status.js";
+import { list, outcomeOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { sentence } from "../lib/words.js";
 import { clusterLink } from "./applications.js";
@@ -51,7 +51,7 @@ const CONDITIONS = {
   RepeatedResourceWarning: ["A resource is there more than once", "Keep one of them in Git."],
   ExcludedResourceWarning: ["The settings exclude a resource", "Take it out of Git, or out of resource.exclusions in argocd-cm."],
   SettingsWarning: ["A setting has no effect", "Correct it under Settings."],
-  SourceWarning: ["A part of the source was left out", ""],
+  SourceWarning: ["Reading the source gave a warning", ""],
   UnsupportedWarning: ["A field of the spec has no effect", ""],
 };
 
@@ -67,7 +67,7 @@ class Application extends View {
       heading(app.name, [status(app.health), status(app.sync), status(app.activity)], buttons),
       answered(answer, (whole) => [
         about(app, whole),
-        h("div.stack", {}, running(app, whole), consent(app, whole), list(whole.status?.conditions).map(condition)),
+        h("div.stack", {}, away(app), running(app, whole), consent(app, whole), conditions(whole)),
         tabs("tab", {
           Resources: () => tree({ app, whole }),
           Diff: () =>
@@ -108,23 +108,40 @@ function about(app, { spec, status: said }) {
   });
   return facts([
     [sources.length > 1 ? "Sources" : "Source", sources],
+    ["Last deployed", app.sync !== "Synced" && revisions(revisionsOf(list(said?.history).at(-1)))],
     ["Cluster", clusterLink(app)],
     ["Namespace", spec.destination?.namespace],
     ["Project", app.project],
     ["Sync", policy.filter(Boolean).join(", ")],
     ["Made by", set && link("applicationsets", set)],
-    ["Rollout", rollout && link("rollouts", rollout, rollout.object.status?.phase)],
+    ["Rollout", rollout && outcomeOf(rollout) !== "By hand" && link("rollouts", rollout, outcomeOf(rollout))],
     ["Images", tags(list(said?.summary?.images))],
     ["Labels", labels(app)],
-    ...list(spec.info).map(({ name, value }) => /** @type {[string, Content]} */ ([name, value])),
+    ...list(spec.info).map(({ name, value }) => /** @type {[string, Content]} */ ([name, linked(value)])),
   ]);
 }
 
-/** @param {Json} one */
-function condition({ type = "", message = "" }) {
-  const [title, advice] = CONDITIONS[type] ?? [type, ""];
-  const tone = type.endsWith("Error") ? "bad" : type.endsWith("Pending") ? "busy" : "warn";
-  return notice(tone, title, [h("p", {}, sentence(message)), h("p.dim", {}, advice)]);
+/** @param {string} text */
+const linked = (text) => (/^https?:\/\/\S+$/.test(text) ? h("a", { href: text, target: "_blank", rel: "noreferrer" }, text) : text);
+
+/** One notice for each type, errors first; many of one type are folded. @param {Json} whole */
+function conditions(whole) {
+  const types = [...Map.groupBy(list(whole.status?.conditions), ({ type = "" }) => type)];
+  types.sort(([a], [b]) => Number(b.endsWith("Error")) - Number(a.endsWith("Error")));
+  return types.map(([type, all]) => {
+    const [title, advice] = CONDITIONS[type] ?? [type, ""];
+    const tone = type.endsWith("Error") ? "bad" : type.endsWith("Pending") ? "busy" : "warn";
+    const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, sentence(message)));
+    const more = rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest);
+    return notice(tone, title, [first, more, h("p.dim", {}, advice)]);
+  });
+}
+
+/** Until the hub calls it Unknown, what its agent said last stands. @param {App} app */
+function away(app) {
+  const cluster = live.clusters.find({ name: app.cluster });
+  const isAway = cluster && phaseOf(cluster) === "Disconnected";
+  return isAway && notice("silent", `The agent of ${app.cluster} is not connected`, "This is what it said last. Pods cannot be shown.");
 }
 
 /** A sync that runs or has failed. @param {App} app @param {Json} whole */

@@ -3,6 +3,7 @@
 import { param } from "../lib/address.js";
 import { CONTROL_NAMESPACE } from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import { newButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
 import {
   actions,
@@ -29,6 +30,17 @@ import { createApplication, operationButtons } from "./operations.js";
 const HEALTHS = ["Healthy", "Progressing", "Degraded", "Suspended", "Missing", "Unknown"];
 const SYNCS = ["Synced", "OutOfSync", "Unknown"];
 
+const EXAMPLE = {
+  apiVersion: "argoproj.io/v1alpha1",
+  kind: "Application",
+  metadata: { name: "shop" },
+  spec: {
+    project: "default",
+    source: { repoURL: "https://git.example.com/gitops.git", path: "shop" },
+    destination: { name: "east", namespace: "shop" },
+  },
+};
+
 /** @param {App} app */
 const appLink = (app) => link("applications", app, app.namespace === CONTROL_NAMESPACE ? app.name : `${app.namespace}/${app.name}`);
 /** @param {App} app */
@@ -36,15 +48,15 @@ export const clusterLink = ({ cluster: name }) => (live.clusters.find({ name }) 
 /** @param {App} app */
 function lastSync(app) {
   const state = app.object.status?.operationState;
-  return [state?.operation?.sync?.dryRun && "dry run: ", status(app.activity) || time(state?.finishedAt)];
+  return [state?.operation?.sync?.dryRun && "dry run: ", time(state?.finishedAt)];
 }
 
 /** @type {Column<App>[]} */
 const COLUMNS = [
   ["Application", appLink, "name"],
   ["Health", (app) => status(app.health)],
-  ["Sync", (app) => status(app.sync)],
-  ["Cluster", clusterLink, "minor"],
+  ["Sync", (app) => row(status(app.sync), status(app.activity))],
+  ["Cluster", clusterLink, "minor long"],
   ["Namespace", (app) => app.object.spec?.destination?.namespace, "minor"],
   ["Project", (app) => app.project, "minor"],
   ["In Git", (app) => revisions(app.revisions), "minor"],
@@ -56,12 +68,24 @@ export const appTable = (apps, none) => table(apps, COLUMNS, none);
 
 const projects = memo((/** @type {App[]} */ apps) => [...new Set(apps.map((app) => app.project))].sort());
 
-const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query) => {
-  const { search: words = "", health, sync, proj, order } = Object.fromEntries(new URLSearchParams(query));
+const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /** @type {Summary[]} */ _clusters) => {
+  const { search: words = "", health, sync, proj, namespace, order } = Object.fromEntries(new URLSearchParams(query));
   /** Argo CD's links name several, with commas. @param {string | undefined} wanted @param {string} value */
   const fits = (wanted, value) => !wanted || wanted.split(",").includes(value);
-  const chosen = apps.filter((app) => fits(health, app.health) && fits(sync, app.sync) && fits(proj, app.project));
-  const found = matching(chosen, words, (app) => [app.name, app.cluster, app.object.spec?.destination?.namespace, ...pairs(app.labels)]);
+  const chosen = apps.filter(
+    (app) =>
+      fits(health, app.health) &&
+      fits(sync, app.sync) &&
+      fits(proj, app.project) &&
+      fits(namespace, app.object.spec?.destination?.namespace),
+  );
+  const found = matching(chosen, words, (app) => [
+    app.name,
+    app.cluster,
+    app.object.spec?.destination?.namespace,
+    ...pairs(app.labels),
+    ...pairs(live.clusters.find({ name: app.cluster })?.labels ?? {}),
+  ]);
   return order ? found.sort(worstFirst) : found;
 });
 
@@ -72,7 +96,7 @@ class Applications extends View {
 
   render() {
     const { all } = live.applications;
-    const shown = filtered(all, location.search);
+    const shown = filtered(all, location.search, live.clusters.all);
     const size = shown.length === all.length ? number(all.length) : `${number(shown.length)} of ${number(all.length)}`;
     const first =
       all.length === 0 &&
@@ -81,7 +105,12 @@ class Applications extends View {
         "An Application puts a folder of a Git repository into a cluster. Make one here, or apply Argo CD's manifests as they are.",
       );
     return [
-      heading("Applications", size, may("create", "applications") && button("New application", createApplication)),
+      heading(
+        "Applications",
+        size,
+        may("create", "applications") && button("New application", createApplication),
+        newButton("From YAML", "applications", EXAMPLE),
+      ),
       unavailable(live.applications) || first || this.#list(shown),
     ];
   }
@@ -102,6 +131,7 @@ class Applications extends View {
         choice("Health", "health", HEALTHS),
         choice("Sync", "sync", SYNCS),
         choice("Project", "proj", projects(live.applications.all)),
+        param("namespace") && choice("Namespace", "namespace", []),
         actions(choice("Order", "order", ["worst first"], "by name"), choice("View", "view", ["tiles"], "table")),
       ),
       h("div.row.selection", {}, tickAll, operationButtons(chosen)),
@@ -123,7 +153,7 @@ class Applications extends View {
       `div.card.tile.stack.${app.tone}`,
       { key: app.key },
       row(h("strong", {}, appLink(app)), actions(this.#box([app], `Select ${app.name}`))),
-      row(status(app.health), status(app.sync)),
+      row(status(app.health), status(app.sync), status(app.activity)),
       h("div.row.dim", {}, app.cluster, revisions(app.revisions), actions(lastSync(app))),
     );
   }

@@ -26,7 +26,8 @@ class Cluster extends View {
     if (!found) return missing(live.clusters, this.props.name);
     const phase = phaseOf(found);
     const apps = live.applications.all.filter((app) => app.cluster === found.name);
-    const effect = "Its agent is shut out, and ApplicationSets take away the Applications that they made for it.";
+    const effect =
+      "Its agent is shut out, and ApplicationSets take away the Applications that they made for it. Nothing in the cluster is deleted, and the agent heals it until you stop it.";
     return [
       heading(
         found.name,

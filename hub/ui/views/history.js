@@ -84,7 +84,9 @@ class History extends View {
       ...(pinned.length > 1 ? { sources: pinned } : { source: pinned[0] }),
     };
     // Whoever may only read can have the present source rendered, but no other.
-    const isPresent = sources.length === 1 && JSON.stringify(sources) === JSON.stringify(sourcesOf(whole.spec));
+    /** @param {Json[]} all */
+    const place = (all) => JSON.stringify(all.map(({ targetRevision, ...rest }) => rest));
+    const isPresent = sources.length === 1 && place(sources) === place(sourcesOf(whole.spec));
     const { items } = await (isPresent
       ? api.below("GET", "applications", app, "manifests", { query: { revision: commits[0] } })
       : api.below("POST", "applications", app, "manifests", { body: { ...whole, spec, status: undefined } }));

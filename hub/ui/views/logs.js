@@ -26,6 +26,8 @@ class Logs extends View {
   #followed = "";
   /** Why nothing more comes. */
   #end = "";
+  /** Of the Application when the log was asked for. */
+  #version = "";
 
   disconnectedCallback() {
     this.#connection.abort();
@@ -33,7 +35,9 @@ class Logs extends View {
 
   draw() {
     const wanted = `${param("container")} ${param("run")}`;
-    if (this.#followed !== wanted) this.#follow();
+    // Other Pods may have taken the place of those whose log has ended.
+    const isReplaced = this.#end && !this.props.query.podName && this.#version !== this.props.app.version;
+    if (this.#followed !== wanted || isReplaced) this.#follow();
     this.#followed = wanted;
     const box = this.querySelector("pre");
     const isAtEnd = !box || box.scrollHeight - box.scrollTop - box.clientHeight < NEAR_END;
@@ -73,6 +77,7 @@ class Logs extends View {
     this.#connection = new AbortController();
     this.#lines = this.#shown = [];
     this.#end = "";
+    this.#version = this.props.app.version;
     const { signal } = this.#connection;
     const previous = Boolean(param("run"));
     const query = { ...this.props.query, container: param("container"), previous, follow: !previous, tailLines: TAIL_LINES };

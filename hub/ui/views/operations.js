@@ -1,6 +1,6 @@
 // What is done to one Application or to many: create, sync, refresh, delete.
 
-import { go, pageOf } from "../lib/address.js";
+import { go, pageOf, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { attempt, columns, dialog, field, select, tick } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
@@ -44,17 +44,18 @@ const namesOf = (apps) =>
  */
 async function forEach(left, work) {
   const [size, queue] = [left.size, [...left].values()];
-  /** @type {string[]} */
-  const refusals = [];
+  /** Names by what was said. @type {Map<string, string[]>} */
+  const refused = new Map();
   const worker = async () => {
     for (const app of queue)
       await work(app).then(
         () => left.delete(app),
-        (error) => refusals.push(`${app.name}: ${messageOf(error)}`),
+        (error) => refused.set(messageOf(error), [...(refused.get(messageOf(error)) ?? []), app.name]),
       );
   };
   await Promise.all(Array.from({ length: AT_ONCE }, worker));
   const share = size > 1 ? [`${number(size - left.size)} of ${number(size)} were accepted. These were not:`] : [];
+  const refusals = [...refused].map(([why, names]) => `${few(names).join(", ")}: ${why}`);
   if (left.size > 0) throw new Error([...share, ...few(refusals)].join("\n"));
 }
 
@@ -99,6 +100,7 @@ export function sync(apps, whole, resource) {
         };
         return api.argo("POST", ["applications", app.name, "sync"], { body });
       });
+      if (whole && values.dryRun) setParams({ tab: "operation" });
       return `A ${values.dryRun ? "dry run" : "sync"} of ${what} is asked for.`;
     },
   });
@@ -119,9 +121,9 @@ function syncRequest(values, kept) {
   };
 }
 
-/** @param {App[]} apps */
-function refresh(apps) {
-  const work = forEach(new Set(apps), (app) => api.annotate("applications", app, { "argocd.argoproj.io/refresh": "normal" }));
+/** @param {App[]} apps @param {"normal" | "hard"} how */
+function refresh(apps, how) {
+  const work = forEach(new Set(apps), (app) => api.annotate("applications", app, { "argocd.argoproj.io/refresh": how }));
   attempt(work, `Git is asked again for ${titleOf(apps)}.`);
 }
 
@@ -149,14 +151,20 @@ function remove(apps) {
   });
 }
 
+/** @param {App} app */
+const mayDelete = (app) => mayApp("delete", app);
+
 /** @param {App[]} apps @param {Json} [whole] @param {Content} [more] buttons before the last */
 export function operationButtons(apps, whole, more) {
   const asked = apps.slice(0, NAMED_MAX);
+  // Of more, rights are not asked: the hub refuses those that it must.
+  const offered = (/** @type {(app: App) => boolean} */ isAllowed) => (apps.length > NAMED_MAX ? apps : apps.filter(isAllowed));
   return [
-    asked.some(maySync) && button("Sync", () => sync(apps, whole), "primary"),
-    apps.length > 0 && button("Refresh", () => refresh(apps)),
+    asked.filter(maySync).length > 0 && button("Sync", () => sync(offered(maySync), whole), "primary"),
+    apps.length > 0 && button("Refresh", () => refresh(apps, "normal")),
+    whole && button("Hard refresh", () => refresh(apps, "hard")),
     more,
-    asked.some((app) => mayApp("delete", app)) && button("Delete", () => remove(apps), "danger"),
+    asked.filter(mayDelete).length > 0 && button("Delete", () => remove(offered(mayDelete)), "danger"),
   ];
 }
 
@@ -185,6 +193,8 @@ export function createApplication() {
     ],
     verb: "Create",
     async run({ name, project, repoURL, path, targetRevision, cluster, namespace, isChart, creates, isAutomated, prune }) {
+      const isUnknown = !live.clusters.isForbidden && cluster !== "in-cluster" && !live.clusters.find({ name: cluster });
+      if (isUnknown) throw new Error(`Cluster: there is none named “${cluster}”. Choose one of the list, or add it under Fleet.`);
       const metadata = { name, namespace: api.CONTROL_NAMESPACE };
       const spec = {
         project,

@@ -74,12 +74,13 @@ function edit(known) {
         field("Password or token", "password", { type: "password", autocomplete: "new-password", placeholder }),
       ),
       field("Private key, for ssh", "sshPrivateKey", { rows: 3, placeholder }),
-      !known && tick("Do not try it first", "unchecked"),
+      tick("Do not try it first", "unchecked"),
     ],
     verb: "Save",
     check: known ? undefined : check,
     async run(values) {
-      if (!known && !values.unchecked) await check(values);
+      const hasNews = !known || values.password || values.sshPrivateKey;
+      if (hasNews && !values.unchecked) await check(values);
       const options = { body: filled({ ...values, unchecked: "" }), query: { appProject: known?.project } };
       await (known ? api.argo("PUT", ["repositories", known.repo], options) : api.argo("POST", ["repositories"], options));
       return "The repository is saved.";

@@ -14,6 +14,13 @@ import { sync } from "./operations.js";
 
 const WITH_PODS = ["Pod", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout"];
 
+/** Back to its place in the tree. */
+export function closeResource() {
+  const node = document.querySelector("a.node[aria-current=true]");
+  setParams({ resource: "", part: "" });
+  requestAnimationFrame(() => node instanceof HTMLElement && node.focus());
+}
+
 /** @typedef {{app: App, whole: Json, node: Json}} Props */
 
 /** @extends {View<Props>} */
@@ -38,10 +45,7 @@ class Resource extends View {
     return h(
       "section.card.stack",
       { tabindex: -1, "aria-label": `${node.kind} ${node.name}` },
-      row(
-        h("h2", {}, h("span.dim", {}, node.kind), " ", node.name),
-        actions(button("Close", () => setParams({ resource: "", part: "" }), "plain")),
-      ),
+      row(h("h2", {}, h("span.dim", {}, node.kind), " ", node.name), actions(button("Close", closeResource, "plain"))),
       row(status(node.health?.status), status(node.sync), time(node.createdAt), tags(list(node.images))),
       node.health?.message && h("p", {}, node.health.message),
       row(this.#buttons(isManaged)),

@@ -25,7 +25,7 @@ import {
   time,
 } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { isOver, list, revisionsOf, toneOf } from "../lib/status.js";
+import { isOver, list, outcomeOf, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { count, countdown, number, sentence } from "../lib/words.js";
 
@@ -40,7 +40,7 @@ const DECISIONS = {
   approve: ["Approve", "override", "The step that waits may start.", "primary"],
   resume: ["Resume", "override", "The pause ends, and the rollout goes on where it stood.", "primary"],
   retry: ["Retry", "override", "The same change is released again, from the first step on, as a new rollout."],
-  promote: ["Promote", "override", "This step waits for no approval, window, soak or check. Health still counts."],
+  promote: ["Promote", "override", "It will no longer wait for the approval, window, soak or checks of this step. Health still counts."],
   skip: [
     "Skip",
     "override",
@@ -52,7 +52,7 @@ const DECISIONS = {
   rollback: [
     "Roll back",
     "rollback",
-    "Everyone who has the change gets back what ran before, now. It is not released again until somebody retries it.",
+    "Everyone who has the change gets back what the last completed rollout had brought, now. It is not released again until somebody retries it.",
     "danger",
   ],
 };
@@ -70,7 +70,11 @@ class Rollout extends View {
     ]);
     const owner = OWNERS[spec.ownerKind];
     return [
-      heading(`Rollout of ${spec.owner?.name || found.name}`, status(stored.phase), answer.value && decisions(found, answer.value.status)),
+      heading(
+        `Rollout of ${spec.owner?.name || found.name}`,
+        status(outcomeOf(found)),
+        answer.value && decisions(found, answer.value.status),
+      ),
       facts([
         ["Commit", revisions(revisionsOf(spec))],
         [spec.ownerKind, owner ? link(owner, spec.owner) : spec.owner?.name],

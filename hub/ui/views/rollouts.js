@@ -4,7 +4,7 @@ import { param } from "../lib/address.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { bar, choice, empty, heading, link, revisions, row, search, status, table, time, unavailable } from "../lib/parts.js";
-import { isOver, list, revisionsOf } from "../lib/status.js";
+import { isOver, list, outcomeOf, revisionsOf } from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { matching, number, sentence } from "../lib/words.js";
 
@@ -43,7 +43,7 @@ export function rolloutTable(rows, none) {
     [
       ["Rollout of", (one) => link("rollouts", one, one.object.spec?.owner?.name || one.name), "name"],
       ["Commit", ({ object }) => revisions(revisionsOf(object.spec))],
-      ["Phase", ({ object }) => status(object.status?.phase)],
+      ["Phase", (one) => status(outcomeOf(one))],
       ["Proven", progress, "minor"],
       ["Message", message, "minor prose"],
       ["Begun", (one) => time(begun(one)), "minor"],

@@ -58,7 +58,7 @@ const EXAMPLE = {
 /** @type {Record<string, string | undefined>} */
 const WAYS_BACK = {
   Held: "Its resources still run: everything will be as it was.",
-  Deleted: "Its resources are gone, and will be made again from what it ran last.",
+  Deleted: "It is made again from what it ran last. Its resources went with it, unless its cluster was removed before.",
 };
 
 const bySet = memo((/** @type {App[]} */ apps) => Map.groupBy(apps, (app) => `${app.namespace}/${app.set}`));

@@ -38,7 +38,11 @@ class Tree extends View {
         // What is reported of single resources may be older than what is reported of all.
         const sync = managed.has(id) && app.sync === "Synced" ? "Synced" : managed.get(id)?.status;
         const hasCome = node.uid && node.health?.status === "Missing";
-        return { ...node, id, sync, isLeft: managed.get(id)?.requiresPruning, health: hasCome ? undefined : node.health };
+        // A report knows that the Pods of a workload will not come.
+        const reported = managed.get(id)?.health;
+        const isStuck = node.health?.status === "Progressing" && app.health === "Degraded" && reported?.status === "Degraded";
+        const health = isStuck ? reported : node.health;
+        return { ...node, id, sync, isLeft: managed.get(id)?.requiresPruning, health: hasCome ? undefined : health };
       });
       this.#seconds = 1 + Math.floor(nodes.length / NODES_A_SECOND);
       if (nodes.length === 0) return h("p.quiet", {}, "No resources are reported yet.");
@@ -46,6 +50,7 @@ class Tree extends View {
       const kinds = [...new Set(nodes.map(({ kind }) => kind))].sort();
       return [
         complaint(nodes),
+        param("resource") && !chosen && notice("idle", "The chosen resource is not there any more", param("resource")),
         row(
           search("Search resources"),
           choice("Kind", "kind", kinds),
