@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use windlass_hub_core::app_of_apps::{CHILD_PROJECTS, HUB_OBJECTS};
 use windlass_hub_core::{
     access::Policy,
+    app_of_apps::{CHILD_PROJECTS, HUB_OBJECTS},
     projects::{self, ClusterEntry, Destinations, ResolvedDestination},
 };
 use windlass_protocol::{
@@ -60,6 +60,12 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
             found.extend(denials.into_iter().map(|denial| [name.to_owned(), view::qualified(app), denial]));
         }
         let at_hub = projects::permitted(name, &spec, &ResolvedDestination::in_cluster());
+        // Whether the namespace is there, only a sync finds out.
+        let new = applications.iter().filter(|app| application::project(app) == name && is_to_create_namespace(app));
+        for app in new.take_while(|_| at_hub.check("", "Namespace", Scope::Cluster, "").is_err()) {
+            let app = view::qualified(app);
+            output.say(format!("warning: {name} allows no Namespaces: CreateNamespace=true of {app} fails unless its namespace is there"));
+        }
         if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, CONTROL_NAMESPACE).is_ok() {
             output.say(format!("warning: {name} may deploy to the namespace {CONTROL_NAMESPACE} of the hub itself: give it to administrators only"));
         }
@@ -76,6 +82,11 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         output.table(&table)?;
     }
     if found.is_empty() { Ok(()) } else { Err(Failure::quiet(1).into()) }
+}
+
+fn is_to_create_namespace(app: &Value) -> bool {
+    json::at(app, &["status", "operationState"]).is_none()
+        && view::items(app, &["spec", "syncPolicy", "syncOptions"]).any(|it| it == "CreateNamespace=true")
 }
 
 async fn chosen(client: &Client, options: &Lint, output: &mut Output) -> Result<Vec<Value>> {
@@ -127,16 +138,10 @@ fn denials(
     let permitted = projects::permitted(name, project, &destination);
     // Only a sync finds out that the namespace of `CreateNamespace=true` is missing, and what the hub does not let be written.
     let last = json::text(app, &["status", "operationState", "message"]);
-    let may_create = last.is_empty()
-        && view::items(app, &["spec", "syncPolicy", "syncOptions"]).any(|it| it == "CreateNamespace=true");
-    let refused = permitted.check("", "Namespace", Scope::Cluster, "").err().map(|denied| denied.to_string());
-    let refused = refused.and_then(|denied| match may_create {
-        true => Some(format!("{denied}: CreateNamespace=true fails unless the namespace is there")),
-        false => last.contains(&denied).then_some(denied),
-    });
-    let refused = refused
-        .into_iter()
-        .chain([HUB_OBJECTS, CHILD_PROJECTS].iter().any(|it| last.contains(it)).then(|| last.to_owned()));
+    let is_refused =
+        permitted.check("", "Namespace", Scope::Cluster, "").is_err_and(|it| last.contains(&it.to_string()))
+            || [HUB_OBJECTS, CHILD_PROJECTS].iter().any(|it| last.contains(it));
+    let refused = is_refused.then(|| last.to_owned());
     if clusters.is_none() {
         // Without the clusters, what depends on the destination is as the hub has found it.
         denials.retain(|denial| denial.rule != projects::Rule::Destination);
