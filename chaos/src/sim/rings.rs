@@ -113,7 +113,10 @@ impl World {
                 ];
                 let decision = self.time.random.pick(&some).copied().unwrap_or(Decision::Resume);
                 let rollouts: Vec<NamespacedName> = match self.hubs.get(&hub) {
-                    Some(node) => node.state.gated().map(|(name, ..)| name.clone()).collect(),
+                    Some(node) => {
+                        let names = node.state.rollouts().map(|(name, _)| name);
+                        names.filter(|name| node.state.refusal(name, decision).is_none()).cloned().collect()
+                    }
                     None => Vec::new(),
                 };
                 if let Some(rollout) = self.time.random.pick(&rollouts).cloned() {
@@ -163,10 +166,7 @@ impl World {
 }
 
 fn asked(state: &State) -> Vec<(NamespacedName, Decision)> {
-    let asked = state.gated().filter_map(|(name, gates, _)| match gates.stage {
-        _ if !gates.paused_by.is_empty() => Some((name.clone(), Decision::Resume)),
-        Stage::Approval => Some((name.clone(), Decision::Approve)),
-        _ => None,
-    });
-    asked.collect()
+    let approvals = state.gated().filter(|(_, gates, _)| gates.stage == Stage::Approval && gates.paused_by.is_empty());
+    let approvals = approvals.map(|(name, ..)| (name.clone(), Decision::Approve));
+    state.paused().map(|(name, _)| (name.clone(), Decision::Resume)).chain(approvals).collect()
 }

@@ -207,9 +207,7 @@ pub fn objections(
 /// Why no Application of a set may move now, whoever has approved it.
 pub(crate) fn pause(state: &State, set: &ObjectKey, changes: &[Withdrawal]) -> Option<String> {
     changes.iter().find(|change| change.body.is_some())?;
-    let owner = Owner::from(set.clone());
-    let (name, gates, _) =
-        state.gated().find(|(_, gates, rollout)| !gates.paused_by.is_empty() && owner.has(Some(gates), rollout))?;
+    let (name, gates) = state.pause_of(&Owner::from(set.clone()))?;
     Some(format!(
         "{} has paused its rollout: approved or not, nobody moves before `windlass rollout resume {name}`",
         gates.paused_by

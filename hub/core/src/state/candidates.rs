@@ -65,8 +65,7 @@ impl State {
         let concerns = |rollout: &RolloutRecord| own.iter().any(|application| rollout.has(application));
         let running: Vec<_> =
             self.gated().filter(|(_, gates, rollout)| owner.has(Some(gates), rollout) || concerns(rollout)).collect();
-        let is_held =
-            running.iter().any(|(_, gates, rollout)| !gates.paused_by.is_empty() && owner.has(Some(gates), rollout));
+        let is_held = self.pause_of(owner).is_some();
         let rolling = self.rolling(&owner.key);
         // What came late of one commit follows the others; the steps of a set hold for all that it made.
         let in_way = |application: &NamespacedName| {
@@ -227,10 +226,14 @@ impl State {
         }
     }
 
-    /// Why no Rollout can take what an Application waits for, if its project or its policy is the reason.
+    /// Why no Rollout can take what an Application waits for, if its project, its policy or a pause between two of them is the reason.
     pub(super) fn obstacle(&self, governed: &Governed, application: &NamespacedName) -> Option<Wait> {
-        let owner = self.candidates.get(application).map(|owner| &owner.key);
-        let project = owner.filter(|key| key.kind == Kind::AppProject);
+        let owner = self.candidates.get(application);
+        if let Some((name, gates)) = owner.and_then(|owner| self.pause_of(owner)).filter(|(_, gates)| gates.is_over()) {
+            let wait = Wait::new(format!("{} has paused its rollouts", gates.paused_by));
+            return Some(wait.offer(self, name, Decision::Resume, ""));
+        }
+        let project = owner.map(|owner| &owner.key).filter(|key| key.kind == Kind::AppProject);
         match project.filter(|key| self.object(key).is_none_or(|object| object.deleting)) {
             Some(project) => Some(Wait::new(format!("{project} is not there"))),
             None => governed.policy_for(self, application).err(),

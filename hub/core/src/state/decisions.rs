@@ -22,6 +22,9 @@ impl State {
         let has_failed = has_stopped || matches!(stage, Stage::Stranded | Stage::RolledBack | Stage::Aborted);
         let why = match decision {
             Decision::Retry if !has_failed => "nothing of it has failed",
+            Decision::Retry if !paused_by.is_empty() => {
+                return Some(format!("{paused_by} has paused it: resume it first"));
+            }
             Decision::Retry if !rollout.members().any(|member| self.awaits_retry(gates, member)) => {
                 let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
                 let is_wanted = rollout.members().any(|member| {
@@ -44,14 +47,16 @@ impl State {
             Decision::Rollback if stage == Stage::Succeeded => {
                 "it is over: git revert takes everyone back step by step, windlass app rollback one member at once"
             }
+            Decision::Pause if !paused_by.is_empty() => return Some(format!("{paused_by} has paused it already")),
+            Decision::Resume if paused_by.is_empty() => "nobody has paused it",
+            Decision::Resume => return None,
+            Decision::Pause if gates.is_over() && self.is_newest(name, gates, rollout) => return None,
             _ if gates.is_over() => "it is over",
             Decision::Promote | Decision::Emergency | Decision::Skip if !paused_by.is_empty() => {
                 return Some(format!("{paused_by} has paused it: resume it first"));
             }
             Decision::Approve if stage != Stage::Approval => "its current step waits for no approval",
             Decision::Promote | Decision::Emergency if !is_open => "no step of it is being released",
-            Decision::Pause if !paused_by.is_empty() => return Some(format!("{paused_by} has paused it already")),
-            Decision::Resume if paused_by.is_empty() => "nobody has paused it",
             Decision::Rollback if stage == Stage::Returning => "it goes back already",
             Decision::Skip if stage != Stage::Releasing && !has_stopped => "no step of it is being released",
             Decision::Skip if !self.may_skip(name, gates, rollout) => "every member of its current step moves",
@@ -60,7 +65,6 @@ impl State {
             | Decision::Promote
             | Decision::Emergency
             | Decision::Pause
-            | Decision::Resume
             | Decision::Rollback
             | Decision::Skip
             | Decision::Abort => return None,

@@ -10,7 +10,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{MemberState, Meta, RolloutRecord, State};
+use super::{MemberState, Meta, Owner, RolloutRecord, State};
 use crate::gating::{Failure, Opening, StepRules};
 
 /// Where a Rollout stands between its gates.
@@ -284,6 +284,16 @@ impl State {
     #[must_use]
     pub fn gates(&self, rollout: &NamespacedName) -> Option<&GatesRecord> {
         self.gates.get(rollout).map(|record| &**record)
+    }
+
+    /// Rollouts that a person has paused. One that is over holds the next.
+    pub fn paused(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord)> {
+        self.gates.iter().filter(|(_, gates)| !gates.paused_by.is_empty()).map(|(name, gates)| (name, &**gates))
+    }
+
+    /// The pause that holds everything of an owner.
+    pub(crate) fn pause_of(&self, owner: &Owner) -> Option<(&NamespacedName, &GatesRecord)> {
+        self.paused().find(|(name, gates)| self.rollout(name).is_some_and(|rollout| owner.has(Some(gates), rollout)))
     }
 
     /// Rollouts that follow a policy and are not over.

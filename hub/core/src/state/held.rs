@@ -1,4 +1,4 @@
-//! Changes that no Rollout can take, since nothing can follow their policy or they repeat a failure. They are told with a Rollout of
+//! Changes that no Rollout can take, since nothing can follow their policy, a person holds them, or they repeat a failure. They are told with a Rollout of
 //! their owner: there people look for what became of a commit.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{ObjectKey, Owner, RolloutRecord, State, Wait};
+use super::{GatesRecord, ObjectKey, Owner, RolloutRecord, State, Wait};
 use crate::gating::Governed;
 
 /// A change that no Rollout can take.
@@ -83,6 +83,17 @@ impl State {
             *known = (*known).max(found);
         }
         newest
+    }
+
+    /// Whether a Rollout is the one that its owner's name stands for.
+    pub(super) fn is_newest(&self, name: &NamespacedName, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
+        let kind = [Kind::ApplicationSet, Kind::Application, Kind::AppProject];
+        let Some(kind) = kind.into_iter().find(|kind| kind.info().name == rollout.spec.owner_kind) else {
+            return false;
+        };
+        let owner =
+            Owner { key: ObjectKey { kind, name: rollout.spec.owner.clone() }, repository: gates.repository.clone() };
+        self.newest_of([&owner].into_iter()).values().any(|(_, newest)| *newest == name)
     }
 
     fn age(&self, name: &NamespacedName, rollout: &RolloutRecord) -> Age {

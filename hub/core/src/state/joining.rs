@@ -80,11 +80,9 @@ impl State {
     /// `None` for a set that releases nothing now, or nothing by itself.
     fn completed(&self, governed: &Governed, owner: &Owner, member: &NamespacedName) -> Option<Completed<'_>> {
         let set = self.object(&owner.key).filter(|set| owner.key.kind == Kind::ApplicationSet && !set.deleting)?;
-        let is_paused =
-            self.gated().any(|(_, gates, rollout)| !gates.paused_by.is_empty() && owner.has(Some(gates), rollout));
         // A policy that nobody can follow holds changes: what the others run is none.
         let releases = governed.policy_for(self, member).ok().is_none_or(|policy| policy.releases_by_itself());
-        if is_paused || !releases {
+        if self.pause_of(owner).is_some() || !releases {
             return None;
         }
         let is_completed = |(name, rollout): &(&NamespacedName, &RolloutRecord)| {

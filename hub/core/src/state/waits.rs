@@ -52,7 +52,8 @@ impl Wait {
     pub fn and(mut self, other: &Self) -> Self {
         let between = if self.why.is_empty() || other.why.is_empty() { "" } else { "; " };
         self.why = format!("{}{between}{}", self.why, other.why);
-        self.ways.extend(other.ways.iter().cloned());
+        let new: Vec<Way> = other.ways.iter().filter(|way| !self.ways.contains(way)).cloned().collect();
+        self.ways.extend(new);
         self
     }
 
@@ -81,12 +82,20 @@ impl State {
     #[must_use]
     pub fn wait(&self, name: &NamespacedName) -> Wait {
         let Some((gates, rollout)) = self.gates(name).zip(self.rollout(name)) else { return Wait::default() };
+        let paused = |why: &str| {
+            Wait::new(format!("paused by {}{why}", gates.paused_by)).offer(self, name, Decision::Resume, "")
+        };
+        match (gates.paused_by.is_empty(), gates.is_over()) {
+            (true, _) => self.wait_of_stage(name, gates, rollout),
+            (false, true) => self.wait_of_stage(name, gates, rollout).and(&paused(", so no other one begins")),
+            (false, false) => paused(""),
+        }
+    }
+
+    fn wait_of_stage(&self, name: &NamespacedName, gates: &GatesRecord, rollout: &RolloutRecord) -> Wait {
         let Some(rules) = gates.rule(rollout.step) else { return Wait::default() };
         let step = format!("step {}", rules.name);
         let offer = |wait: Wait, decision: Decision, effect: &'static str| wait.offer(self, name, decision, effect);
-        if !gates.is_over() && !gates.paused_by.is_empty() {
-            return offer(Wait::new(format!("paused by {}", gates.paused_by)), Decision::Resume, "");
-        }
         match gates.stage {
             Stage::Approval => {
                 let health = gates.unhealthy().map(|members| format!(", and for {members} to be healthy"));

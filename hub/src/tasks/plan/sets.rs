@@ -321,8 +321,7 @@ fn brake_fingerprint(state: &State, set: &serde_json::Value) -> String {
     let withheld = annotation(WITHHELD_ANNOTATION);
     let hour = if withheld.is_empty() { 0 } else { state.meta().now.as_secs() / 3_600 };
     // A pause holds moves.
-    let paused = state.gated().take_while(|_| !withheld.is_empty()).filter(|(_, gates, _)| !gates.paused_by.is_empty());
-    let paused: Vec<_> = paused.map(|(name, ..)| name).collect();
+    let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
     format!("{:?} {withheld} {} {hour} {paused:?}", brake::Allowance::of(state, set), annotation(APPROVED_ANNOTATION))
 }
 

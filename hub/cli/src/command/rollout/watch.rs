@@ -171,9 +171,13 @@ fn is_held(explanation: &Value) -> bool {
     !json::text(explanation, &["status", "held"]).is_empty()
 }
 
-/// Whether an Application waits for a rollout.
+/// Whether a rollout may begin for an Application in a moment: none does for one that is away, or that only a person syncs.
 fn waits(app: &Value) -> bool {
-    view::items(app, &["status", "conditions"]).any(|it| json::text(it, &["type"]) == conditions::ROLLOUT_PENDING)
+    let is_due = |condition: &Value| {
+        json::text(condition, &["type"]) == conditions::ROLLOUT_PENDING
+            && !json::text(condition, &["message"]).contains("windlass app sync")
+    };
+    view::health(app) != "Unknown" && view::items(app, &["status", "conditions"]).any(is_due)
 }
 
 /// The Rollout that is meant: of an ApplicationSet or Application, that of what Git holds at this moment.
@@ -287,6 +291,14 @@ mod tests {
         let told: Vec<&str> =
             text.lines().filter_map(|line| line.split_once("until 2026-01-01T00:10:")).map(|it| it.1).collect();
         assert_eq!(told, ["10Z", "40Z"], "{text}");
+    }
+
+    #[test]
+    fn nobody_waits_for_a_rollout_that_cannot_begin() {
+        let app = |health: &str, message: &str| json!({"status": {"health": {"status": health}, "conditions": [{"type": "RolloutPending", "message": message}]}});
+        assert!(waits(&app("Healthy", "commit 1 waits for its rollout to begin")));
+        assert!(!waits(&app("Unknown", "commit 1 waits for its rollout to begin")));
+        assert!(!waits(&app("Healthy", "commit 1 waits for a sync by hand: `windlass app sync a`")));
     }
 
     #[test]

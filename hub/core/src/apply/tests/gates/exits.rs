@@ -21,6 +21,31 @@ fn a_person_goes_on_without_those_that_do_not_move() {
 }
 
 #[test]
+fn a_pause_between_two_rollouts_holds_the_next() {
+    let mut hub = fleet(CANARY);
+    let mut finished = Vec::new();
+    for commit in ["v2", "v3"] {
+        hub.commit(commit);
+        hub.says("a", HealthStatus::Healthy);
+        hub.wait(70);
+        ["b", "c", "d"].iter().for_each(|app| hub.says(app, HealthStatus::Healthy));
+        assert_eq!(hub.newest().1, Stage::Succeeded);
+        finished.push(hub.newest().0);
+    }
+    assert!(hub.decide_about(&finished[0], "pause").unwrap_err().to_string().ends_with("it is over"));
+    hub.decide("pause").unwrap();
+    let resume = format!("windlass rollout resume {}", finished[1]);
+    assert_eq!(hub.newest().2, format!("paused by test, so no other one begins: {resume}"));
+    hub.commit("v4");
+    hub.wait(600);
+    assert_eq!(hub.runs(), "v3 v3 v3 v3");
+    assert!(hub.condition("b", "RolloutPending").unwrap().ends_with(&resume));
+    assert!(hub.state.held().contains_key(&finished[1]));
+    hub.decide("resume").unwrap();
+    assert_eq!(hub.runs().matches("v4").count(), 1);
+}
+
+#[test]
 fn a_step_that_stands_still_is_left_behind() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "onFailure": "pause"}"#));
     hub.commit("v2");
