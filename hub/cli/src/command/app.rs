@@ -170,6 +170,9 @@ const SILENCES_MAX: usize = 10;
 
 async fn list_apps(client: &Client, options: List, output: &mut Output) -> Result<()> {
     let mut apps = options.options.fetch(client, Kind::Application).await?;
+    if apps.is_empty() && !options.options.all_namespaces {
+        output.say(format!("No Applications in namespace {}; -A looks into all.", client.namespace()));
+    }
     let destinations = match &options.cluster {
         Some(wanted) => Some(names_of(client, wanted).await),
         None => None,

@@ -83,8 +83,8 @@ pub(super) async fn run(client: &Client, options: Logs, output: &mut Output) -> 
         // Whoever follows wants each line at once.
         output.flush()?;
     }
-    let ended = options.print(&rest, output)?;
-    if ended || rest.is_empty() { Ok(()) } else { Err(Failure::new("the log ended before its end: try again").into()) }
+    let cut_off = || Failure::new("the log was cut off, since the hub stops or your rights have changed: try again");
+    if options.print(&rest, output)? { Ok(()) } else { Err(cut_off().into()) }
 }
 
 impl Logs {
@@ -117,8 +117,8 @@ impl Logs {
         }
         let entry: Value = serde_json::from_slice(line)
             .map_err(|error| Failure::new(format!("the hub sent something that is no log entry: {error}")))?;
-        if json::text(&entry, &["kind"]) == "Status" {
-            return Err(Failure::new(json::text(&entry, &["message"]).to_owned()).into());
+        if let Some(status) = entry.get("error") {
+            return Err(Failure::new(json::text(status, &["message"]).to_owned()).into());
         }
         let entry = entry.get("result").unwrap_or(&entry);
         if entry.get("last") == Some(&Value::Bool(true)) {
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn a_refusal_in_the_stream_is_an_error() {
         let (mut output, _, _) = captured();
-        let status = json!({"kind": "Status", "message": "no agent"}).to_string();
+        let status = json!({"error": {"kind": "Status", "message": "no agent"}}).to_string();
         assert_eq!(Logs::default().print(status.as_bytes(), &mut output).unwrap_err().to_string(), "no agent");
     }
 }
