@@ -169,15 +169,16 @@ pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Opti
     let more = members.len().saturating_sub(MEMBERS_MAX);
     members.truncate(MEMBERS_MAX);
     let steps = rollout.spec.steps.iter().enumerate().map(|(number, step)| explainer.step(number, step));
+    let (whole, unreadable) = explainer.with_unreadable(explainer.whole());
     Some(Explanation {
         phase: rollout.phase.as_str(),
-        rollout: explainer.with_unreadable(explainer.whole()),
+        rollout: whole,
         steps: steps.collect(),
         members,
         more,
         checks: explainer.checks(),
         decisions: Decision::ALL.into_iter().filter(|decision| state.is_of_use(name, *decision)).collect(),
-        held: explainer.held.map(|held| held.revision),
+        held: explainer.held.map(|held| held.revision).or(unreadable),
     })
 }
 
@@ -237,20 +238,22 @@ impl Explainer<'_> {
     }
 
     /// Says that a newer commit gives members no manifests: it makes no Rollout for them, and who waits for one would wait for ever.
-    fn with_unreadable(&self, wait: Wait) -> Wait {
+    /// Gives that commit, too.
+    fn with_unreadable(&self, wait: Wait) -> (Wait, Option<String>) {
         let unreadable = |member: &&RolloutMember| {
             let tried = self.state.tried(&member.application).filter(|tried| tried.outcome == TriedOutcome::Failed);
             let uid = self.state.assignment(&member.application).map(|record| &record.uid);
             tried.is_some_and(|tried| Some(&tried.uid) == uid)
         };
         let mut members = self.rollout.spec.steps.iter().flat_map(|step| &step.members).filter(unreadable);
-        let Some(RolloutMember { application, .. }) = members.next() else { return wait };
+        let Some(RolloutMember { application, .. }) = members.next() else { return (wait, None) };
         let count = members.count().saturating_add(1);
         let revision = self.state.tried(application).map(|tried| tried.revision.as_str()).unwrap_or_default();
         let commit = if revision.is_empty() { "what Git has now".to_owned() } else { format!("commit {revision}") };
         let before = if wait.why.is_empty() { String::new() } else { format!("{}; ", wait.why) };
         let why = format!("{before}{commit} gives {count} of its members no manifests, and is not released to them");
-        Wait { why, ..wait }.or(format!("windlass app get {application}"), "tells the mistake")
+        let wait = Wait { why, ..wait }.or(format!("windlass app get {application}"), "tells the mistake");
+        (wait, Some(revision.to_owned()))
     }
 
     fn rules(&self, step: usize) -> Option<&StepRules> {

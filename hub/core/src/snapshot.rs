@@ -313,7 +313,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         Record::Parent(_, record) => {
             Ok(record.part.iter().flat_map(AssignmentRecord::bundles).map(|bundle| bundle.digest).collect())
         }
-        Record::Gates(_, record) => Ok(record.frozen),
+        Record::Gates(_, record) => Ok(record.frozen.to_vec()),
         Record::Quarantined(_, record) => Ok(record.repeats.map(|failed| failed.digest).into_iter().collect()),
         Record::Staged(_, changes) => {
             Ok(changes.iter().filter_map(|planned| Some(planned.change.target.as_ref()?.digest)).collect())

@@ -127,6 +127,9 @@ impl Transaction {
         if draft.before.as_deref() != Some(&draft.record) {
             self.put_assignment(application, draft.record);
         }
+        if draft.before.is_none() {
+            self.return_member(application);
+        }
     }
 
     /// Stores an assignment and tells its agent.
@@ -199,7 +202,7 @@ impl Transaction {
     pub(super) fn forget_application(&mut self, application: &NamespacedName, uid: &str) {
         self.state.tried.remove_mut(application);
         self.state.replaced.remove_mut(application);
-        self.forget_quarantine(&ObjectKey::application(application), None);
+        self.forget_quarantine(&ObjectKey::application(application), false);
         if self.state.assignment(application).is_some_and(|record| record.uid == uid) {
             self.end_assignment(application, Cascade::Orphan);
         }

@@ -193,7 +193,7 @@ impl Transaction {
         if gates.is_over() {
             return;
         }
-        let gates = GatesRecord { stage, frozen: Vec::new(), open: Default::default(), ..gates.clone() };
+        let gates = GatesRecord { stage, frozen: Arc::default(), open: Default::default(), ..gates.clone() };
         for member in rollout.spec.steps.iter().flat_map(|step| &step.members) {
             let Some(record) = self.state.assignment(&member.application) else { continue };
             let target = record.target.as_ref().map(|target| target.digest);

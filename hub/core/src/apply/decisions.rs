@@ -1,9 +1,10 @@
 //! What people decide about a Rollout: an annotation that is acted on and taken away, so that `kubectl annotate` is enough.
 
+use serde_json::Value;
 use windlass_protocol::{
     ids::NamespacedName,
     json,
-    resource::{DECISION_ANNOTATION, Decision},
+    resource::{DECISION_ANNOTATION, Decision, Kind},
 };
 
 use super::Transaction;
@@ -80,6 +81,22 @@ impl Transaction {
         }
         self.put_gates(name, gates);
         Ok(())
+    }
+
+    /// A pause holds everything, and another destination would take effect without any Rollout.
+    pub(super) fn check_move(&mut self, key: &ObjectKey, old: &Value, new: &Value) -> Result<(), Rejection> {
+        let [before, after] = [old, new].map(|value| json::at(value, &["spec", "destination"]));
+        if key.kind != Kind::Application || before == after || self.state.paused().next().is_none() {
+            return Ok(());
+        }
+        let running = self.state.assignment(&key.name).filter(|record| record.released.is_some());
+        let cluster = running.map(|record| record.cluster.clone());
+        let owner = cluster.and_then(|cluster| self.gated_by(&key.name, &cluster));
+        let Some((name, gates)) = owner.and_then(|owner| self.state.pause_of(&owner)) else { return Ok(()) };
+        Err(Rejection::Invalid(format!(
+            "spec.destination: {} has paused its rollouts, and nothing moves before `windlass rollout resume {name}`",
+            gates.paused_by
+        )))
     }
 
     /// Lets the current step go on without its gates, or all that are left.

@@ -31,6 +31,7 @@ impl Transaction {
             if !others.is_empty() {
                 let after = StepRules { name: EVERYBODY.to_owned(), ..rules.clone() };
                 rules.blocked_by.clear();
+                rules.name = gates.rule(rollout.step).map(|first| first.name.clone()).unwrap_or_default();
                 joined.insert(1, (RolloutStep { members: others }, after));
             }
         }
@@ -57,7 +58,7 @@ impl Transaction {
     }
 }
 
-/// Name of the step for all that follow the first member.
+/// Name of the step that others are joined into.
 const EVERYBODY: &str = "emergency";
 
 /// Takes every gate but health from steps, and joins them. What only people release, and what a person has to decide first, stays apart.
@@ -68,6 +69,7 @@ fn join(steps: impl Iterator<Item = (RolloutStep, StepRules)>) -> Vec<(RolloutSt
         let last = joined.last_mut().filter(|(_, last)| last.blocked_by.is_empty() && is_free(last) && is_free(&rules));
         if let Some((members, last)) = last {
             members.members.extend(step.members);
+            EVERYBODY.clone_into(&mut last.name);
             last.max_failures = last.max_failures.min(rules.max_failures);
             last.blocked_by = rules.blocked_by;
             continue;

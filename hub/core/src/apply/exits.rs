@@ -72,7 +72,8 @@ impl Transaction {
             self.dirty_applications.insert(application.clone());
         }
         gates.reason = format!(
-            "{by} ended it: who has the change keeps it, the others get it with the next commit unless that reverts it"
+            "{by} ended it: who has the change keeps it, the others get it with the next commit unless that reverts it{}",
+            self.state.yet_to_apply(&gates)
         );
         gates.paused_by.clear();
         self.put_gates(name, gates);

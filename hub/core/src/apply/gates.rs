@@ -10,7 +10,11 @@
 
 use std::sync::Arc;
 
-use windlass_protocol::{ids::NamespacedName, resource::RolloutMember, time::Millis};
+use windlass_protocol::{
+    ids::NamespacedName,
+    resource::{Decision, RolloutMember},
+    time::Millis,
+};
 
 use super::{
     Transaction,
@@ -39,28 +43,7 @@ impl Transaction {
             return self.fail(name, gates, format!("commit {revision} reverts it"), Failure::Rollback);
         }
         match gates.stage {
-            Stage::Releasing => {
-                let Some(rules) = gates.rule(rollout.step).cloned() else { return };
-                let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
-                if self.note_stall(name, &mut gates, &rules) {
-                    return self.put_gates(name, gates);
-                }
-                let is_stalled = !gates.is_promoted && gates.stalled.is_some();
-                let is_decided = gates.next >= step.len() && gates.open.is_empty() && !is_stalled;
-                let is_done = is_decided && !self.soaks(&gates, &rollout, &rules);
-                let is_end = is_done && rules.failure == Failure::Wait;
-                if gates.failures > if is_end { 0 } else { rules.max_failures } {
-                    return self.fail_step(name, &rollout, gates, &rules);
-                }
-                if rules.max_update == Some(0) && step.get(gates.next).is_some_and(|next| self.is_decided(name, next)) {
-                    gates.next += 1;
-                    return self.put_gates(name, gates);
-                }
-                if !is_done {
-                    return;
-                }
-                self.end_step(name, &rollout, gates, &rules);
-            }
+            Stage::Releasing => self.weigh_step(name, &rollout, gates),
             Stage::Returning if gates.open.is_empty() && gates.room(&rollout) == 0 => {
                 if gates.failures > 0 {
                     gates.stage = Stage::Stranded;
@@ -68,17 +51,21 @@ impl Transaction {
                         format!("{} was not healthy again in time: {}", failed(&rollout, &gates), gates.reason);
                 } else {
                     gates.stage = Stage::RolledBack;
-                    gates.frozen.clear();
+                    gates.frozen = Arc::default();
                 }
                 self.put_gates(name, gates);
             }
             Stage::Stranded if gates.open.is_empty() && !self.has_failed(&rollout) => {
                 gates.stage = Stage::RolledBack;
-                gates.frozen.clear();
+                gates.frozen = Arc::default();
                 self.put_gates(name, gates);
             }
             Stage::Unhealthy if !self.has_failed(&rollout) => {
                 gates.failures = 0;
+                self.open_step(&mut gates);
+                self.put_gates(name, gates);
+            }
+            Stage::Halted if self.has_news(&gates, &rollout) => {
                 self.open_step(&mut gates);
                 self.put_gates(name, gates);
             }
@@ -102,11 +89,49 @@ impl Transaction {
         }
     }
 
+    /// The current step is being released: it may have failed, or be over.
+    fn weigh_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord) {
+        let Some(rules) = gates.rule(rollout.step).cloned() else { return };
+        let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
+        if self.note_stall(name, &mut gates, &rules) {
+            return self.put_gates(name, gates);
+        }
+        let is_stalled = !gates.is_promoted && gates.stalled.is_some();
+        let is_decided = gates.next >= step.len() && gates.open.is_empty() && !is_stalled;
+        let is_done = is_decided && !self.soaks(&gates, rollout, &rules);
+        let is_end = is_done && rules.failure == Failure::Wait;
+        if gates.failures > if is_end { 0 } else { rules.max_failures } {
+            return self.fail_step(name, rollout, gates, &rules);
+        }
+        if rules.max_update == Some(0) && step.get(gates.next).is_some_and(|next| self.is_decided(name, next)) {
+            gates.next += 1;
+            return self.put_gates(name, gates);
+        }
+        if !is_done {
+            return;
+        }
+        self.end_step(name, rollout, gates, &rules);
+    }
+
     /// Whether the healthy members of a step have to stay so for a while. Where nobody has proven anything, time adds nothing to it.
     fn soaks(&self, gates: &GatesRecord, rollout: &RolloutRecord, rules: &StepRules) -> bool {
         let mut members = rollout.spec.steps.get(rollout.step).into_iter().flat_map(|step| &step.members);
         let is_over = gates.is_promoted || gates.calm_since.plus(rules.soak) <= self.state.meta.now;
         !is_over && members.any(|member| rollout.done.get(&member.application) == Some(MemberState::Proven))
+    }
+
+    /// Whether a step stopped only for want of a proof, and members are back who give one or have yet to.
+    fn has_news(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
+        let (Some(rules), Some(step)) = (gates.rule(rollout.step), rollout.spec.steps.get(rollout.step)) else {
+            return false;
+        };
+        let has_other_cause = gates.failures > rules.max_failures
+            || gates.stalled.is_some()
+            || !rules.blocked_by.is_empty()
+            || gates.decisions.iter().any(|it| it.decision == Decision::Rollback);
+        let is_proven =
+            || self.unproven(rollout, &step.members).is_none() && self.silence_among(rollout, &step.members).is_none();
+        !has_other_cause && (!gates.open.is_empty() || is_proven())
     }
 
     /// Whether a failed member still counts.
@@ -209,7 +234,7 @@ impl Transaction {
         let step = rollout.step.saturating_add(1);
         let Some(rules) = gates.rule(step) else {
             gates.stage = Stage::Succeeded;
-            gates.frozen.clear();
+            gates.frozen = Arc::default();
             self.put_gates(name, gates);
             self.await_skipped(rollout);
             return self.move_last_good(name, rollout);

@@ -80,6 +80,7 @@ impl Transaction {
                 self.check_cluster_servers(key, &new)?;
                 self.check_own_replace(key, &old, &new)?;
                 self.check_rollout(key, &old, &new)?;
+                self.check_move(key, &old, &new)?;
                 let project = |value| json::text(value, &["spec", "project"]);
                 if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)
                 {

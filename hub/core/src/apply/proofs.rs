@@ -141,7 +141,7 @@ impl Transaction {
         let now = self.state.meta.now;
         let is_late = |(application, open): &(&NamespacedName, &OpenMember)| {
             let cluster = self.state.assignment(application).map(|record| record.cluster.as_str());
-            if cluster.is_some_and(|cluster| self.state.silent(cluster).is_some()) {
+            if cluster.is_some_and(|it| self.state.silent(it).is_some() && self.state.is_unheard(it)) {
                 // Who cannot be reached is waited for, or left out at once, as the policy says.
                 return rules.skips_unreachable;
             }

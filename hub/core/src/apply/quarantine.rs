@@ -117,7 +117,7 @@ impl Transaction {
         }
     }
 
-    /// An Application has another target: what was held holds nobody any more, but a failure is compared with the new one.
+    /// An Application has another target: a failure is compared with it.
     pub(super) fn hand_on_quarantine(
         &mut self,
         application: &NamespacedName,
@@ -129,14 +129,15 @@ impl Transaction {
             let held = self.state.objection(&owner, &before.digest)?;
             Some((held.clone(), held.failed(before)?.clone()))
         });
-        self.forget_quarantine(&owner, record.target.as_ref());
+        // Without a policy, whatever is new is released.
+        let is_gated = self.gated_by(application, &record.cluster).is_some();
+        self.forget_quarantine(&owner, is_gated);
         let released = record.released.as_ref().map(|bundle| bundle.digest);
         let Some(((held, failed), target)) = held.zip(record.target.as_ref().filter(|it| Some(it.digest) != released))
         else {
             return;
         };
-        // Without a policy, whatever is new is released.
-        if self.gated_by(application, &record.cluster).is_some() {
+        if is_gated && self.state.quarantine(&owner, &target.digest).is_none() {
             let (revision, repeats) = (target.revision.clone(), Some(failed));
             let suspect = QuarantineRecord { revision, repeats, is_partial: true, is_uncompared: true, ..held };
             self.state.quarantined.insert_mut((owner, target.digest), Arc::new(suspect));
@@ -169,11 +170,17 @@ impl Transaction {
         ))
     }
 
-    /// The owner has another candidate, or is gone: what was held before holds nobody any more.
-    pub(super) fn forget_quarantine(&mut self, owner: &ObjectKey, candidate: Option<&BundleRef>) {
+    /// The owner has another candidate, or is gone. A failure may come again with a later commit: under a policy it is remembered for as
+    /// long as its Rollout is, which can lift it.
+    pub(super) fn forget_quarantine(&mut self, owner: &ObjectKey, keeps_failures: bool) {
+        let is_kept = |held: &QuarantineRecord| {
+            keeps_failures
+                && held.is_failure()
+                && held.rollout().is_some_and(|name| self.state.rollout(&name).is_some())
+        };
         let of_owner = (owner.clone(), Digest([0; 32]))..=(owner.clone(), Digest([255; 32]));
-        let keys: Vec<_> = self.state.quarantined.range(of_owner).map(|(key, _)| key.clone()).collect();
-        for key in keys.into_iter().filter(|(_, digest)| candidate.is_none_or(|it| it.digest != *digest)) {
+        let over = self.state.quarantined.range(of_owner).filter(|(_, held)| !is_kept(held));
+        for key in over.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.state.quarantined.remove_mut(&key);
         }
     }

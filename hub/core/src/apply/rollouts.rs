@@ -189,6 +189,18 @@ impl Transaction {
         running.iter().for_each(|name| self.note_members(name, vec![(application.clone(), MemberState::Gone)]));
     }
 
+    /// An Application is there again before its turn has come: it counts, since it will get the change.
+    pub(super) fn return_member(&mut self, application: &NamespacedName) {
+        let gone = self.state.gated().filter(|(_, _, it)| it.done.get(application) == Some(MemberState::Gone));
+        let awaited = gone.filter(|(_, gates, rollout)| {
+            let steps = rollout.spec.steps.iter().skip(rollout.step);
+            let mut ahead = steps.flat_map(|step| &step.members).skip(gates.next);
+            !gates.is_returning() && ahead.any(|it| it.application == *application && !self.state.is_gone(it))
+        });
+        let awaited: Vec<NamespacedName> = awaited.map(|(name, ..)| name.clone()).collect();
+        awaited.iter().for_each(|name| self.move_member(name, application, None));
+    }
+
     /// An Application that is taken away may run on for a while: no Rollout waits for it.
     pub(super) fn leave_when_deleted(&mut self, key: &ObjectKey) {
         let assignment = self.state.assignment(&key.name).filter(|_| key.kind == Kind::Application).cloned();
@@ -326,6 +338,9 @@ impl Transaction {
 fn show_gates(value: &mut Value, gates: &GatesRecord, rollout: &RolloutRecord) {
     if !gates.repository.is_empty() {
         json::set(value, &["status", "repository"], json!(gates.repository));
+    }
+    if !gates.paused_by.is_empty() {
+        json::set(value, &["status", "pausedBy"], json!(gates.paused_by));
     }
     let names: Vec<&str> = gates.rules.iter().map(|rules| rules.name.as_str()).collect();
     json::set(value, &["status", "stepNames"], json!(names));

@@ -209,6 +209,7 @@ impl Transaction {
         }
         self.put(key, value, object.sealed.clone());
         self.forget_withdrawal(&key.name, record);
+        self.return_member(&key.name);
         self.dirty_applications.insert(key.name.clone());
     }
 

@@ -304,7 +304,9 @@ impl State {
     fn condemned(&self, owner: &Owner) -> Vec<(Digest, &QuarantineRecord)> {
         let held = self.quarantined.iter().filter(|(_, record)| !record.is_partial);
         let by_rollout = held.filter(|(_, record)| record.by.starts_with(BY_ROLLOUT));
-        let held: Vec<_> = by_rollout.collect();
+        // Failures that Git has left behind hold only who gets them again.
+        let target = |key: &ObjectKey| Some(self.assignment(&key.name)?.target.as_ref()?.digest);
+        let held: Vec<_> = by_rollout.filter(|((key, digest), _)| target(key) == Some(*digest)).collect();
         if held.is_empty() {
             return Vec::new();
         }

@@ -1,5 +1,7 @@
 //! Rollouts that follow a policy: how far each is between its gates.
 
+use std::sync::Arc;
+
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
@@ -45,8 +47,8 @@ pub struct GatesRecord {
     pub failed: RedBlackTreeMapSync<NamespacedName, String>,
     /// What people have decided, the newest last; at most [`DECISIONS_MAX`].
     pub decisions: Vec<Decided>,
-    /// The bundles that it may still release.
-    pub frozen: Vec<Digest>,
+    /// The bundles that it may still release; shared, since the record is copied for each receipt.
+    pub frozen: Arc<[Digest]>,
     /// Members that were not healthy when it began: what they say later is no news.
     pub unwell: RedBlackTreeMapSync<NamespacedName, HealthStatus>,
     /// Why the soak of the current step stands still, if a check has no good answer.

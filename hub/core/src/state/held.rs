@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use windlass_protocol::{
     ids::{NamespacedName, StateRevision},
-    resource::Kind,
+    resource::{Decision, Kind},
     time::Millis,
 };
 
@@ -29,6 +29,7 @@ impl State {
     #[must_use]
     pub fn held(&self) -> BTreeMap<NamespacedName, Held> {
         let mut all = self.held_by_policies();
+        all.extend(self.come_again());
         for (_, held) in self.quarantined.iter().filter(|(_, held)| held.repeats.is_some() && !held.is_partial) {
             let (Some(rollout), revision) = (held.rollout(), &held.revision) else { continue };
             all.entry(rollout).or_insert_with(|| {
@@ -37,6 +38,26 @@ impl State {
             });
         }
         all
+    }
+
+    /// Commits that bring back what failed before another one came between.
+    fn come_again(&self) -> BTreeMap<NamespacedName, Held> {
+        let again = self.candidates().filter_map(|(application, owner)| {
+            let target = self.assignment(application)?.target.as_ref()?;
+            let held = self.quarantine(&ObjectKey::application(application), &target.digest)?;
+            Some((owner, (&target.revision, held.rollout().filter(|_| held.is_failure())?)))
+        });
+        let again: BTreeMap<_, _> = again.collect();
+        if again.is_empty() {
+            return BTreeMap::new();
+        }
+        let newest = self.newest_of(again.keys().copied());
+        let held = again.into_iter().filter_map(|(owner, (revision, failed))| {
+            let wait = Wait::new(format!("commit {revision} is held, since rollout {failed} went back from the same"));
+            let wait = wait.offer(self, &failed, Decision::Retry, "tries it again");
+            Some((newest.get(owner)?.1.clone(), Held { revision: revision.clone(), wait }))
+        });
+        held.collect()
     }
 
     fn held_by_policies(&self) -> BTreeMap<NamespacedName, Held> {

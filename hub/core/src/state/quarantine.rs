@@ -9,8 +9,8 @@ use windlass_protocol::{
 
 use super::{BY_ROLLOUT, GatesRecord, ObjectKey, State};
 
-/// Why a candidate is not released for its owner, until the owner has another one or a person lifts it. The candidate itself is in the
-/// key: the digest of a bundle.
+/// Why a candidate is not released for its owner, until a person lifts it or, but for a failure, the owner has another one. The
+/// candidate itself is in the key: the digest of a bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineRecord {
     /// uid of the owner.
@@ -36,6 +36,12 @@ impl QuarantineRecord {
     #[must_use]
     pub fn failed<'a>(&'a self, candidate: &'a BundleRef) -> Option<&'a BundleRef> {
         (self.rollout().is_some() && !self.is_left_out).then(|| self.repeats.as_ref().unwrap_or(candidate))
+    }
+
+    /// Whether a Rollout went back from this very candidate.
+    #[must_use]
+    pub fn is_failure(&self) -> bool {
+        self.by.starts_with(BY_ROLLOUT) && !self.is_left_out && self.repeats.is_none()
     }
 
     /// The Rollout that went back from the candidate, or was ended before it came; `None` where a person did.

@@ -88,8 +88,17 @@ impl State {
         match (gates.paused_by.is_empty(), gates.is_over()) {
             (true, _) => self.wait_of_stage(name, gates, rollout),
             (false, true) => self.wait_of_stage(name, gates, rollout).and(&paused(", so no other one begins")),
-            (false, false) => paused(""),
+            (false, false) => paused(&self.yet_to_apply(gates)),
         }
+    }
+
+    /// Names who was given something and has not applied it, as behind a sync window: a pause or an abort does not call that back.
+    pub(crate) fn yet_to_apply(&self, gates: &GatesRecord) -> String {
+        let is_behind = |record: &AssignmentRecord| {
+            record.receipt.as_ref().and_then(|it| it.applied) != record.released.as_ref().map(|it| it.digest)
+        };
+        let behind = gates.open.keys().filter(|name| self.assignment(name).is_some_and(|record| is_behind(record)));
+        some(behind).map(|it| format!("; what was released to {it} before is still applied")).unwrap_or_default()
     }
 
     fn wait_of_stage(&self, name: &NamespacedName, gates: &GatesRecord, rollout: &RolloutRecord) -> Wait {
@@ -217,7 +226,8 @@ impl State {
             return offer(wait, Decision::Rollback, "takes everyone back now");
         }
         let until = gates.soaks_until(rules.soak, self.meta());
-        let wait = Wait::new(format!("{step} is healthy and soaks until {}", until.rfc3339())).until(until);
+        let what = if rules.soak == Millis(0) { "listens for its members" } else { "soaks" };
+        let wait = Wait::new(format!("{step} is healthy and {what} until {}", until.rfc3339())).until(until);
         offer(wait, Decision::Promote, "ends that")
     }
 }

@@ -168,7 +168,7 @@ async fn end(
 
 /// Whether a newer commit waits that no rollout can take.
 fn is_held(explanation: &Value) -> bool {
-    !json::text(explanation, &["status", "held"]).is_empty()
+    json::at(explanation, &["status", "held"]).is_some()
 }
 
 /// Whether a rollout may begin for an Application in a moment: none does for one that is away, or that only a person syncs.

@@ -134,3 +134,67 @@ fn the_release_before_knows_no_decisions() {
     hub.apply(Command::Write { writes: vec![write] }).unwrap();
     assert!(hub.state.object(&key).unwrap().body.contains(DECISION_ANNOTATION), "hubs of both must store the same");
 }
+
+#[test]
+fn a_pause_refuses_another_destination_and_names_who_still_applies() {
+    let mut hub = fleet(CANARY);
+    hub.commit("v2");
+    hub.decide("pause").unwrap();
+    assert!(hub.newest().2.contains("what was released to argocd/a before is still applied"), "{}", hub.newest().2);
+    let mut moved = hub.object("b").unwrap();
+    moved["spec"]["destination"]["namespace"] = json!("typo");
+    let (key, body) = (ObjectKey::application(&app("b")), moved.to_string());
+    let command = Command::Write { writes: vec![Write::Replace { key, part: Part::Main, body, sealed: None }] };
+    assert!(hub.apply(command.clone()).unwrap_err().to_string().contains("windlass rollout resume"));
+    hub.decide("abort").unwrap();
+    assert!(hub.newest().2.contains("what was released to argocd/a before is still applied"), "{}", hub.newest().2);
+    hub.apply(command).unwrap();
+}
+
+#[test]
+fn a_member_that_is_made_again_before_its_step_counts() {
+    let mut hub = fleet(CANARY);
+    hub.commit("v2");
+    let mut body = hub.object("b").unwrap();
+    body["metadata"] = json!({"name": "b", "ownerReferences": body["metadata"]["ownerReferences"]});
+    hub.apply(Command::Write { writes: vec![Write::Delete { key: ObjectKey::application(&app("b")) }] }).unwrap();
+    let name = hub.newest().0;
+    assert_eq!(hub.state.rollout(&name).unwrap().members_left(), 3);
+    hub.create(Kind::Application, "argocd", "b", "b2", body).unwrap();
+    hub.commit_one("b", "v2");
+    assert_eq!(hub.state.rollout(&name).unwrap().members_left(), 4);
+}
+
+/// The canary was away for so long that its step has stopped; its agent is connected again.
+fn with_canary_back() -> (Hub, Command) {
+    let mut hub = fleet(CHOSEN);
+    let cluster = CLUSTER.to_owned();
+    hub.commit("v2");
+    hub.disconnect(1);
+    let silent = Silence::Begins { cluster: cluster.clone(), since: Millis(1) };
+    hub.apply(Command::Silence { changes: vec![silent] }).unwrap();
+    hub.wait(700);
+    assert_eq!(hub.newest().1, Stage::Halted);
+    let back = SessionChange::Connected { cluster: cluster.clone(), incarnation: Incarnation(1), serial: [9; 16] };
+    hub.apply(Command::Batch { hub: 1, sessions: vec![back], receipts: Vec::new() }).unwrap();
+    (hub, Command::Silence { changes: vec![Silence::Ends { cluster }] })
+}
+
+#[test]
+fn a_step_without_a_proof_goes_on_when_its_member_is_back() {
+    let (mut hub, end) = with_canary_back();
+    hub.apply(end).unwrap();
+    hub.says("a", HealthStatus::Healthy);
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "{}", hub.newest().2);
+}
+
+#[test]
+fn who_is_back_and_not_healthy_fails_at_the_deadline() {
+    let (mut hub, end) = with_canary_back();
+    // Its word may come before the leader has seen the silence end.
+    hub.says("a", HealthStatus::Progressing);
+    hub.wait(10);
+    hub.apply(end).unwrap();
+    hub.wait(610);
+    assert_eq!(hub.runs(), "v1 v1 v1 v1", "{}", hub.newest().2);
+}

@@ -113,3 +113,24 @@ fn a_sync_by_hand_brings_back_what_failed_only_when_it_says_so() {
     assert_eq!(hub.runs(), "bad bad v1 v1");
     assert!(hub.explained().rollout.why.ends_with("synced it to argocd/a and 1 more all the same"));
 }
+
+#[test]
+fn a_failure_is_remembered_when_other_commits_come_between() {
+    let mut hub = fleet(CANARY);
+    hub.commit("bad");
+    let failed = hub.newest().0;
+    hub.decide("rollback").unwrap();
+    hub.says("a", HealthStatus::Healthy);
+    hub.commit("v3");
+    for _ in 0..4 {
+        hub.all_report(HealthStatus::Healthy);
+        hub.wait(70);
+    }
+    assert_eq!((hub.runs().as_str(), hub.newest().1), ("v3 v3 v3 v3", Stage::Succeeded));
+    hub.commit("bad");
+    assert_eq!(hub.runs(), "v3 v3 v3 v3");
+    assert!(hub.read_message().contains(&format!("windlass rollout retry {failed}")), "{}", hub.read_message());
+    hub.decide_about(&failed, "retry").unwrap();
+    hub.proceed();
+    assert_eq!(hub.runs(), "bad v3 v3 v3");
+}
