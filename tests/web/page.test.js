@@ -79,7 +79,10 @@ chapter("an Application is made, compared, tried and synced", async () => {
   await me.fill({ Name: "billing", Repository: fleet.repoURL, "Path, or chart": "billing", Cluster: "berln", Namespace: "billing" });
   await me.press("Create");
   await me.sees("there is none named");
-  await me.fill({ Cluster: "berlin" });
+  await me.fill({ Cluster: "berlin", "Path, or chart": "biling" });
+  await me.press("Create");
+  await me.sees("biling", "dialog [role=alert]");
+  await me.fill({ "Path, or chart": "billing" });
   await me.inspect("create");
   await me.agree("Create");
   await me.seesState("Missing");
@@ -188,11 +191,19 @@ chapter("a rollout soaks, and people decide about it", async () => {
   await decide("Pause", "Paused");
   await decide("Resume", "Progressing");
   await decide("Promote", "Paused");
+  await me.sees(/^What it changes for shop-/);
+  await me.sees("+ is desired");
+  await me.inspect("approval");
   await decide("Approve", "Progressing");
   await decide("Roll back", "RolledBack");
   await decide("Retry");
   await openRollout();
   await decide("Abort", "Aborted");
+  await decide("Pause", "Aborted, paused");
+  await me.follow("Fleet");
+  await me.sees("so no other one begins");
+  await me.follow("shop");
+  await decide("Resume", "Aborted");
 });
 
 chapter("whoever skips is told whom", async () => {
@@ -468,4 +479,45 @@ chapter("an account is offered only what it may do, and the audit tells what it 
   await me.fill({ Who: "kim" });
   await me.row("kim").filter({ hasText: "job-kept" }).first().waitFor();
   await me.inspect("audit");
+});
+
+chapter("a tenant works in its own namespace, and its project is not deleted under it", async () => {
+  await fleet.create("/api/v1/namespaces", "Namespace", { name: "team" }, {});
+  const roles = [{ name: "owner", groups: ["kim"], policies: ["p, proj:team:owner, *, *, team/*, allow"] }];
+  const spec = { sourceRepos: ["*"], sourceNamespaces: ["team"], roles };
+  await fleet.api("PATCH", `${ARGO}/appprojects/team`, { spec });
+  await fleet.api("PATCH", `${CONFIG_MAPS}/argocd-rbac-cm`, { data: { "policy.csv": "" } });
+  const kim = await new Person().arrive(browser, fleet);
+  await kim.open("/applications");
+  await kim.fill({ Username: "kim", Password: "long enough" });
+  await kim.press("Sign in");
+  await kim.press("From YAML");
+  const own = { project: "team", source: { repoURL: fleet.repoURL, path: "extra" }, destination: { name: "ohio", namespace: "team-a" } };
+  const head = "apiVersion: argoproj.io/v1alpha1\nkind: Application\nmetadata:\n  name: first\n  namespace: team";
+  await kim.fill({ YAML: `${head}\nspec: ${JSON.stringify(own)}` });
+  await kim.agree("Save");
+  await kim.find("link", /first/).waitFor();
+  await kim.press("New application");
+  await kim.fill({ Name: "second", Repository: fleet.repoURL, "Path, or chart": "extra", Cluster: "ohio", Namespace: "team-b" });
+  await kim.agree("Create");
+  await kim.page.waitForURL(/applications\/team\/second/);
+  await kim.follow("Fleet");
+  await kim.sees("This account sees no cluster");
+  await kim.press("Add cluster");
+  await kim.fill({ Name: "own", "Only for project": "team" });
+  await kim.agree("Add");
+  await kim.agree("Close");
+  await kim.open("/settings/repos");
+  await kim.find("button", "Add repository").waitFor();
+  await kim.follow("Accounts");
+  await kim.row("kim").waitFor();
+  await kim.page.close();
+  assert.deepEqual(kim.errors, []);
+
+  await me.open("/settings");
+  await me.press("Delete", me.row("team-*"));
+  await me.fill({ "Type “team” to confirm": "team" });
+  await me.press("Delete", me.page.getByRole("dialog"));
+  await me.sees("referenced by 2 applications");
+  await me.agree("Cancel");
 });

@@ -134,6 +134,9 @@ export async function review(verb, resource, { namespace, name }) {
   return (await call("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", { body })).status.allowed;
 }
 
+/** In Argo CD's words. @param {string[]} words resource, action, and the parts of the object */
+export const canI = async (words) => (await argo("GET", ["account", "can-i", ...words])).value === "yes";
+
 // The hub's objects.
 
 /** @param {Kind} kind @param {Partial<Named>} [named] */

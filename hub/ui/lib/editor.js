@@ -68,16 +68,24 @@ export const viewButton = (object) => button("View", () => dialog({ title: objec
 
 /** @param {string} label @param {Kind} kind @param {Json} example */
 export function newButton(label, kind, example) {
-  const place = { namespace: api.CONTROL_NAMESPACE };
-  const open = () => editor(label, example, (text, isDryRun) => api.writeYaml(kind, place, text, isDryRun));
-  return may("create", kind, place) && button(label, open);
+  const open = () => editor(label, example, (text, isDryRun) => api.writeYaml(kind, { namespace: namespaceOf(text) }, text, isDryRun));
+  return may("create", kind) && button(label, open);
+}
+
+/** Only for the address: the hub refuses a text that says otherwise. @param {string} text */
+function namespaceOf(text) {
+  const metadata = /^metadata:.*(\n( .*)?)*/m.exec(text)?.[0] ?? "";
+  return /(?:^ +|[{,] *)namespace: *["']?([\w-]+)/m.exec(metadata)?.[1] ?? api.CONTROL_NAMESPACE;
 }
 
 /** @param {Kind} kind @param {Named} named @param {string} effect */
 export function deleteButton(kind, named, effect) {
   const pattern = named.name.replaceAll(".", "\\.");
   const typed =
-    ["applicationsets", "clusters"].includes(kind) && field(`Type “${named.name}” to confirm`, "typed", { required: true, pattern });
-  const ask = () => confirm("Delete", named.name, [effect, typed], () => api.remove(kind, named));
+    ["applicationsets", "appprojects", "clusters"].includes(kind) &&
+    field(`Type “${named.name}” to confirm`, "typed", { required: true, pattern });
+  // This way a project that is in use is refused.
+  const remove = () => (kind === "appprojects" ? api.argo("DELETE", ["projects", named.name]) : api.remove(kind, named));
+  const ask = () => confirm("Delete", named.name, [effect, typed], remove);
   return may("delete", kind, named) && button("Delete", ask, "danger");
 }

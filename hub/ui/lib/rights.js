@@ -33,7 +33,7 @@ export function may(verb, kind, named = {}) {
 
 /** In Argo CD's words. @param {string[]} words resource, action, and the parts of the object */
 export function canI(...words) {
-  return remembered(words.join("/"), async () => (await api.argo("GET", ["account", "can-i", ...words])).value === "yes");
+  return remembered(words.join("/"), () => api.canI(words));
 }
 
 /** @param {string} action @param {App} app */

@@ -19,7 +19,7 @@ const ACTIVITIES = new Map([
 ]);
 
 /** @param {string} word */
-export const toneOf = (word) => TONE_OF.get(word) ?? "idle";
+export const toneOf = (word) => TONE_OF.get(word) ?? (word?.endsWith(", paused") ? "warn" : "idle");
 
 /** @param {Tone[]} tones */
 export const worst = (tones) => TONES.find((tone) => tones.includes(tone)) ?? "idle";
@@ -62,9 +62,15 @@ export function phaseOf({ object: { status } }) {
 /** @param {Summary} rollout */
 export const isOver = (rollout) => ["Succeeded", "RolledBack", "Superseded", "Aborted"].includes(rollout.object.status?.phase);
 
+/** On its way, or over and holding the next one. @param {Summary} rollout */
+export const isOpen = (rollout) => !isOver(rollout) || Boolean(rollout.object.status.pausedBy);
+
 /** One that has left all its members to a sync by hand says nothing of how that went. @param {Summary} rollout @returns {string} */
-export const outcomeOf = ({ object: { status } }) =>
-  status?.phase === "Succeeded" && status.manual > 0 && !status.proven ? "By hand" : status?.phase;
+export function outcomeOf(rollout) {
+  const { status } = rollout.object;
+  if (status?.pausedBy && isOver(rollout)) return `${status.phase}, paused`;
+  return status?.phase === "Succeeded" && status.manual > 0 && !status.proven ? "By hand" : status?.phase;
+}
 
 /** The name of what a set's brake holds, if anything. @param {Json} set @returns {string | undefined} */
 export const withheld = (set) => set.metadata.annotations?.["windlass.io/withheld"];

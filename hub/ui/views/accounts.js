@@ -13,6 +13,12 @@ const DAY_SECONDS = 86_400;
 /** @param {string} name */
 const mayChange = (name) => name === api.session?.username || canI("accounts", "update", name);
 
+/** Asks for no more than it gets: each refusal is a record of the audit. */
+async function visible() {
+  if (await api.canI(["accounts", "get", "*"])) return api.argo("GET", ["account"]);
+  return { items: [await api.argo("GET", ["account", api.session?.username ?? ""])] };
+}
+
 /** @extends {View<{}>} */
 class Accounts extends View {
   render() {
@@ -22,22 +28,19 @@ class Accounts extends View {
         ["Your groups", tags(list(api.session?.groups))],
         ["A new account", ["is a line of argocd-cm: ", h("code", {}, "accounts.NAME: login, apiKey")]],
       ]),
-      answered(
-        this.ask("all", () => api.argo("GET", ["account"]), every(10)),
-        ({ items }) => [
-          table(
-            list(items),
-            [
-              ["Account", (one) => one.name, "name"],
-              ["State", (one) => (one.enabled ? status("Enabled", "good") : status("Disabled"))],
-              ["Can use", (one) => tags(list(one.capabilities)), "minor"],
-              ["Actions", buttons, "bare"],
-            ],
-            "No local account that you may see.",
-          ),
-          section("Tokens", tokens(list(items).flatMap(({ name, tokens }) => list(tokens).map((token) => ({ ...token, name }))))),
-        ],
-      ),
+      answered(this.ask("all", visible, every(10)), ({ items }) => [
+        table(
+          list(items),
+          [
+            ["Account", (one) => one.name, "name"],
+            ["State", (one) => (one.enabled ? status("Enabled", "good") : status("Disabled"))],
+            ["Can use", (one) => tags(list(one.capabilities)), "minor"],
+            ["Actions", buttons, "bare"],
+          ],
+          "No local account that you may see.",
+        ),
+        section("Tokens", tokens(list(items).flatMap(({ name, tokens }) => list(tokens).map((token) => ({ ...token, name }))))),
+      ]),
     ];
   }
 }

@@ -45,7 +45,7 @@ const CONDITIONS = {
   SyncError: ["A sync has failed", "The tab Operation says which resource was refused. Commit a correction, or sync again."],
   DeletionError: ["The deletion waits", ""],
   Quarantined: ["The newest commit was taken back", "Commit a correction: this one is not tried again by itself."],
-  RolloutPending: ["A change waits for its step", "Its rollout says for what."],
+  RolloutPending: ["A change waits", ""],
   SyncPending: ["A sync waits", ""],
   SharedResourceWarning: ["Another Application has the same resource", "Take it out of one of them."],
   RepeatedResourceWarning: ["A resource is there more than once", "Keep one of them in Git."],
@@ -124,6 +124,9 @@ function about(app, { spec, status: said }) {
 /** @param {string} text */
 const linked = (text) => (/^https?:\/\/\S+$/.test(text) ? h("a", { href: text, target: "_blank", rel: "noreferrer" }, text) : text);
 
+/** @param {string} text with commands between backticks */
+const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
 /** One notice for each type, errors first; many of one type are folded. @param {Json} whole */
 function conditions(whole) {
   const types = [...Map.groupBy(list(whole.status?.conditions), ({ type = "" }) => type)];
@@ -131,7 +134,7 @@ function conditions(whole) {
   return types.map(([type, all]) => {
     const [title, advice] = CONDITIONS[type] ?? [type, ""];
     const tone = type.endsWith("Error") ? "bad" : type.endsWith("Pending") ? "busy" : "warn";
-    const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, sentence(message)));
+    const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, withCode(sentence(message))));
     const more = rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest);
     return notice(tone, title, [first, more, h("p.dim", {}, advice)]);
   });

@@ -96,7 +96,11 @@ function rejoin({ name }) {
 function addCluster() {
   dialog({
     title: "Add a cluster",
-    body: [field("Name", "name", { required: true }), field("Labels", "labels", { placeholder: "region=eu ring=canary" })],
+    body: [
+      field("Name", "name", { required: true }),
+      field("Labels", "labels", { placeholder: "region=eu ring=canary" }),
+      field("Only for project", "project"),
+    ],
     verb: "Add",
     async run(values) {
       const pairs = values.labels
@@ -105,7 +109,12 @@ function addCluster() {
         .map((pair) => pair.split("="));
       if (pairs.some((pair) => pair.length !== 2)) throw new Error("Labels: write KEY=VALUE, with blanks between them.");
       const metadata = { name: values.name, labels: Object.fromEntries(pairs) };
-      await api.create("clusters", { apiVersion: "windlass.io/v1alpha1", kind: "Cluster", metadata, spec: {} });
+      await api.create("clusters", {
+        apiVersion: "windlass.io/v1alpha1",
+        kind: "Cluster",
+        metadata,
+        spec: { project: values.project || undefined },
+      });
       return showJoinCommand(values.name);
     },
   });

@@ -5,7 +5,7 @@ import { cellsOf } from "../lib/cells.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { actions, choice, empty, heading, loading, row, search, section, status, tally, unavailable } from "../lib/parts.js";
-import { isOver, phaseOf, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
+import { isOpen, phaseOf, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { count, matching, number, pairs } from "../lib/words.js";
 import { appTable } from "./applications.js";
@@ -89,13 +89,15 @@ const groups = memo(grouped);
 function overview() {
   if (!live.applications.isLoaded) return loading();
   const { cells, counts, keys, unwell } = survey(live.clusters.all, live.applications.all);
+  if (cells.length === 0 && live.applications.all.length > 0)
+    return [h("p.dim", {}, "This account sees no cluster."), section("Applications", appTable(live.applications.all.toSorted(worstFirst)))];
   if (cells.length === 0)
     return empty(
       "No clusters yet",
       "Add a cluster, and run the command that you get beside it. Its agent dials the hub: no port has to be opened.",
     );
   const usual = USUAL_LABELS.find((key) => keys.includes(key)) ?? UNGROUPED;
-  const moving = live.rollouts.all.filter((rollout) => !isOver(rollout));
+  const moving = live.rollouts.all.filter(isOpen);
   const totals = TONES.map((tone) => {
     const isChosen = param("tone") === tone;
     const total = [status(TITLES[tone], counts[tone] ? tone : "idle"), h(counts[tone] ? "strong" : "strong.dim", {}, number(counts[tone]))];
@@ -115,7 +117,7 @@ function overview() {
       ),
     ),
     groups(cells, param("group") || usual, param("search"), param("tone")),
-    moving.length > 0 && section("On their way", rolloutTable(moving.slice(0, URGENT_MAX)), more(moving, "/rollouts")),
+    moving.length > 0 && section("Rollouts", rolloutTable(moving.slice(0, URGENT_MAX)), more(moving, "/rollouts")),
     unwell.length > 0 && section("Worth a look", appTable(unwell.slice(0, URGENT_MAX)), more(unwell, "/applications?order=worst+first")),
   ];
 }

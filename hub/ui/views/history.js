@@ -68,7 +68,7 @@ class History extends View {
     return differences(
       versions,
       "− was removed, + was added. Values of Secrets are not compared.",
-      "Both have the same manifests. Values of Secrets are not compared.",
+      "Nothing differs, unless values of Secrets do: those are not compared.",
     );
   }
 

@@ -81,10 +81,10 @@ class Logs extends View {
     const { signal } = this.#connection;
     const previous = Boolean(param("run"));
     const query = { ...this.props.query, container: param("container"), previous, follow: !previous, tailLines: TAIL_LINES };
-    let end = "The log has ended.";
+    let end = "The log was cut off: the hub stops, or your rights have changed.";
     try {
       for await (const entries of await api.logs(this.props.app, query, signal)) {
-        end = entries.at(-1)?.error?.message ?? end;
+        end = entries.at(-1)?.last ? "The log has ended." : (entries.at(-1)?.error?.message ?? end);
         this.#lines = [...this.#lines, ...entries.filter(({ last, error }) => !last && !error)].slice(-LINES_MAX);
         redraw();
       }

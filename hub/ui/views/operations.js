@@ -5,7 +5,7 @@ import * as api from "../lib/api.js";
 import { attempt, columns, dialog, field, select, tick } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
-import { button, tags } from "../lib/parts.js";
+import { button, revisions, tags } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
 import { list, sourcesOf } from "../lib/status.js";
 import { count, messageOf, number } from "../lib/words.js";
@@ -76,6 +76,7 @@ export function sync(apps, whole, resource) {
       namesOf(apps),
       tick("Pass the gates", "pass", false, "Also where a Rollout has not released the commit, or has taken it back."),
       sources.length === 1 && field("Revision", "revision", { placeholder: sources[0].targetRevision || "HEAD" }),
+      whole && apps[0].revisions.length > 0 && h("p.dim", {}, "The newest that the hub has read is ", revisions(apps[0].revisions), "."),
       columns(
         tick("Prune", "prune", false, "Delete what Git no longer has."),
         tick("Dry run", "dryRun", false, "Only say what would happen."),
@@ -89,7 +90,8 @@ export function sync(apps, whole, resource) {
       await forEach(left, async (app) => {
         const now = await api.get("applications", app);
         const held = list(now.status?.conditions).find(({ type }) => ["Quarantined", "RolloutPending"].includes(type));
-        if (held && !values.pass && !values.dryRun) throw new Error(`${held.message}\nTick "Pass the gates" to sync it all the same.`);
+        if (held && !values.pass && !values.dryRun)
+          throw new Error(`It is held: tick "Pass the gates" to sync it all the same.\n${held.message}`);
         // The boxes show the options of one Application; to those of many they add.
         const kept = whole ? own.filter((option) => !(option in SYNC_OPTIONS)) : list(now.spec.syncPolicy?.syncOptions);
         const passes = held?.type === "Quarantined" && values.pass && (await api.review("override", "applications", app));
@@ -168,22 +170,30 @@ export function operationButtons(apps, whole, more) {
   ];
 }
 
+/** What all Applications in sight have in common, as those of a tenant do. @param {"project" | "namespace"} field */
+function common(field) {
+  const [first, ...others] = live.applications.all;
+  return others.every((app) => app[field] === first[field]) ? first?.[field] : undefined;
+}
+
 export function createApplication() {
   const required = true;
   dialog({
     title: "New application",
     body: [
-      columns(field("Name", "name", { required }), field("Project", "project", { required, value: "default" })),
+      columns(field("Name", "name", { required }), field("Project", "project", { required, value: common("project") ?? "default" })),
       field("Repository", "repoURL", { required, placeholder: "https://git.example.com/gitops.git" }),
       columns(
         field("Path, or chart", "path", { required }),
         field("Revision", "targetRevision", { value: "HEAD" }),
         field("Cluster", "cluster", { required, list: "clusters" }),
         field("Namespace", "namespace", { required }),
+        field("Kept on the hub in", "home", { required, value: common("namespace") ?? api.CONTROL_NAMESPACE }),
         tick("It is a Helm repository", "isChart"),
         tick("Create the namespace", "creates", true),
         tick("Sync and heal by itself", "isAutomated"),
         tick("Then prune, too", "prune"),
+        tick("Do not try it first", "unchecked"),
       ),
       h(
         "datalist",
@@ -192,10 +202,10 @@ export function createApplication() {
       ),
     ],
     verb: "Create",
-    async run({ name, project, repoURL, path, targetRevision, cluster, namespace, isChart, creates, isAutomated, prune }) {
-      const isUnknown = !live.clusters.isForbidden && cluster !== "in-cluster" && !live.clusters.find({ name: cluster });
+    async run({ name, home, project, repoURL, path, targetRevision, cluster, namespace, isChart, creates, isAutomated, prune, unchecked }) {
+      const isUnknown = cluster !== "in-cluster" && !live.clusters.find({ name: cluster }) && (await api.canI(["clusters", "get", "*"]));
       if (isUnknown) throw new Error(`Cluster: there is none named “${cluster}”. Choose one of the list, or add it under Fleet.`);
-      const metadata = { name, namespace: api.CONTROL_NAMESPACE };
+      const metadata = { name, namespace: home };
       const spec = {
         project,
         source: { repoURL, targetRevision, [isChart ? "chart" : "path"]: path },
@@ -205,7 +215,9 @@ export function createApplication() {
           syncOptions: creates && ["CreateNamespace=true"],
         },
       };
-      await api.create("applications", { apiVersion: "argoproj.io/v1alpha1", kind: "Application", metadata, spec });
+      const body = { apiVersion: "argoproj.io/v1alpha1", kind: "Application", metadata, spec };
+      if (!unchecked) await api.below("POST", "applications", metadata, "manifests", { body });
+      await api.create("applications", body);
       go(pageOf("applications", metadata));
       return `${name} is created.`;
     },

@@ -8,13 +8,19 @@ import { canI } from "../lib/rights.js";
 import { list } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 
+/** Projects in which a tenant's right to add a repository is looked for. */
+const PROJECTS_MAX = 20;
+
 /** @extends {View<{}>} */
 class Repositories extends View {
   render() {
+    const projects = list(this.ask("projects", () => api.get("appprojects"), every(60)).value?.items).slice(0, PROJECTS_MAX);
+    const mayAdd =
+      canI("repositories", "create", "*") || projects.some(({ metadata }) => canI("repositories", "create", metadata.name, "*"));
     return [
       row(
         h("p.dim", {}, "Public repositories need no entry. Add those that ask for credentials."),
-        actions(canI("repositories", "create", "*") && button("Add repository", () => edit())),
+        actions(mayAdd && button("Add repository", () => edit())),
       ),
       answered(
         this.ask("all", () => api.argo("GET", ["repositories"]), every(10)),

@@ -6,6 +6,7 @@ import { cellsOf } from "../lib/cells.js";
 import { confirm } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
+import { drift } from "../lib/manifest.js";
 import {
   actions,
   answered,
@@ -38,7 +39,7 @@ const OWNERS = { Application: "applications", ApplicationSet: "applicationsets" 
 /** @type {Record<string, [label: string, right: string, effect: string, look?: "primary" | "danger"]>} */
 const DECISIONS = {
   approve: ["Approve", "override", "The step that waits may start.", "primary"],
-  resume: ["Resume", "override", "The pause ends, and the rollout goes on where it stood.", "primary"],
+  resume: ["Resume", "override", "The pause ends, and what it held goes on.", "primary"],
   retry: ["Retry", "override", "The same change is released again, from the first step on, as a new rollout."],
   promote: ["Promote", "override", "It will no longer wait for the approval, window, soak or checks of this step. Health still counts."],
   skip: [
@@ -46,7 +47,7 @@ const DECISIONS = {
     "override",
     "This step goes on without the members that have failed, do not move, or whose checks have no answer. The others still have to be healthy.",
   ],
-  pause: ["Pause", "rollback", "Nothing is released or taken back until somebody resumes it."],
+  pause: ["Pause", "rollback", "Nothing is released or taken back, and no newer commit begins, until somebody resumes it."],
   emergency: ["Rush", "override", "All steps that are left get the change at once, as soon as one member is healthy with it.", "danger"],
   abort: ["Abort", "rollback", "Nothing more is released. Who has the change keeps it.", "danger"],
   rollback: [
@@ -84,7 +85,13 @@ class Rollout extends View {
         ["Finished", time(stored.finishedAt)],
         ["Name", found.name],
       ]),
-      answered(answer, ({ status: said }) => [waiting(said), steps(said), checks(list(said.checks)), standing(said)]),
+      answered(answer, ({ status: said }) => [
+        waiting(said),
+        steps(said),
+        checks(list(said.checks)),
+        standing(said),
+        preview(this, spec, said),
+      ]),
       list(stored.decisions).length > 0 &&
         section(
           "Decisions",
@@ -184,6 +191,18 @@ function steps(said) {
     said.more > 0 &&
       h("p.dim", {}, `${count(said.more, "more member")} are counted and have no cell. Those that need a person come first.`),
   ];
+}
+
+/** What an approval would change, by the example of one member. @param {View<Named>} view @param {Json} spec @param {Json} said */
+function preview(view, spec, said) {
+  const members = list(said.decisions).includes("approve") ? list(said.members).filter(({ step }) => step === currentStep(said)?.name) : [];
+  // One that has a newer commit by now would show that.
+  const app = members
+    .map((member) => live.applications.find(applicationOf(member)))
+    .find((app) => app?.sync === "OutOfSync" && app.revisions.includes(spec.revision));
+  if (!app) return false;
+  const ask = async () => drift((await api.below("GET", "applications", app, "managedresources")).items);
+  return section(`What it changes for ${app.name}`, answered(view.ask("diff", ask, [app.name, app.version, every(10)])));
 }
 
 /** @param {Json[]} all */

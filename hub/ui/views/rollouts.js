@@ -4,7 +4,7 @@ import { param } from "../lib/address.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { bar, choice, empty, heading, link, revisions, row, search, status, table, time, unavailable } from "../lib/parts.js";
-import { isOver, list, outcomeOf, revisionsOf } from "../lib/status.js";
+import { isOpen, isOver, list, outcomeOf, revisionsOf } from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { matching, number, sentence } from "../lib/words.js";
 
@@ -13,7 +13,7 @@ const PHASES = ["Progressing", "Paused", "Degraded", "Succeeded", "RolledBack", 
 /** @param {Summary} rollout */
 const begun = (rollout) => Date.parse(rollout.object.metadata.creationTimestamp);
 const ordered = memo((/** @type {Summary[]} */ all) =>
-  all.toSorted((a, b) => Number(isOver(a)) - Number(isOver(b)) || begun(b) - begun(a) || Number(b.version) - Number(a.version)),
+  all.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)) || begun(b) - begun(a) || Number(b.version) - Number(a.version)),
 );
 
 /** @param {string} kind @param {Named} owner */
@@ -33,7 +33,9 @@ function progress({ object }) {
 /** Without the commands at its end: they are buttons on the rollout's page. @param {Summary} rollout */
 function message({ object }) {
   const { message: words = "", manual } = object.status ?? {};
-  return sentence(words.replace(/[:;,] `?windlass .*/, "")) || (manual > 0 && `${number(manual)} left to a sync by hand`);
+  return (
+    sentence(words.replace(/[:;,] `?windlass .*/, "")) || (manual > 0 && "Without automated sync: its Applications say how they stand")
+  );
 }
 
 /** @param {Summary[]} rows @param {string} [none] */
@@ -44,7 +46,7 @@ export function rolloutTable(rows, none) {
       ["Rollout of", (one) => link("rollouts", one, one.object.spec?.owner?.name || one.name), "name"],
       ["Commit", ({ object }) => revisions(revisionsOf(object.spec))],
       ["Phase", (one) => status(outcomeOf(one))],
-      ["Proven", progress, "minor"],
+      ["Proven", (one) => outcomeOf(one) !== "By hand" && progress(one), "minor"],
       ["Message", message, "minor prose"],
       ["Begun", (one) => time(begun(one)), "minor"],
     ],

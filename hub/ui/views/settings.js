@@ -86,7 +86,7 @@ class Settings extends View {
           ["Roles", ({ spec }) => tags(list(spec?.roles).map(({ name }) => name)), "minor"],
           ["Description", ({ spec }) => spec?.description, "minor prose"],
         ],
-        "Its Applications get nothing new until they are in a project that exists.",
+        "Its roles and their tokens end. A project that has Applications is not deleted.",
       ),
     ];
   }
