@@ -45,6 +45,7 @@ mod manifests;
 mod media;
 mod object;
 mod openapi;
+mod pace;
 mod page;
 mod paging;
 mod patch;

@@ -11,13 +11,14 @@ use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord,
     generate::{self, GenerateLimits, Generated},
     planner::{Applications, Prepared},
+    projects::SourceRules,
     validate::OBJECT_BYTES_MAX,
 };
 use windlass_protocol::{
     ask::{AskError, AskRequest},
     ids::{Digest, NamespacedName},
     json,
-    resource::{ApplicationSetSpec, parse},
+    resource::{ApplicationSetSpec, ApplicationSource, parse},
     sources,
     status::conditions,
 };
@@ -38,7 +39,7 @@ use crate::{
     repositories::Repositories,
     sealing::Sealer,
     source::{
-        SourceError, Sources,
+        Authorship, CommitId, SourceError, Sources,
         webhook::{self, Event, WebhookError},
     },
     trust::Trust,
@@ -176,6 +177,24 @@ impl Backend for NodeBackend {
             }
             let read = self.bundles.manifests(&rendering.observed.bundle.digest).await;
             read.map_err(|error| BackendError::Unavailable(error.to_string()))
+        })
+    }
+
+    fn authorship<'a>(
+        &'a self,
+        project: &'a str,
+        source: &'a ApplicationSource,
+        revision: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Authorship>, BackendError>> {
+        Box::pin(async move {
+            let state = self.replica.state();
+            let repository =
+                Repositories::new(&state, &self.sealer).source(source, &SourceRules::named(&state, project));
+            let Some(commit) = CommitId::parse(revision).filter(|_| repository.chart.is_none()) else {
+                return Ok(None);
+            };
+            let read = self.sources.authorship(&repository, &commit).await;
+            read.map(Some).map_err(|error| BackendError::Unavailable(error.to_string()))
         })
     }
 

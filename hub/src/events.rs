@@ -85,7 +85,7 @@ mod tests {
 
     fn change(revision: u64, bytes: usize) -> Change {
         let record = ObjectRecord {
-            known_project: windlass_hub_core::state::KnownProject::default(),
+            known: windlass_hub_core::state::Known::default(),
             uid: String::new(),
             revision: StateRevision(revision),
             generation: 1,

@@ -14,6 +14,7 @@
 //! directly: no `git` program is run. Nothing here checks files out, pushes, or reads the user's git configuration.
 
 mod access;
+mod authorship;
 mod backend;
 mod charts;
 mod check;
@@ -45,6 +46,7 @@ mod web;
 pub mod webhook;
 
 pub use access::{Access, Installation};
+pub use authorship::Authorship;
 pub(crate) use checkout::Checkouts;
 pub use config::{LocalAccess, POLL_JITTER, POLL_PERIOD, SourceConfig};
 pub use error::SourceError;

@@ -28,6 +28,7 @@ pub mod snapshot;
 pub mod standing;
 pub mod state;
 pub mod status;
+pub mod summary;
 pub mod unread;
 pub mod validate;
 pub mod windows;

@@ -183,7 +183,7 @@ mod tests {
     fn check(kind: Kind, old: Value, new: Value, expect: &[&str]) {
         let record = |value: Value| {
             Arc::new(ObjectRecord {
-                known_project: crate::state::KnownProject::default(),
+                known: crate::state::Known::default(),
                 uid: "u".to_owned(),
                 revision: StateRevision(1),
                 generation: 1,

@@ -12,9 +12,9 @@ mod held;
 mod hubs;
 mod joining;
 mod keys;
+mod known;
 mod owners;
 mod plans;
-mod project;
 mod quarantine;
 mod sets;
 mod silence;
@@ -46,9 +46,9 @@ pub use self::{
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
     joining::Newcomer,
     keys::{GroupKey, HeldKeys, KeyId},
+    known::Known,
     owners::Owner,
     plans::{Members, PlanRecord},
-    project::KnownProject,
     quarantine::QuarantineRecord,
     sets::{SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
     silence::SilenceRecord,
@@ -116,7 +116,7 @@ pub struct ObjectRecord {
     /// Sealed content of a Secret; opaque here.
     pub sealed: Option<Vec<u8>>,
     #[serde(skip)]
-    pub known_project: KnownProject,
+    pub known: Known,
 }
 
 impl ObjectRecord {
@@ -132,7 +132,7 @@ impl ObjectRecord {
             deleting: false,
             body: object.to_string(),
             sealed: None,
-            known_project: KnownProject::default(),
+            known: Known::default(),
         }
     }
 

@@ -16,6 +16,7 @@ mod live;
 mod operations;
 mod projects;
 mod repositories;
+mod revisions;
 mod secrets;
 mod session;
 mod sets;

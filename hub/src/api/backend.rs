@@ -11,12 +11,13 @@ use windlass_hub_core::ObjectKey;
 use windlass_protocol::{
     ask::{AskError, AskRequest},
     ids::{Digest, NamespacedName},
+    resource::ApplicationSource,
     time::Millis,
 };
 use windlass_transport::identity::RootPin;
 
 pub use crate::repositories::RepositoryFields;
-use crate::{backup::BackupStream, gateway::Answer, replica::CommandError};
+use crate::{backup::BackupStream, gateway::Answer, replica::CommandError, source::Authorship};
 
 /// The rest of this hub, as the API needs it. What the replicated state answers is not asked here.
 pub trait Backend: Send + Sync {
@@ -40,6 +41,14 @@ pub trait Backend: Send + Sync {
         application: Value,
         revision: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
+
+    /// Of a revision of a source, read as a project may; `None` where that is no commit of Git.
+    fn authorship<'a>(
+        &'a self,
+        project: &'a str,
+        source: &'a ApplicationSource,
+        revision: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Authorship>, BackendError>>;
 
     /// The Applications that a set would make; nothing is stored.
     fn generate<'a>(&'a self, namespace: &'a str, set: Value) -> BoxFuture<'a, Result<MadeBySet, BackendError>>;

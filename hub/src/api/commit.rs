@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, ObjectRecord, Precondition, Reply,
     command::{Part, Write},
-    state::KnownProject,
+    state::Known,
 };
 use windlass_protocol::{
     ids::RequestId,
@@ -149,7 +149,7 @@ impl ApiServer {
             deleting: json::at(&value, &["metadata", "deletionTimestamp"]).is_some(),
             body: body.clone(),
             sealed,
-            known_project: KnownProject::default(),
+            known: Known::default(),
         };
         self.shown(asked, code, key, &record, warnings).await
     }

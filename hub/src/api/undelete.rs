@@ -34,10 +34,7 @@ impl ApiServer {
         let uid = state.object(&key).map(|set| set.uid.clone()).ok_or_else(|| ApiError::not_found(&key))?;
         let items = match asked.method {
             Method::GET => {
-                let withdrawn = state.withdrawals(&uid);
-                withdrawn
-                    .map(|(application, record)| item(application, standing(&state, application, record)))
-                    .collect()
+                state.withdrawals(&uid).map(|(application, record)| withdrawn(&state, application, record)).collect()
             }
             Method::POST => {
                 let bytes = self.read_body(body).await?;
@@ -93,6 +90,15 @@ impl ApiServer {
         });
         Ok(outcomes.collect())
     }
+}
+
+/// With the time of day until which its resources run, while they do.
+fn withdrawn(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> Value {
+    let mut said = item(application, standing(state, application, record));
+    if let Some((until, now)) = record.held_until.zip(state.time_of_day()) {
+        answer::put(&mut said, "heldUntil", json!(now.plus(until.since(state.meta().now)).rfc3339()));
+    }
+    said
 }
 
 /// How an Application stands that its set took away.

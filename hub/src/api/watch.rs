@@ -34,6 +34,7 @@ use super::{
     error::ApiError,
     media::{self, Form},
     object::View,
+    pace::Pace,
     read::blocking,
     route::Target,
     selector::Selector,
@@ -50,8 +51,6 @@ const STALLED_LOOK: Duration = Duration::from_secs(5);
 const STALLED_TIME_MAX: Duration = Duration::from_secs(60);
 /// Pieces that wait for the connection.
 const PIECES: usize = 2;
-/// Shortest time between two pieces: under load, changes of this time travel together.
-const GATHER: Duration = Duration::from_millis(20);
 /// Initial objects that are written in one go.
 const INITIAL_BATCH: usize = 500;
 /// Shortest and longest time of a watch that names none: spread, so that clients do not come back together.
@@ -63,6 +62,7 @@ impl ApiServer {
         let presentation = Presentation::new(target.kind, media::form(&asked.headers)?, query, wall_clock())?;
         let revision = query.revision()?.filter(|revision| *revision != StateRevision::ZERO);
         let initial = initial(&asked, revision)?;
+        let pace = Pace::of(query)?;
         if let Some(revision) = revision {
             self.wait_for(revision).await?;
         }
@@ -95,7 +95,7 @@ impl ApiServer {
             stopping: asked.stopping.clone(),
             finished: false,
             encoded_events: Arc::clone(&self.encoded_events),
-            sent_at: None,
+            pace,
             _permit: asked.permit.clone(),
         };
         match initial {
@@ -189,8 +189,7 @@ struct Watch {
     stopping: CancellationToken,
     finished: bool,
     encoded_events: Arc<EncodedEvents>,
-    /// When the last piece was made.
-    sent_at: Option<Instant>,
+    pace: Pace,
     _permit: Option<Arc<Permit>>,
 }
 
@@ -216,7 +215,7 @@ impl Watch {
             let Some(piece) = piece else { return };
             let Some(place) = watch.place(&pieces).await else { return };
             place.send(piece);
-            watch.sent_at = Some(Instant::now());
+            watch.pace.sent(wall_clock());
         }
     }
 
@@ -272,14 +271,12 @@ impl Watch {
         if std::mem::take(&mut self.end_of_initial) {
             return Ok(Some(self.bookmark(&json!({"k8s.io/initial-events-end": "true"}))));
         }
-        // Many watchers for many small changes: each writes and sends them by the bunch.
-        if let Some(next) = self.sent_at.take().map(|sent| sent + GATHER) {
-            tokio::time::sleep_until(next).await;
-        }
+        self.pace.wait().await;
         // Marked as seen before the ring is read: a change in between wakes the wait below at once.
         self.changes.borrow_and_update();
         let (changes, now) = self.read_ring()?;
         self.follow_rights()?;
+        self.pace.is_behind = changes.len() == BATCH;
         if changes.is_empty() {
             self.cursor = self.cursor.max(now);
             return self.wait().await;

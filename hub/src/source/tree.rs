@@ -120,6 +120,11 @@ impl CommitTree {
         }
     }
 
+    /// The mirror that has its commit.
+    pub(super) fn repository(&self) -> gix::Repository {
+        self.edition.repository()
+    }
+
     pub(super) fn is_damaged(&self) -> bool {
         self.edition.is_damaged()
     }

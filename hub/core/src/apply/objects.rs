@@ -15,7 +15,7 @@ use crate::{
     feature::Feature,
     gating::Rolling,
     planner::owners::ORPHAN_FINALIZER,
-    state::{ClusterRecord, KnownProject, ObjectKey, ObjectRecord, Stage},
+    state::{ClusterRecord, Known, ObjectKey, ObjectRecord, Stage},
 };
 
 /// Metadata that only the state sets.
@@ -390,7 +390,7 @@ fn record(value: &Value, revision: windlass_protocol::ids::StateRevision, sealed
         deleting: json::at(value, &["metadata", "deletionTimestamp"]).is_some(),
         body,
         sealed,
-        known_project: KnownProject::default(),
+        known: Known::default(),
     }
 }
 

@@ -14,9 +14,9 @@ use windlass_protocol::{
 
 use super::{
     Answered, applications,
-    error::{ArgoError, Code},
+    error::ArgoError,
     gate::{self, Gate, object},
-    stream, unimplemented,
+    revisions, stream, unimplemented,
 };
 use crate::calendar;
 
@@ -64,7 +64,7 @@ pub(super) async fn answer(gate: &Gate<'_>, name: &str, path: &[&str], body: Bod
             Ok(gate::json(&json!({"items": []})))
         }
         ("GET", ["syncwindows"]) => sync_windows(gate, name).await,
-        ("GET", ["revisions", revision, "metadata"]) => revision_metadata(gate, name, revision).await,
+        ("GET", ["revisions", revision, "metadata"]) => revisions::metadata(gate, name, revision).await,
         ("DELETE", ["resource"]) => {
             let query = forward(gate, OBJECT, &[("orphan", gate.query("orphan")), ("force", gate.query("force"))]);
             gate.delete(&format!("{}{query}", managed(gate, name)), &json!({})).await?;
@@ -245,17 +245,4 @@ async fn sync_windows(gate: &Gate<'_>, name: &str) -> Answered {
         "activeWindows": active.map(show).collect::<Vec<_>>(),
         "canSync": can_sync,
     })))
-}
-
-/// What the hub knows of a revision that it deployed: when, and by whom; the commit's own author and message are not kept.
-async fn revision_metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Answered {
-    let application = applications::fetch(gate, name).await?;
-    let mut history = json::at(&application, &["status", "history"]).and_then(Value::as_array).into_iter().flatten();
-    let holds = |all: &str| all == revision || sources::split(all).contains(&revision);
-    let entry = history.rfind(|entry| holds(json::text(entry, &["revision"])));
-    if entry.is_none() && !holds(json::text(&application, &["status", "sync", "revision"])) {
-        return Err(ArgoError::new(Code::NotFound, format!("revision {revision} was never deployed by {name}")));
-    }
-    let date = entry.and_then(|entry| entry.get("deployedAt")).cloned().unwrap_or_default();
-    Ok(gate::json(&json!({"author": "", "date": date, "message": "", "tags": []})))
 }

@@ -24,7 +24,8 @@ pub(in crate::api) fn while_admitted(
     let lapsed = async move {
         let mut first = None;
         loop {
-            match api.identify(&credentials, &Method::GET, remote.as_ref()).await {
+            // Boxed, so that an answer holds no room for it between two looks.
+            match Box::pin(api.identify(&credentials, &Method::GET, remote.as_ref())).await {
                 Ok(who) => {
                     let rights = api.policies.rights(&api.context.replica.state(), &who);
                     if first.replace(Arc::clone(&rights)).is_some_and(|before| !rights.are_same(&before)) {

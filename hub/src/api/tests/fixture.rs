@@ -190,6 +190,17 @@ impl Backend for Stub {
         Box::pin(async { Ok(vec![secret]) })
     }
 
+    fn authorship<'a>(
+        &'a self,
+        _: &'a str,
+        source: &'a windlass_protocol::resource::ApplicationSource,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Option<crate::source::Authorship>, BackendError>> {
+        let said = crate::source::Authorship { message: source.repo_url.clone(), ..Default::default() };
+        let is_away = source.repo_url.ends_with("away");
+        Box::pin(async move { if is_away { Err(BackendError::Unavailable("away".into())) } else { Ok(Some(said)) } })
+    }
+
     fn preview<'a>(
         &'a self,
         _: &'a NamespacedName,

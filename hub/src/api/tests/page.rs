@@ -55,6 +55,25 @@ async fn a_summary_has_names_and_states_and_little_else() {
     assert_eq!(row["cells"], json!(["a"]));
     assert_eq!(row["object"]["spec"], json!({"project": "default", "destination": {"name": "c", "namespace": "n"}}));
     assert_eq!(row["object"]["metadata"].get("managedFields"), None);
+    hub.merge(&format!("{APPLICATIONS}/a"), &json!({"metadata": {"labels": {"ring": "1"}}})).await;
+    let row = &hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body["rows"][0];
+    assert_eq!(row["object"]["metadata"]["labels"], json!({"ring": "1"}));
+}
+
+#[tokio::test]
+async fn a_watch_that_gathers_loses_nothing() {
+    let hub = Hub::start().await;
+    let mut lines = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&gatherMilliseconds=250")).await;
+    let names: Vec<String> = (0..120).map(|number| format!("m-{number}")).collect();
+    for name in &names {
+        hub.make(CONFIG_MAPS, &config_map(name)).await;
+    }
+    for name in &names {
+        lines.expect("ADDED", name, "").await;
+    }
+    for wrong in ["0", "2001", "1s"] {
+        assert_eq!(hub.get(&format!("{CONFIG_MAPS}?watch=1&gatherMilliseconds={wrong}")).await.code, 400, "{wrong}");
+    }
 }
 
 #[tokio::test]
@@ -107,4 +126,29 @@ async fn badges_say_nothing_until_they_are_enabled() {
     for (query, words) in enabled {
         assert_eq!(title(query).await, words);
     }
+}
+
+#[tokio::test]
+async fn a_revision_is_looked_up_in_the_source_that_had_it() {
+    let hub = Hub::start().await;
+    hub.make(APPLICATIONS, &application("a")).await;
+    let source = |name: &str| json!({"repoURL": format!("https://git.example.com/{name}")});
+    let at = "2026-01-01T00:00:00Z";
+    let history = json!([
+        {"id": 1, "deployedAt": at, "revision": "r1", "source": source("away")},
+        {"id": 2, "deployedAt": at, "revisions": ["r2", "r3"], "sources": [source("one"), source("two")]},
+    ]);
+    let sync =
+        json!({"status": "Synced", "revision": "r4", "comparedTo": {"source": source("new"), "destination": {}}});
+    let written =
+        hub.merge(&format!("{APPLICATIONS}/a/status"), &json!({"status": {"history": history, "sync": sync}})).await;
+    assert_eq!(written.code, 200, "{}", written.body);
+    let ask = async |revision: &str| hub.get(&format!("/api/v1/applications/a/revisions/{revision}/metadata")).await;
+    for (revision, name) in [("r2", "one"), ("r3", "two"), ("r4", "new")] {
+        assert_eq!(ask(revision).await.body["message"], source(name)["repoURL"]);
+    }
+    let unread = ask("r1").await;
+    assert_eq!((&unread.body["message"], &unread.body["date"]), (&json!(""), &json!(at)));
+    assert!(unread.headers[header::WARNING].to_str().unwrap().contains("cannot be read: away"));
+    assert_eq!(ask("r5").await.code, 404);
 }

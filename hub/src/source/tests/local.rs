@@ -180,3 +180,17 @@ async fn a_repository_over_the_limit_is_refused() {
     let error = sources.resolve(&work.local(), commit.as_str()).await.unwrap_err();
     assert!(matches!(error, SourceError::TooLarge { limit: "max_repository_bytes", .. }), "{error}");
 }
+
+#[tokio::test]
+async fn a_commit_tells_who_made_it_and_why() {
+    let work = Work::new();
+    let (_dir, sources) = start();
+    for (message, told) in [("why\n\nmore", "why\n\nmore".to_owned()), (&"x".repeat(9_000), "x".repeat(8_192) + "…")]
+    {
+        let by = ["--author=Zoë <z@windlass.invalid>", "--date=2026-01-02T04:04:05+01:00"];
+        work.git(&["commit", "-q", "--allow-empty", by[0], by[1], "-m", message]);
+        let said = sources.authorship(&work.local(), &work.head()).await.unwrap();
+        assert_eq!((said.author.as_str(), said.message), ("Zoë <z@windlass.invalid>", told));
+        assert_eq!(said.at.unwrap().rfc3339(), "2026-01-02T03:04:05Z");
+    }
+}
