@@ -4,28 +4,30 @@ import { go, param } from "./lib/address.js";
 import * as api from "./lib/api.js";
 import { attempt, dialog } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
+import { lazy, loadTheRest } from "./lib/lazy.js";
 import * as live from "./lib/live.js";
 import { answered, button, icon, notice, status } from "./lib/parts.js";
 import { may } from "./lib/rights.js";
 import { isOver, withheld } from "./lib/status.js";
 import { define, redraw, View } from "./lib/view.js";
 import { number } from "./lib/words.js";
-import { application } from "./views/application.js";
-import { applications } from "./views/applications.js";
-import { audit } from "./views/audit.js";
-import { cluster } from "./views/cluster.js";
-import { fleet } from "./views/fleet.js";
-import { login } from "./views/login.js";
-import { closeResource } from "./views/resource.js";
-import { rollout } from "./views/rollout.js";
-import { rollouts } from "./views/rollouts.js";
-import { set, sets } from "./views/sets.js";
-import { settings } from "./views/settings.js";
 
 /** Well within the life of the cookie. */
 const RENEW_MS = 120_000;
 /** Clocks move, and views ask again for what no watch tells. */
 const TICK_MS = 500;
+
+const login = lazy(async () => (await import("./views/login.js")).login);
+const fleet = lazy(async () => (await import("./views/fleet.js")).fleet);
+const applications = lazy(async () => (await import("./views/applications.js")).applications);
+const application = lazy(async () => (await import("./views/application.js")).application);
+const cluster = lazy(async () => (await import("./views/cluster.js")).cluster);
+const rollouts = lazy(async () => (await import("./views/rollouts.js")).rollouts);
+const rollout = lazy(async () => (await import("./views/rollout.js")).rollout);
+const sets = lazy(async () => (await import("./views/sets.js")).sets);
+const set = lazy(async () => (await import("./views/sets.js")).set);
+const settings = lazy(async () => (await import("./views/settings.js")).settings);
+const audit = lazy(async () => (await import("./views/audit.js")).audit);
 
 /**
  * @typedef {object} Place
@@ -78,6 +80,7 @@ class Page extends View {
     if (!api.session) return h("main", {}, answered(this.ask("session", api.renewSession)));
     if (!api.session.loggedIn) return h("main.door", {}, login({}));
     live.follow();
+    if (live.applications.isLoaded && live.clusters.isLoaded) loadTheRest();
     const [first, ...rest] = location.pathname.split("/").filter(Boolean);
     const home = live.clusters.isForbidden ? PLACES[2] : PLACES[0];
     const place = PLACES.find(({ path }) => path === first) ?? home;
@@ -169,7 +172,7 @@ const KEYS = {
   t: switchTheme,
   j: () => walk(1),
   k: () => walk(-1),
-  Escape: () => param("resource") && closeResource(),
+  Escape: async () => param("resource") && (await import("./views/resource.js")).closeResource(),
 };
 let lastKey = "";
 

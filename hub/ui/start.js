@@ -1,4 +1,4 @@
-// Asks for the session and the lists while the views are still being loaded.
+// Asks for the session and the lists first: the hub writes them while the browser loads the frame and a view.
 
 import * as api from "./lib/api.js";
 import { follow } from "./lib/live.js";
@@ -8,3 +8,4 @@ api.renewSession().then(
   () => (api.session?.loggedIn ? follow() : undefined),
   () => {},
 );
+import("./main.js");

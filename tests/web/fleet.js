@@ -1,6 +1,7 @@
 // A real hub, agents with embedded clusters and a Git repository, in a temporary directory and on loopback.
 
 import { execFileSync, spawn } from "node:child_process";
+import { hash } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { request } from "node:https";
@@ -16,6 +17,8 @@ export const ARGO = "/apis/argoproj.io/v1alpha1/namespaces/argocd";
 export const OWN = "/apis/windlass.io/v1alpha1";
 export const CONFIG_MAPS = "/api/v1/namespaces/argocd/configmaps";
 const AT_ONCE = 32;
+/** Of a unit of processor time in /proc. */
+const TICK_MS = 10;
 const PROGRAMS = process.env.WINDLASS_BIN_DIR ?? join(import.meta.dirname, "../../target/debug");
 const env = { ...process.env, PATH: `${PROGRAMS}:${process.env.PATH}`, GIT_CONFIG_GLOBAL: "/dev/null", GIT_CONFIG_SYSTEM: "/dev/null" };
 
@@ -40,6 +43,21 @@ async function many(count, make) {
       for (const index of queue) await make(index);
     }),
   );
+}
+
+/** One in fifty is degraded. */
+function statusAfterTenSyncs({ source, destination }, index) {
+  const at = "2026-01-01T00:00:00Z";
+  const deployment = (id) => ({ id, revision: hash("sha1", String(id)), source, deployedAt: at, deployStartedAt: at });
+  const history = Array.from({ length: 10 }, (_, id) => deployment(id));
+  const { revision } = history.at(-1);
+  const operation = { initiatedBy: { automated: true }, sync: { prune: true, revision } };
+  return {
+    health: { status: index % 50 ? "Healthy" : "Degraded", lastTransitionTime: at },
+    sync: { status: "Synced", revision, comparedTo: { source, destination } },
+    operationState: { operation, phase: "Succeeded", startedAt: at, finishedAt: at, syncResult: { revision, source } },
+    history,
+  };
 }
 
 async function end(child) {
@@ -75,6 +93,22 @@ export class Fleet {
 
   killHub = () => end(this.hub);
 
+  /** Processor time and memory of the hub. */
+  usage() {
+    const fields = readFileSync(`/proc/${this.hub.pid}/stat`, "utf8").split(" ");
+    const kibibytes = /VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${this.hub.pid}/status`, "utf8"))[1];
+    return { seconds: ((Number(fields[13]) + Number(fields[14])) * TICK_MS) / 1000, mebibytes: Math.round(kibibytes / 1024) };
+  }
+
+  /** Until the hub takes less than a tenth of a core. */
+  untilIdle() {
+    return until(async () => {
+      const before = this.usage().seconds;
+      await setTimeout(1000);
+      return this.usage().seconds - before < 0.1;
+    });
+  }
+
   async stop() {
     await Promise.all([this.hub, ...this.agents].filter(Boolean).map(end));
     if (!process.env.WINDLASS_KEEP) rmSync(this.folder, { recursive: true });
@@ -106,15 +140,17 @@ export class Fleet {
     return this.api("POST", path, { apiVersion, kind, metadata, ...rest });
   }
 
-  /** Clusters without agents, and Applications that are not deployed. */
+  /** Clusters without agents, and Applications that are not deployed but have the status of such as are. */
   async fill(applications, clusters) {
     this.commit("empty", []);
     await many(clusters, (index) =>
       this.create(`${OWN}/clusters`, "Cluster", { name: `c-${index}`, labels: { region: `r-${index % 6}` } }, { spec: {} }),
     );
-    await many(applications, (index) => {
+    await many(applications, async (index) => {
       const metadata = { name: `app-${index}`, annotations: { "argocd.argoproj.io/skip-reconcile": "true" } };
-      return this.create(`${ARGO}/applications`, "Application", metadata, { spec: this.spec("empty", `c-${index % clusters}`) });
+      const spec = this.spec("empty", `c-${index % clusters}`);
+      await this.create(`${ARGO}/applications`, "Application", metadata, { spec });
+      await this.api("PATCH", `${ARGO}/applications/${metadata.name}/status`, { status: statusAfterTenSyncs(spec, index) });
     });
   }
 
@@ -136,13 +172,13 @@ export class Fleet {
   }
 
   /** Commits objects as the content of a folder; gives the commit as the page shows it. */
-  commit(path, objects) {
+  commit(path, objects, message = path) {
     const file = join(this.folder, "gitops", path, "all.yaml");
     mkdirSync(dirname(file), { recursive: true });
     writeFileSync(file, objects.map((object) => JSON.stringify(object)).join("\n---\n"));
     const git = (...words) => this.#run("git", "-C", "gitops", "-c", "user.name=Test", "-c", "user.email=test@windlass.invalid", ...words);
     git("add", ".");
-    git("commit", "--message", path);
+    git("commit", "--message", message);
     return git("rev-parse", "HEAD").slice(0, 7);
   }
 

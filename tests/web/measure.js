@@ -24,9 +24,17 @@ try {
   const shown = async (text) =>
     (await page.waitForFunction((text) => document.body.textContent.includes(text) && performance.now(), text)).jsonValue();
   const move = (index, region) => fleet.relabel("clusters", index % clusters, region);
+  const firstView = () => me.open("/").then(() => shown("Group by"));
   await me.open("/");
   await me.signIn(fleet.token);
-  await report("first view", () => me.open("/").then(() => shown("Group by")));
+  await report("first view that a hub serves", async () => {
+    await me.open("about:blank");
+    await fleet.killHub();
+    await fleet.startHub();
+    await fleet.untilIdle();
+    return firstView();
+  });
+  await report("first view", firstView);
   const lists = await page.evaluate(() =>
     performance
       .getEntriesByType("resource")

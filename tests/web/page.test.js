@@ -139,7 +139,7 @@ chapter("the tree leads to Pods, logs, events, manifests and actions", async () 
 chapter("a bad commit is seen, understood and rolled back", async () => {
   const good = (await stored("billing")).status.sync.revision.slice(0, 7);
   await me.follow("Fleet");
-  fleet.commit("billing", workload("billing", "bad"));
+  fleet.commit("billing", workload("billing", "bad"), "Charge in cents\n\nFloats lose money.");
   await fleet.api("PATCH", `${ARGO}/applications/billing`, { spec: fleet.spec("billing", "berlin") });
   await me.sees("1 of 1 failing");
   await me.inspect("fleet");
@@ -148,10 +148,13 @@ chapter("a bad commit is seen, understood and rolled back", async () => {
   await me.inspect("cluster");
   await me.follow("billing");
   await me.sees(/billing\S* is Degraded/);
+  await me.page.getByText("Charge in cents").click();
+  await me.sees("Floats lose money.");
   await me.inspect("tree");
   await me.follow("See what changed");
   await me.sees("billing:bad", "ins");
   await me.sees("billing:1.0", "del");
+  await me.sees(/Charge in cents Test, just now/, "table");
   await me.inspect("history");
   await me.press("Roll back", me.row(good).first());
   await me.agree("Roll back");
@@ -175,7 +178,7 @@ chapter("a rollout soaks, and people decide about it", async () => {
   await me.sees("3 of 3");
   await me.inspect("sets");
   await fleet.api("PATCH", `${ARGO}/applicationsets/shop`, { metadata: { annotations: { "windlass.io/rollout-policy": "careful" } } });
-  const commit = fleet.commit("shop", workload("shop", "2.0"));
+  const commit = fleet.commit("shop", workload("shop", "2.0"), "A faster basket");
   const openRollout = () => me.follow("shop", me.row(commit).filter({ hasText: "Progressing" }));
   const decide = async (verb, phase) => {
     await me.press(verb);
@@ -185,7 +188,7 @@ chapter("a rollout soaks, and people decide about it", async () => {
   await me.follow(/^Rollouts/);
   await me.inspect("rollouts");
   await openRollout();
-  for (const words of [/^5\d:\d\d$/, "Within", "Then step fleet", "1 may fail"]) await me.sees(words);
+  for (const words of [/^5\d:\d\d$/, "Within", "Then step fleet", "1 may fail", "A faster basket"]) await me.sees(words);
   await me.inspect("rollout");
   assert.equal(await me.find("button", "Approve").count(), 0);
   await decide("Pause", "Paused");
@@ -222,14 +225,20 @@ chapter("whoever skips is told whom", async () => {
 
 chapter("the brake holds a deletion, and what went comes back", async () => {
   const generators = [{ clusters: { selector: { matchLabels: { ring: "canary" } } } }];
-  await fleet.api("PATCH", `${ARGO}/applicationsets/shop`, { spec: { generators } });
   await me.open("/applicationsets/shop?tab=generators");
+  await me.press("Edit");
+  const text = await me.page.inputValue("textarea");
+  await me.fill({ YAML: text.replace(/\n {2}generators:\n.*/, `\n  generators: ${JSON.stringify(generators)}`) });
+  await me.press("Check");
+  await me.sees("It makes 1 application. No longer: shop-berlin, shop-ohio.");
+  await me.agree("Save");
   await me.sees("The brake holds this set");
   await me.sees("generators[0].clusters");
   await me.inspect("brake");
   await me.press("Approve");
   await me.sees("shop-ohio", "dialog");
   await me.agree("Approve");
+  await me.sees(/for [45]:\d\d/, "table");
   await me.press("Undelete all that still run");
   await me.agree("Undelete");
   assert.equal((await stored("shop-ohio")).metadata.deletionTimestamp, undefined);
@@ -271,7 +280,7 @@ chapter("keys and filters find Applications, and only those in sight are acted o
 });
 
 chapter("hostile texts stay texts", async () => {
-  fleet.commit("odd", [{ apiVersion: "v1", kind: "ConfigMap", metadata: { name: "odd" }, data: { page: `${HOSTILE}\nmore` } }]);
+  fleet.commit("odd", [{ apiVersion: "v1", kind: "ConfigMap", metadata: { name: "odd" }, data: { page: `${HOSTILE}\nmore` } }], HOSTILE);
   await fleet.create(
     `${ARGO}/applications`,
     "Application",
@@ -282,6 +291,7 @@ chapter("hostile texts stay texts", async () => {
   for (const [path, where] of [
     ["", "td"],
     ["/lost", "dd"],
+    ["/odd", "wl-commit"],
     ["/argocd/odd?resource=/ConfigMap/odd/odd&part=desired", "pre"],
   ]) {
     await me.open(`/applications${path}`);
@@ -335,6 +345,9 @@ chapter("projects and repositories are set up", async () => {
   await me.agree("Save");
   await me.sees("team-*");
   await me.inspect("projects");
+  await me.open("/settings/projects/team");
+  await me.sees("team-*");
+  assert.equal(await me.row("default").count(), 0);
   await me.follow("Policies");
   await me.sees("canary → fleet");
   await me.press("New policy");
@@ -430,6 +443,14 @@ chapter("the page says that its hub is away, catches up, and paints a large flee
   await me.sees("No agent has joined yet");
 });
 
+chapter("a view that could not be loaded is had again, and says so if it is not", async () => {
+  await me.page.route("**/views/audit.js", (route) => route.abort(), { times: 2 });
+  await Promise.all([me.page.waitForEvent("requestfailed", (request) => request.url().endsWith("audit.js")), me.open("/")]);
+  await me.follow("Audit");
+  await me.press("Load the page again");
+  await me.find("heading", "Audit").waitFor();
+});
+
 chapter("an edited Application keeps its history, and shows several sources", async () => {
   await me.open("/applications/odd?tab=history");
   await me.seesState("Synced");
@@ -458,6 +479,10 @@ chapter("an account is offered only what it may do, and the audit tells what it 
   await kim.press("Refresh");
   await kim.sees("Git is asked again");
   assert.equal(await kim.find("link", "Audit").count(), 0);
+  await fleet.api("PATCH", `${CONFIG_MAPS}/argocd-rbac-cm`, { data: { "policy.csv": "g, kim, role:admin" } });
+  await kim.find("link", "Audit").waitFor();
+  await fleet.api("PATCH", `${CONFIG_MAPS}/argocd-rbac-cm`, { data: { "policy.csv": policy } });
+  await kim.find("link", "Audit").waitFor({ state: "detached" });
   await kim.open("/applications/billing");
   await kim.sees("Nothing of this name");
   await fleet.api("PATCH", `${CONFIG_MAPS}/argocd-rbac-cm`, { data: { "policy.csv": "g, kim, role:readonly" } });

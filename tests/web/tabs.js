@@ -1,26 +1,24 @@
-// What open tabs cost the hub, beside as many plain watches: node tabs.js [TABS [MINUTES]]
+// What open tabs cost the hub, beside as many plain watches: node tabs.js [TABS [MINUTES [CHANGES A SECOND]]]
 // One real tab is listened to for that time; then all that it asked for is asked again by each of many connections, at the same moments.
 
 import { once, setMaxListeners } from "node:events";
-import { readFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { setTimeout } from "node:timers/promises";
 import { Fleet, OWN } from "./fleet.js";
 import { launch, Person } from "./person.js";
 
-const [tabs = 500, minutes = 3] = process.argv.slice(2).map(Number);
+const [tabs = 500, minutes = 3, rate = 10] = process.argv.slice(2).map(Number);
 const SIZE = 200;
 /** In which all of them connect; it does not count. */
 const ARRIVAL_MS = 60_000;
 const SETTLE_MS = 5000;
-/** Of a unit of processor time in /proc. */
-const TICK_MS = 10;
+const BOTH = ["applications", "clusters"];
 const fleet = new Fleet();
 
-/** Labels of Clusters and of Applications change in turn, ten times a second. */
-async function changeFor(milliseconds) {
+/** Labels of these kinds change in turn. */
+async function changeFor(milliseconds, kinds) {
   for (let [change, end] = [0, Date.now() + milliseconds]; Date.now() < end; change++) {
-    await Promise.all([fleet.relabel(change % 2 ? "clusters" : "applications", change % SIZE, `r-${Date.now()}`), setTimeout(100)]);
+    await Promise.all([fleet.relabel(kinds[change % kinds.length], change % SIZE, `r-${Date.now()}`), setTimeout(1000 / rate)]);
   }
 }
 
@@ -34,7 +32,7 @@ async function listen() {
     const [asked, begun] = [[], Date.now()];
     me.page.on("request", (request) => asked.push({ at: Date.now() - begun, request, headers: request.allHeaders() }));
     await me.open("/");
-    await changeFor(ARRIVAL_MS + SETTLE_MS + minutes * 60_000);
+    await changeFor(ARRIVAL_MS + SETTLE_MS + minutes * 60_000, BOTH);
     const replay = async ({ at, request, headers }) => {
       const path = request.url().slice(fleet.url.length);
       return { at, headers: { ...(await headers), ":method": request.method(), ":path": path }, body: request.postData() ?? undefined };
@@ -63,23 +61,17 @@ function client(requests, delay, version) {
   return state;
 }
 
-function usage() {
-  const fields = readFileSync(`/proc/${fleet.hub.pid}/stat`, "utf8").split(" ");
-  const kibibytes = /VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${fleet.hub.pid}/status`, "utf8"))[1];
-  return { seconds: ((Number(fields[13]) + Number(fields[14])) * TICK_MS) / 1000, mebibytes: Math.round(kibibytes / 1024) };
-}
-
 /** With a hub that is started anew, so that its memory is theirs. */
-async function measure(what, requests) {
+async function measure(what, requests, kinds) {
   await fleet.killHub();
   await fleet.startHub();
   const version = (await fleet.api("GET", `${OWN}/clusters?limit=1`)).metadata.resourceVersion;
   const clients = Array.from({ length: tabs }, (_, index) => client(requests, (index * ARRIVAL_MS) / tabs, version));
   const read = () => clients.reduce((sum, { bytes }) => sum + bytes, 0);
   await setTimeout(ARRIVAL_MS + SETTLE_MS);
-  const [before, readBefore] = [usage(), read()];
-  await changeFor(minutes * 60_000);
-  const [after, bytes] = [usage(), read() - readBefore];
+  const [before, readBefore] = [fleet.usage(), read()];
+  await changeFor(minutes * 60_000, kinds);
+  const [after, bytes] = [fleet.usage(), read() - readBefore];
   for (const { end, connection, failures } of clients) {
     end.abort();
     connection.destroy();
@@ -95,19 +87,15 @@ try {
   await fleet.fill(SIZE, SIZE);
   const requests = await listen();
   console.log(`after its first minute, a tab made ${requests.filter(({ at }) => at > ARRIVAL_MS).length} requests beside its watch`);
-  const ofTabs = await measure("tabs", requests);
-  // What kubectl asks for with --watch, of the two kinds that change.
-  const watch = (path) => ({
-    at: 0,
-    headers: {
-      ":path": `${path}?watch=true&resourceVersion=0`,
-      accept: "application/json;as=Table;v=v1;g=meta.k8s.io",
-      authorization: `Bearer ${fleet.token}`,
-    },
-  });
-  const paths = [`${OWN}/clusters`, "/apis/argoproj.io/v1alpha1/applications"];
-  const ofWatchers = await measure("watchers of the same changes", paths.map(watch));
-  console.log(`tabs take ${(ofTabs / ofWatchers).toFixed(2)} of the watchers' processor time`);
+  const ofTabs = await measure("tabs", requests, BOTH);
+  // What kubectl asks for with --watch. One watch has one kind, so that kind has all the changes.
+  const headers = {
+    ":path": "/apis/argoproj.io/v1alpha1/applications?watch=true&resourceVersion=0",
+    accept: "application/json;as=Table;v=v1;g=meta.k8s.io",
+    authorization: `Bearer ${fleet.token}`,
+  };
+  const ofWatchers = await measure("watches of as many changes", [{ at: 0, headers }], ["applications"]);
+  console.log(`tabs take ${(ofTabs / ofWatchers).toFixed(2)} of the watches' processor time`);
 } finally {
   await fleet.stop();
 }

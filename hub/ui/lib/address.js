@@ -49,6 +49,8 @@ function translate() {
     "/settings/repos": "/settings?tab=repositories",
     "/user-info": "/settings?tab=accounts",
   };
+  const project = /^\/settings\/projects\/([^/]+)/.exec(location.pathname)?.[1];
+  if (project) history.replaceState(null, "", `/settings?search=${project}`);
   history.replaceState(null, "", moved[location.pathname.split("/").slice(0, 3).join("/")]);
   if (param("operation") === "true") setParams({ operation: "", tab: "operation" });
   if (param("rollback")) setParams({ rollback: "", tab: "history" });

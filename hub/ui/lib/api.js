@@ -7,6 +7,8 @@ const OWN = "/apis/windlass.io/v1alpha1";
 const TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
 /** The hub gives a request up after a minute. */
 const REQUEST_MS = 65_000;
+/** Changes of this time are sent, and drawn, together. */
+export const GATHER_MS = 250;
 /** @type {Record<Kind, string>} */
 const GROUPS = {
   applications: "argoproj.io",
@@ -174,6 +176,10 @@ export const remove = (kind, named) => call("DELETE", pathOf(kind, named));
 /** What lies below an object, such as `explanation`. @param {string} method @param {Kind} kind @param {Named} named @param {string} part @param {Options} [options] */
 export const below = (method, kind, named, part, options) => call(method, `${pathOf(kind, named)}/${part}`, options);
 
+/** The Applications that a set would make. @param {Json} set */
+export const generate = (set) =>
+  call("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set });
+
 /** @param {Kind} kind */
 export const summaries = (kind) => call("GET", pathOf(kind), { query: { includeObject: "Summary" }, accept: TABLE });
 
@@ -181,7 +187,7 @@ export const summaries = (kind) => call("GET", pathOf(kind), { query: { includeO
 export async function watch(lists, signal) {
   const paths = lists.map(({ kind, version }) => [
     "path",
-    `${pathOf(kind)}?includeObject=Summary&allowWatchBookmarks=true&resourceVersion=${version}`,
+    `${pathOf(kind)}?includeObject=Summary&allowWatchBookmarks=true&gatherMilliseconds=${GATHER_MS}&resourceVersion=${version}`,
   ]);
   return lines(await send("GET", `${OWN}/watches?${new URLSearchParams(paths)}`, { accept: TABLE, signal }));
 }

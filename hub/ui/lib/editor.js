@@ -2,15 +2,35 @@
 
 import * as api from "./api.js";
 import { attempt, confirm, dialog, field } from "./dialog.js";
+import { applications } from "./live.js";
 import { manifest } from "./manifest.js";
 import { button, notice } from "./parts.js";
 import { may } from "./rights.js";
+import { list } from "./status.js";
+import { count, number } from "./words.js";
 import { yaml } from "./yaml.js";
+
+/** Applications that a check names of those that come, and of those that go. */
+const NAMES_MAX = 12;
 
 /** What people write of an object. @param {Json} object */
 function written({ apiVersion, kind, metadata, status, ...rest }, resourceVersion = metadata.resourceVersion) {
   const { managedFields, uid, generation, creationTimestamp, ...own } = metadata;
   return yaml({ apiVersion, kind, metadata: { ...own, resourceVersion }, ...rest });
+}
+
+/** What a set would make, beside what it has now. @param {Json} set */
+async function generated(set) {
+  const { namespace, name } = set.metadata;
+  const wanted = new Set(list((await api.generate(set)).items).map(({ metadata }) => metadata.name));
+  const had = new Set(applications.all.filter((app) => app.set === name && app.namespace === namespace).map((app) => app.name));
+  /** @param {string} title @param {Set<string>} these @param {Set<string>} others */
+  const only = (title, these, others) => {
+    const names = [...these].filter((one) => !others.has(one));
+    const more = names.length > NAMES_MAX ? ` and ${number(names.length - NAMES_MAX)} more` : "";
+    return names.length > 0 ? ` ${title}: ${names.slice(0, NAMES_MAX).join(", ")}${more}.` : "";
+  };
+  return `It makes ${count(wanted.size, "application")}.${only("New", wanted, had)}${only("No longer", had, wanted)}`;
 }
 
 /** @param {string} title @param {Json} object @param {(text: string, isDryRun: boolean) => Promise<Json>} write */
@@ -27,8 +47,9 @@ function editor(title, object, write) {
     check: async ({ text }) => {
       const { object, warnings } = await write(text, true);
       if (object.kind === "Application") await api.below("POST", "applications", object.metadata, "manifests", { body: object });
-      if (warnings.length > 0) throw new Error(`The hub would store this, but warns:\n${warnings.join("\n")}`);
-      return "The hub would accept this.";
+      const made = object.kind === "ApplicationSet" ? await generated(object) : "";
+      if (warnings.length > 0) throw new Error(`The hub would store this, but warns:\n${warnings.join("\n")}\n${made}`);
+      return `The hub would accept this. ${made}`;
     },
     run: async ({ text }) => {
       const { object, warnings } = await write(text, false);

@@ -5,8 +5,6 @@ import { forgetRights } from "./rights.js";
 import { appOf } from "./status.js";
 import { askAgain, redraw } from "./view.js";
 
-/** Changes of this time are drawn together. */
-const GATHER_MS = 250;
 /** The hub sends a bookmark every 30 s: a connection that is silent for two is dead. */
 const SILENCE_MS = 70_000;
 const PAUSE_MS = 250;
@@ -91,6 +89,7 @@ const LISTS = [applications, clusters, rollouts, sets];
 /** Why the lists are not current; empty while they are. */
 export let trouble = "";
 let isFollowing = false;
+let drawnAt = 0;
 let isGathering = false;
 
 /** Keeps the lists current for as long as the tab is open. */
@@ -114,18 +113,19 @@ export async function follow() {
   }
 }
 
+/** At once, but for a flood: that comes in more pieces than can be drawn. */
 function redrawSoon() {
   if (isGathering) return;
   isGathering = true;
-  setTimeout(() => {
-    isGathering = false;
+  const draw = () => {
+    [isGathering, drawnAt] = [false, performance.now()];
     redraw();
-  }, GATHER_MS);
+  };
+  setTimeout(draw, drawnAt + api.GATHER_MS - performance.now());
 }
 
 function startOver() {
   for (const list of LISTS) list.version = "";
-  forgetRights();
   askAgain();
 }
 
@@ -141,6 +141,8 @@ async function watch(lists) {
   try {
     const stream = await api.watch(lists, connection.signal);
     trouble = "";
+    // From here on, other rights end the watch.
+    forgetRights();
     redraw();
     for await (const events of stream) {
       clearTimeout(silence);

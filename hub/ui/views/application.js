@@ -27,7 +27,8 @@ import { mayApp } from "../lib/rights.js";
 import { list, outcomeOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { sentence } from "../lib/words.js";
-import { clusterLink } from "./applications.js";
+import { clusterLink } from "./application-table.js";
+import { commits } from "./commit.js";
 import { history, initiator } from "./history.js";
 import { logs } from "./logs.js";
 import { operationButtons } from "./operations.js";
@@ -108,6 +109,7 @@ function about(app, { spec, status: said }) {
   });
   return facts([
     [sources.length > 1 ? "Sources" : "Source", sources],
+    ["Commit", commits(app, app.revisions)],
     ["Last deployed", app.sync !== "Synced" && revisions(revisionsOf(list(said?.history).at(-1)))],
     ["Cluster", clusterLink(app)],
     ["Namespace", spec.destination?.namespace],

@@ -1,30 +1,15 @@
 // All Applications, as a table or as tiles: search, filters, and operations on many at a time.
 
 import { param } from "../lib/address.js";
-import { CONTROL_NAMESPACE } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { newButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
-import {
-  actions,
-  button,
-  choice,
-  empty,
-  heading,
-  link,
-  paged,
-  revisions,
-  row,
-  search,
-  status,
-  table,
-  time,
-  unavailable,
-} from "../lib/parts.js";
+import { actions, button, choice, empty, heading, paged, revisions, row, search, status, table, unavailable } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
 import { worstFirst } from "../lib/status.js";
 import { define, memo, View } from "../lib/view.js";
 import { matching, number, pairs } from "../lib/words.js";
+import { appLink, COLUMNS, lastSync } from "./application-table.js";
 import { createApplication, operationButtons } from "./operations.js";
 
 const HEALTHS = ["Healthy", "Progressing", "Degraded", "Suspended", "Missing", "Unknown"];
@@ -40,31 +25,6 @@ const EXAMPLE = {
     destination: { name: "east", namespace: "shop" },
   },
 };
-
-/** @param {App} app */
-const appLink = (app) => link("applications", app, app.namespace === CONTROL_NAMESPACE ? app.name : `${app.namespace}/${app.name}`);
-/** @param {App} app */
-export const clusterLink = ({ cluster: name }) => (live.clusters.find({ name }) ? link("clusters", { name }) : name);
-/** @param {App} app */
-function lastSync(app) {
-  const state = app.object.status?.operationState;
-  return [state?.operation?.sync?.dryRun && "dry run: ", time(state?.finishedAt)];
-}
-
-/** @type {Column<App>[]} */
-const COLUMNS = [
-  ["Application", appLink, "name"],
-  ["Health", (app) => status(app.health)],
-  ["Sync", (app) => row(status(app.sync), status(app.activity))],
-  ["Cluster", clusterLink, "minor long"],
-  ["Namespace", (app) => app.object.spec?.destination?.namespace, "minor"],
-  ["Project", (app) => app.project, "minor"],
-  ["In Git", (app) => revisions(app.revisions), "minor"],
-  ["Last sync", lastSync, "minor"],
-];
-
-/** @param {App[]} apps @param {string} [none] */
-export const appTable = (apps, none) => table(apps, COLUMNS, none);
 
 const projects = memo((/** @type {App[]} */ apps) => [...new Set(apps.map((app) => app.project))].sort());
 

@@ -8,8 +8,8 @@ import { actions, choice, empty, heading, loading, row, search, section, status,
 import { isOpen, phaseOf, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { count, matching, number, pairs } from "../lib/words.js";
-import { appTable } from "./applications.js";
-import { addClusterButton } from "./cluster.js";
+import { appTable } from "./application-table.js";
+import { addClusterButton } from "./join.js";
 import { rolloutTable } from "./rollouts.js";
 
 /** Values of a label that get a group of their own. */

@@ -10,6 +10,7 @@ import { mayApp } from "../lib/rights.js";
 import { list, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { short } from "../lib/words.js";
+import { commits } from "./commit.js";
 
 /** @param {Json} holder an operation, or an entry of the history */
 export const initiator = (holder) => holder?.initiatedBy?.username || (holder?.initiatedBy?.automated && "automated sync");
@@ -45,6 +46,7 @@ class History extends View {
           ["To", (entry) => radio("to", entry, entry === to), "narrow"],
           ["Id", (entry) => entry.id, "minor narrow"],
           ["Revision", (entry) => revisions(revisionsOf(entry))],
+          ["Commit", (entry) => commits(app, revisionsOf(entry)), "prose minor"],
           ["Deployed", (entry) => time(entry.deployedAt)],
           ["By", initiator, "minor"],
           [

@@ -29,6 +29,7 @@ import { may } from "../lib/rights.js";
 import { isOver, list, outcomeOf, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { count, countdown, number, sentence } from "../lib/words.js";
+import { commits } from "./commit.js";
 
 /** Members that are named of those that wait for the same. */
 const SAME_MAX = 3;
@@ -78,6 +79,7 @@ class Rollout extends View {
       ),
       facts([
         ["Commit", revisions(revisionsOf(spec))],
+        ["Message", answer.value && told(answer.value.status, spec)],
         [spec.ownerKind, owner ? link(owner, spec.owner) : spec.owner?.name],
         ["Proven", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
         ["Cause", spec.cause],
@@ -111,6 +113,15 @@ export const rollout = define("wl-rollout", Rollout);
 function applicationOf(member) {
   const [namespace, name] = member.application.split("/");
   return { namespace, name };
+}
+
+/** Asked of a member that is compared with the commit, or else of one that was the first to deploy it. @param {Json} said @param {Json} spec */
+function told(said, spec) {
+  const [members, all] = [list(said.members), revisionsOf(spec).flatMap((joined) => joined.split(","))];
+  const member =
+    members.find((one) => live.applications.find(applicationOf(one))?.revisions.includes(all[0])) ??
+    members.find(({ step }) => step === said.steps?.[0]?.name);
+  return member && commits(applicationOf(member), all);
 }
 
 /** @param {Json} said an explanation */

@@ -30,9 +30,9 @@ import {
 import { may } from "../lib/rights.js";
 import { list, withheld } from "../lib/status.js";
 import { define, every, memo, View } from "../lib/view.js";
-import { count, matching, number, sentence } from "../lib/words.js";
+import { count, countdown, matching, number, sentence } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
-import { appTable } from "./applications.js";
+import { appTable } from "./application-table.js";
 import { rolloutsOf, rolloutTable } from "./rollouts.js";
 
 const KIND = "applicationsets";
@@ -190,7 +190,7 @@ function takenAway(named, items) {
       "Taken away in the last day",
       table(items, [
         ["Application", (one) => one.application, "name"],
-        ["State", (one) => status(one.state)],
+        ["State", (one) => row(status(one.state), one.state === "Held" && one.heldUntil && `for ${countdown(one.heldUntil)}`)],
         ["If you bring it back", (one) => WAYS_BACK[one.state], "prose minor"],
         ["Actions", (one) => offer("Undelete", [one]), "bare"],
       ]),

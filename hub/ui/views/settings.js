@@ -1,12 +1,14 @@
 // What is set up once: projects, repositories, rollout policies, accounts, and the settings of the hub.
 
+import { param } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { deleteButton, editButton, newButton, viewButton } from "../lib/editor.js";
-import { actions, answered, heading, row, table, tabs, tags } from "../lib/parts.js";
+import { actions, answered, heading, row, search, table, tabs, tags } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
 import { list } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
+import { matching } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { accounts } from "./accounts.js";
 import { repositories } from "./repositories.js";
@@ -48,11 +50,12 @@ class Settings extends View {
 
   /** @param {Kind} kind @param {Column<Json>[]} columns @param {string} effect of a deletion @param {Partial<Named>} [place] */
   #objects(kind, columns, effect, place) {
+    const words = kind === "appprojects" ? param("search") : "";
     return answered(
       this.ask(kind, () => api.get(kind, place), every(10)),
       ({ items }) =>
         table(
-          list(items),
+          matching(list(items), words, ({ metadata }) => [metadata.name]),
           [
             ["Name", ({ metadata }) => metadata.name, "name"],
             ...columns,
@@ -62,7 +65,7 @@ class Settings extends View {
               "bare",
             ],
           ],
-          may("create", kind, CONTROL) ? "None yet." : "None that this account may see.",
+          words ? undefined : may("create", kind, CONTROL) ? "None yet." : "None that this account may see.",
         ),
     );
   }
@@ -71,7 +74,7 @@ class Settings extends View {
     return [
       row(
         h("p.dim", {}, "A project says what its Applications may deploy, from where, to where and when."),
-        actions(newButton("New project", "appprojects", PROJECT)),
+        actions(search("Search projects"), newButton("New project", "appprojects", PROJECT)),
       ),
       this.#objects(
         "appprojects",
