@@ -11,6 +11,7 @@ import { may } from "./lib/rights.js";
 import { isOver, withheld } from "./lib/status.js";
 import { define, redraw, View } from "./lib/view.js";
 import { number } from "./lib/words.js";
+import { fleet } from "./views/fleet.js";
 
 /** Well within the life of the cookie. */
 const RENEW_MS = 120_000;
@@ -18,7 +19,6 @@ const RENEW_MS = 120_000;
 const TICK_MS = 500;
 
 const login = lazy(async () => (await import("./views/login.js")).login);
-const fleet = lazy(async () => (await import("./views/fleet.js")).fleet);
 const applications = lazy(async () => (await import("./views/applications.js")).applications);
 const application = lazy(async () => (await import("./views/application.js")).application);
 const cluster = lazy(async () => (await import("./views/cluster.js")).cluster);
@@ -59,7 +59,7 @@ const PLACES = [
     sign: icon("applications"),
     all: applications,
     one: application,
-    urgent: ["bad", "failing", () => live.applications.all.filter(({ tone }) => tone === "bad")],
+    urgent: ["bad", "failing", () => live.applications.unsorted.filter(({ tone }) => tone === "bad")],
   },
   {
     path: "applicationsets",

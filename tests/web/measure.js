@@ -16,25 +16,39 @@ async function report(what, run) {
   console.log(`${what}: ${times.sort((a, b) => a - b).join(", ")} ms`);
 }
 
+/** Runs in the page: the time from the navigation to the frame that has the cells. Polling would cost a part of it. */
+function noteFirstView() {
+  window.firstView = new Promise((resolve) => {
+    new MutationObserver((_, observer) => {
+      if (!document.querySelector("canvas[style], a.cell")) return;
+      observer.disconnect();
+      requestAnimationFrame(() => resolve(performance.now()));
+    }).observe(document, { childList: true, attributes: true, subtree: true });
+  });
+}
+
 try {
   await fleet.start();
   await fleet.fill(applications, clusters);
   const me = await new Person().arrive(browser, fleet);
-  const { page } = me;
-  const shown = async (text) =>
-    (await page.waitForFunction((text) => document.body.textContent.includes(text) && performance.now(), text)).jsonValue();
+  const context = me.page.context();
+  await context.addInitScript(noteFirstView);
+  const shown = (text) => me.page.waitForFunction((text) => document.body.textContent.includes(text), text);
   const move = (index, region) => fleet.relabel("clusters", index % clusters, region);
-  const firstView = () => me.open("/").then(() => shown("Group by"));
+  /** In a new tab. */
+  async function firstView(prepare) {
+    await me.page.close();
+    me.page = await context.newPage();
+    await prepare?.();
+    await fleet.untilIdle();
+    await me.open("/");
+    return me.page.evaluate(() => window.firstView);
+  }
   await me.open("/");
   await me.signIn(fleet.token);
-  await report("first view that a hub serves", async () => {
-    await me.open("about:blank");
-    await fleet.killHub();
-    await fleet.startHub();
-    await fleet.untilIdle();
-    return firstView();
-  });
-  await report("first view", firstView);
+  await report("first view, the first that a hub serves", () => firstView(() => fleet.killHub().then(() => fleet.startHub())));
+  await report("first view", () => firstView());
+  const { page } = me;
   const lists = await page.evaluate(() =>
     performance
       .getEntriesByType("resource")
@@ -49,7 +63,7 @@ try {
     await shown(`moved-${round}`);
     return performance.now() - begun;
   });
-  const tools = await page.context().newCDPSession(page);
+  const tools = await context.newCDPSession(page);
   await tools.send("Performance.enable", { timeDomain: "threadTicks" });
   for (let [minute, changes] = [1, 0]; minute <= minutes; minute++) {
     for (const end = Date.now() + 60_000; Date.now() < end; await setTimeout(100)) {

@@ -3,11 +3,14 @@
 //! Each path is an ordinary watch, sent through the same door as a client's, so nothing here knows who may see what. Its events get its
 //! number as `watch`. One that is forbidden says so and leaves the others running; when any other ends, all do.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, StreamExt as _};
+use futures::{
+    FutureExt as _,
+    stream::{self, BoxStream, FusedStream, StreamExt as _},
+};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, request::Parts};
 use serde_json::json;
 
@@ -22,9 +25,11 @@ use super::{
 pub(super) const PATH: &str = "/apis/windlass.io/v1alpha1/watches";
 /// Watches in one place: each kind once.
 const PATHS_MAX: usize = 10;
+/// Within this time, watches that one tick has woken have had their turn.
+const SAME_MOMENT: Duration = Duration::from_millis(10);
 
-/// Pieces of one watch; `None` ends all.
-type Pieces = BoxStream<'static, Option<Bytes>>;
+/// Pieces of one watch, with its number; `None` ends all.
+type Pieces = BoxStream<'static, Option<(usize, Bytes)>>;
 
 impl ApiServer {
     /// The answer, and the account that asked.
@@ -58,16 +63,17 @@ impl ApiServer {
             watches.push(match Box::pin(self.answer(parts.clone(), Body::empty())).await.0 {
                 Ok(response) => {
                     let pieces = response.into_body().into_data_stream();
-                    pieces.map(move |piece| Some(numbered(number, &piece.ok()?))).chain(stream::iter([None])).boxed()
+                    pieces.map(move |piece| Some((number, piece.ok()?))).chain(stream::iter([None])).boxed()
                 }
                 Err(error) if error.code == StatusCode::FORBIDDEN => {
-                    let event = json!({"watch": number, "type": "ERROR", "object": error.status()});
-                    stream::iter([Some(format!("{event}\n").into())]).boxed()
+                    let event = json!({"type": "ERROR", "object": error.status()});
+                    stream::iter([Some((number, format!("{event}\n").into()))]).boxed()
                 }
                 Err(error) => return Err(error),
             });
         }
-        let all = stream::select_all(watches).scan((), |(), piece| std::future::ready(piece.map(Ok::<_, Infallible>)));
+        let all = stream::select_all(watches).scan((), |(), piece| std::future::ready(piece)).fuse();
+        let all = stream::unfold(all, async |mut all| Some((Ok::<_, Infallible>(together(&mut all).await?), all)));
         let response = answer::typed(StatusCode::OK, HeaderValue::from_static("application/json"), Bytes::new());
         Ok(response.map(|_| Body::from_stream(all)))
     }
@@ -82,13 +88,24 @@ fn address(given: &str) -> Result<Uri, ApiError> {
     })
 }
 
+/// The next piece with those that others have made at the same moment: one write instead of several.
+async fn together(all: &mut (impl FusedStream<Item = (usize, Bytes)> + Unpin)) -> Option<Bytes> {
+    let first = all.next().await?;
+    tokio::time::sleep(SAME_MOMENT).await;
+    let others = std::iter::from_fn(|| all.next().now_or_never().flatten());
+    let mut lines = Vec::new();
+    for (number, piece) in std::iter::once(first).chain(others).take(PATHS_MAX) {
+        add_numbered(&mut lines, number, &piece);
+    }
+    Some(lines.into())
+}
+
 /// A piece of a watch is whole lines, each a JSON object: the number goes in without reading them.
-fn numbered(number: usize, piece: &[u8]) -> Bytes {
+fn add_numbered(lines: &mut Vec<u8>, number: usize, piece: &[u8]) {
     let opening = format!("{{\"watch\":{number},");
-    let mut lines = Vec::with_capacity(piece.len() + opening.len());
+    lines.reserve(piece.len() + opening.len());
     for rest in piece.split_inclusive(|byte| *byte == b'\n').filter_map(|line| line.strip_prefix(b"{")) {
         lines.extend_from_slice(opening.as_bytes());
         lines.extend_from_slice(rest);
     }
-    lines.into()
 }

@@ -20,14 +20,18 @@ class Cells extends View {
   /** Index of the cell under the pointer or the keys. */
   #at = -1;
   #width = 0;
-  #observer = new ResizeObserver(([{ contentRect }]) => {
-    if (this.#width === contentRect.width) return;
-    this.#width = contentRect.width;
-    requestAnimationFrame(() => this.draw());
-  });
+  #observer = new ResizeObserver(() => requestAnimationFrame(() => this.#fit()));
 
   connectedCallback() {
     this.#observer.observe(this);
+    this.draw();
+    // Once its neighbours are there, and before the frame is shown: nothing jumps.
+    if (this.querySelector("canvas")) queueMicrotask(() => this.#fit());
+  }
+
+  #fit() {
+    if (this.#width === this.clientWidth) return;
+    this.#width = this.clientWidth;
     this.draw();
   }
 

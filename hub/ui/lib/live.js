@@ -33,6 +33,8 @@ class LiveList {
   #order;
   /** @type {Row[] | undefined} */
   #all;
+  /** @type {Row[] | undefined} */
+  #unsorted;
 
   /** @param {Kind} kind @param {(summary: Summary) => Row} read */
   constructor(kind, read) {
@@ -47,6 +49,12 @@ class LiveList {
     return this.#all;
   }
 
+  /** For who only counts: sorting thousands takes longer than that. The same array until something changes. */
+  get unsorted() {
+    this.#unsorted ??= [...this.#rows.values()];
+    return this.#unsorted;
+  }
+
   /** @param {Named} named */
   find(named) {
     return this.#rows.get(keyOf(named));
@@ -57,7 +65,7 @@ class LiveList {
       if (!api.hasCode(error, 403)) throw error;
     });
     this.#rows.clear();
-    this.#order = this.#all = undefined;
+    this.#order = this.#all = this.#unsorted = undefined;
     this.isLoaded = true;
     this.isForbidden = !table;
     if (table) this.take("ADDED", table);
@@ -75,7 +83,7 @@ class LiveList {
       if (type === "DELETED") this.#rows.delete(key);
       else this.#rows.set(key, this.read({ key, namespace, name, labels: labels ?? {}, version, object }));
     }
-    this.#all = undefined;
+    this.#all = this.#unsorted = undefined;
     if (this.#rows.size !== size) this.#order = undefined;
   }
 }

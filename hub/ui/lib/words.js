@@ -1,6 +1,5 @@
 // Numbers, times and names as people read them.
 
-const numbers = new Intl.NumberFormat("en");
 /** @type {[string, number][]} */
 const UNITS = [
   ["d", 86_400],
@@ -8,8 +7,8 @@ const UNITS = [
   ["min", 60],
 ];
 
-/** @param {number} value */
-export const number = (value) => numbers.format(value);
+/** `12,345`. By hand: setting up `Intl` takes longer than drawing a fleet. @param {number} value a whole one */
+export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 
 /** @param {number} value @param {string} noun */
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;

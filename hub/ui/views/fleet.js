@@ -61,7 +61,7 @@ const survey = memo((/** @type {Summary[]} */ clusters, /** @type {App[]} */ app
     cells,
     counts: tally(cells),
     keys: [...new Set(clusters.flatMap(({ labels }) => Object.keys(labels)))].sort(),
-    unwell: apps.filter(({ tone }) => tone !== "good" && tone !== "busy").sort(worstFirst),
+    unwell: apps.filter(({ tone }) => tone !== "good" && tone !== "busy").sort((a, b) => worstFirst(a, b) || (a.key < b.key ? -1 : 1)),
   };
 });
 
@@ -88,7 +88,7 @@ const groups = memo(grouped);
 
 function overview() {
   if (!live.applications.isLoaded) return loading();
-  const { cells, counts, keys, unwell } = survey(live.clusters.all, live.applications.all);
+  const { cells, counts, keys, unwell } = survey(live.clusters.all, live.applications.unsorted);
   if (cells.length === 0 && live.applications.all.length > 0)
     return [h("p.dim", {}, "This account sees no cluster."), section("Applications", appTable(live.applications.all.toSorted(worstFirst)))];
   if (cells.length === 0)
@@ -123,7 +123,7 @@ function overview() {
 }
 
 export function fleet() {
-  const size = `${count(live.clusters.all.length, "cluster")} · ${count(live.applications.all.length, "application")}`;
+  const size = `${count(live.clusters.all.length, "cluster")} · ${count(live.applications.unsorted.length, "application")}`;
   return [
     heading("Fleet", live.clusters.isLoaded && live.applications.isLoaded && size, addClusterButton()),
     unavailable(live.clusters) || overview(),
