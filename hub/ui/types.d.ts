@@ -17,16 +17,21 @@ type Column<Row> = [title: string, cell: (row: Row) => Content, classes?: string
 type Cell = { name: string; href: string; tone: Tone; note: string };
 
 /** A row of a live list. */
-interface Summary extends Named {
+interface Listed extends Named {
   key: string;
   version: string;
   labels: Record<string, string>;
+}
+
+interface Summary extends Listed {
   object: Json;
 }
 
-interface App extends Summary {
+interface App extends Listed {
   project: string;
   cluster: string;
+  /** The namespace there. */
+  destination: string;
   /** Name of the ApplicationSet that makes it. */
   set?: string;
   health: string;
@@ -34,5 +39,8 @@ interface App extends Summary {
   revisions: string[];
   /** What happens to it or has gone wrong, besides health and sync; mostly empty. */
   activity: string;
+  /** Of its last operation. */
+  finishedAt?: string;
+  isDryRun?: boolean;
   tone: Tone;
 }

@@ -1,5 +1,7 @@
-//! The few fields of an object that an overview shows, in their usual places. The rest of its text is passed over, not parsed: most of
-//! an Application is its history.
+//! The few fields of an object that an overview shows, in their usual places; of an Application, a row of cells. The rest of the text is
+//! passed over, not parsed.
+
+pub mod application;
 
 use std::fmt;
 
@@ -18,12 +20,6 @@ const fn only(fields: &'static [&'static str]) -> Pick {
 const USUAL_BYTES: usize = 512;
 const NAMES: &[&str] = &["name", "namespace", "labels", "resourceVersion", "creationTimestamp", "deletionTimestamp"];
 const METADATA: (&str, Pick) = ("metadata", only(NAMES));
-const OWNED: Pick = only(&["name", "namespace", "labels", "resourceVersion", "deletionTimestamp", "ownerReferences"]);
-const SYNC: (&str, Pick) = ("sync", only(&["status", "revision", "revisions"]));
-const OPERATION: Pick = Pick(&["phase", "finishedAt"], &[("operation", Pick(&[], &[("sync", only(&["dryRun"]))]))]);
-const STATUS: Pick = Pick(&[], &[SYNC, ("health", only(&["status"])), ("operationState", OPERATION)]);
-const APPLICATION: Pick =
-    Pick(&[], &[("metadata", OWNED), ("spec", only(&["project", "destination"])), ("status", STATUS)]);
 const CLUSTER_STATUS: Pick =
     Pick(&["phase", "silentSince", "assignments", "generation", "hub"], &[("facts", only(&["kubernetesVersion"]))]);
 const CLUSTER: Pick = Pick(&["spec"], &[METADATA, ("status", CLUSTER_STATUS)]);
@@ -34,23 +30,26 @@ const SET: Pick = Pick(&[], &[("metadata", SET_METADATA), ("status", only(&["con
 /// Whether objects of a kind have a summary.
 #[must_use]
 pub const fn exists_for(kind: Kind) -> bool {
-    pick_of(kind).is_some()
+    matches!(kind, Kind::Application) || pick_of(kind).is_some()
 }
 
 /// The summary of an object's JSON text; `None` for a kind that has none, and for a text that is no object.
 #[must_use]
 pub fn of(kind: Kind, object: &str) -> Option<String> {
+    if kind == Kind::Application {
+        return application::cells(object);
+    }
     // What was stored before it was checked may have anything where a map belongs, and must not break the list of all others.
     pick_of(kind)?.copy(object).or_else(|| Pick(&[], &[METADATA]).copy(object))
 }
 
 const fn pick_of(kind: Kind) -> Option<Pick> {
     match kind {
-        Kind::Application => Some(APPLICATION),
         Kind::Cluster => Some(CLUSTER),
         Kind::Rollout => Some(ROLLOUT),
         Kind::ApplicationSet => Some(SET),
-        Kind::AppProject
+        Kind::Application
+        | Kind::AppProject
         | Kind::RolloutPolicy
         | Kind::Namespace
         | Kind::ConfigMap

@@ -8,12 +8,12 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use windlass_hub_core::{ObjectKey, access::Rights};
 use windlass_protocol::{
-    application, json,
+    json,
     resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
 };
 
 use super::{
-    answer, entry::ApiServer, error::ApiError, object::View, query::Query, read::off_thread, summary::summary_value,
+    answer, entry::ApiServer, error::ApiError, object::View, query::Query, read::off_thread, summary::cells_of,
 };
 
 /// Badges of projects that are made at a time: each reads all Applications, and strangers may ask.
@@ -35,7 +35,7 @@ impl ApiServer {
         let (query, view) = (Query::of(uri)?, self.view(self.context.replica.state(), Rights::unlimited().into()));
         let is_enabled = is_enabled(&view.state);
         let words = match (query.get("name"), query.get("project")) {
-            (Some(name), _) if is_enabled => of_application(&view, name, &query)?,
+            (Some(name), _) if is_enabled => of_application(&view, name, &query),
             (None, Some(_)) if is_enabled => {
                 let busy = |_| ApiError::too_many_requests("too many badges of projects at a time, try again later");
                 let place = PROJECT_BADGES.try_acquire().map_err(busy)?;
@@ -50,28 +50,28 @@ impl ApiServer {
     }
 }
 
-fn status<'a>(application: &'a Value, of: &str) -> &'a str {
-    Some(json::text(application, &["status", of, "status"])).filter(|word| !word.is_empty()).unwrap_or(UNKNOWN)
+fn status<'a>(cells: &'a Value, column: &str) -> &'a str {
+    Some(json::text(cells, &[column])).filter(|word| !word.is_empty()).unwrap_or(UNKNOWN)
 }
 
-fn of_application(view: &View, name: &str, query: &Query) -> Result<Vec<String>, ApiError> {
+fn of_application(view: &View, name: &str, query: &Query) -> Vec<String> {
     let key = ObjectKey::new(Kind::Application, query.get("namespace").unwrap_or(CONTROL_NAMESPACE), name);
-    let Some(record) = view.state.object(&key) else { return Ok(vec!["Not Found".to_owned()]) };
-    let found = summary_value(view, &key, record)?;
-    let revision = found.pointer("/status/sync/revisions/0").or_else(|| found.pointer("/status/sync/revision"));
+    let Some(record) = view.state.object(&key) else { return vec!["Not Found".to_owned()] };
+    let found = cells_of(record);
+    let revision = found.pointer("/Revisions/0").or_else(|| found.get("Revision"));
     let revision = revision.and_then(Value::as_str).filter(|_| query.flag("revision"));
     let revision = revision.map(|full| full.get(..SHORT).filter(|_| !query.flag("keepFullRevision")).unwrap_or(full));
     let name = query.flag("showAppName").then_some(name);
-    let words = [name, Some(status(&found, "health")), Some(status(&found, "sync")), revision];
-    Ok(words.into_iter().flatten().map(str::to_owned).collect())
+    let words = [name, Some(status(&found, "Health Status")), Some(status(&found, "Sync Status")), revision];
+    words.into_iter().flatten().map(str::to_owned).collect()
 }
 
 /// Healthy and Synced where all of their Applications are.
 fn of_projects(view: &View, query: &Query) -> Vec<String> {
-    let all =
-        view.state.objects(Kind::Application, None).filter_map(|(key, record)| summary_value(view, key, record).ok());
-    let theirs = all.filter(|one| query.all("project").any(|project| project == application::project(one)));
-    let each = theirs.map(|one| (status(&one, "health") == "Healthy", status(&one, "sync") == "Synced"));
+    let all = view.state.objects(Kind::Application, None).map(|(_, record)| record);
+    let theirs =
+        all.filter(|one| query.all("project").any(|project| project == one.project())).map(|one| cells_of(one));
+    let each = theirs.map(|one| (status(&one, "Health Status") == "Healthy", status(&one, "Sync Status") == "Synced"));
     let words = each.reduce(|a, b| (a.0 && b.0, a.1 && b.1)).map_or([UNKNOWN; 2], |(healthy, synced)| {
         [if healthy { "Healthy" } else { "Degraded" }, if synced { "Synced" } else { "OutOfSync" }]
     });

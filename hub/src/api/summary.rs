@@ -2,14 +2,26 @@
 
 use std::borrow::Cow;
 
-use serde_json::{Value, json};
-use windlass_hub_core::{ObjectKey, ObjectRecord, summary};
+use serde_json::{Map, Value, json};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord,
+    summary::{self, application},
+};
 use windlass_protocol::resource::Kind;
 
 use super::{error::ApiError, object::View};
 
-/// Adds the summary of an object to a text.
-pub(super) fn summary(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
+/// Name and type of the cells of a row.
+pub(super) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
+    if kind == Kind::Application {
+        application::COLUMNS.into_iter().chain([("Cluster", "string")]).collect()
+    } else {
+        vec![("Name", "string")]
+    }
+}
+
+/// Adds the row of an object to a text.
+pub(super) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
     if !summary::exists_for(key.kind) {
         return Err(ApiError::bad_request(format!("includeObject: {} have no Summary", key.kind.info().plural)));
     }
@@ -19,21 +31,22 @@ pub(super) fn summary(view: &View, key: &ObjectKey, record: &ObjectRecord, text:
     } else {
         record.summary(key.kind).map(Cow::Borrowed)
     };
-    text.push_str(&found.ok_or_else(|| ApiError::internal(format!("the stored text of {} cannot be read", key.name)))?);
+    let found = found.ok_or_else(|| ApiError::internal(format!("the stored text of {} cannot be read", key.name)))?;
     if key.kind == Kind::Application {
         // A destination may name its cluster by any of its URLs.
         let assignment = view.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid);
-        if let Some(cluster) = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster)) {
-            text.pop();
-            text.extend([",\"cluster\":", &json!(cluster.name).to_string(), "}"]);
-        }
+        let cluster = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster));
+        let cluster = json!(cluster.map(|cluster| &cluster.name)).to_string();
+        text.extend(["{\"cells\":", found.strip_suffix(']').unwrap_or_default(), ",", &cluster, "]}"]);
+    } else {
+        text.extend(["{\"cells\":[", &json!(key.name.name).to_string(), "],\"object\":", &found, "}"]);
     }
     Ok(())
 }
 
-/// The same for whoever reads it here.
-pub(super) fn summary_value(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
-    let mut text = String::new();
-    summary(view, key, record, &mut text)?;
-    serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))
+/// The cells of an Application by their names.
+pub(super) fn cells_of(application: &ObjectRecord) -> Value {
+    let cells = application.summary(Kind::Application).and_then(|text| serde_json::from_str::<Vec<Value>>(text).ok());
+    let names = application::COLUMNS.into_iter().map(|(name, _)| name.to_owned());
+    names.zip(cells.unwrap_or_default()).collect::<Map<_, _>>().into()
 }

@@ -7,13 +7,13 @@ use windlass_hub_core::{ObjectKey, ObjectRecord};
 use windlass_protocol::{ids::StateRevision, resource::Kind, time::Millis};
 
 use super::{
-    columns::{Column, cells, columns},
+    columns::{cells, columns},
     error::ApiError,
     media::Form,
     object::{View, partial},
     paging::ListMeta,
     query::Query,
-    summary::summary,
+    summary,
 };
 
 /// Group and version of tables and of metadata alone.
@@ -144,7 +144,7 @@ impl Presentation {
             Form::Full => json!({"kind": info.name, "apiVersion": info.api_version(), "metadata": metadata}),
             Form::Partial => partial,
             Form::Table => {
-                let cells: Vec<Value> = self.columns().map(|_| json!("")).collect();
+                let cells: Vec<Value> = vec![json!(""); self.columns().len()];
                 self.table(vec![json!({"cells": cells, "object": partial})], revision, header)
             }
         }
@@ -162,28 +162,26 @@ impl Presentation {
     }
 
     fn definitions(&self) -> Vec<Value> {
-        let definition = |column: &Column| {
-            let format = if column.name == "Name" { "name" } else { "" };
-            json!({
-                "name": column.name, "type": column.kind, "format": format,
-                "description": column.description, "priority": column.priority,
-            })
+        let definition = |(name, kind, description, priority)| {
+            let format = if name == "Name" { "name" } else { "" };
+            json!({"name": name, "type": kind, "format": format, "description": description, "priority": priority})
         };
-        self.columns().map(definition).collect()
+        self.columns().into_iter().map(definition).collect()
     }
 
-    /// A summary says in its object what the cells would.
-    fn columns(&self) -> impl Iterator<Item = &'static Column> {
-        columns(self.kind).iter().take(if self.included == Included::Summary { 1 } else { usize::MAX })
+    /// Name, type, description and priority of each.
+    fn columns(&self) -> Vec<(&'static str, &'static str, &'static str, u8)> {
+        if self.included == Included::Summary {
+            summary::columns(self.kind).into_iter().map(|(name, kind)| (name, kind, "", 0)).collect()
+        } else {
+            columns(self.kind).iter().map(|it| (it.name, it.kind, it.description, it.priority)).collect()
+        }
     }
 
     fn row(&self, view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
         // Few cells need more than the stored text.
         let mut value = match (self.included, key.kind) {
-            (Included::Summary, _) => {
-                text.extend(["{\"cells\":[", &json!(key.name.name).to_string(), "],\"object\":"]);
-                return summary(view, key, record, text).map(|()| text.push('}'));
-            }
+            (Included::Summary, _) => return summary::row(view, key, record, text),
             (Included::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout) => view.value(key, record)?,
             _ => record.value(),
         };

@@ -2,7 +2,7 @@
 
 import * as api from "./api.js";
 import { forgetRights } from "./rights.js";
-import { appOf } from "./status.js";
+import { appOf, keyOf, summaryOf } from "./status.js";
 import { askAgain, redraw } from "./view.js";
 
 /** The hub sends a bookmark every 30 s: a connection that is silent for two is dead. */
@@ -12,16 +12,13 @@ const PAUSE_MAX_MS = 8000;
 /** Digits up to which numbers in names are sorted by their value. */
 const DIGITS = 10;
 
-/** @param {Named} named */
-const keyOf = ({ namespace, name }) => `${name} ${namespace ?? ""}`;
-
 /** `c-9` before `c-10`, in a fraction of the time that a collator takes. @param {string[]} keys */
 function sorted(keys) {
   const padded = keys.map((key) => `${key.replace(/\d+/g, (digits) => digits.padStart(DIGITS, "0"))}\n${key}`);
   return padded.sort().map((text) => text.slice(text.indexOf("\n") + 1));
 }
 
-/** @template {Summary} Row */
+/** @template {Listed} Row */
 class LiveList {
   /** Where the watch goes on; empty where it has to be listed first. */
   version = "";
@@ -36,7 +33,7 @@ class LiveList {
   /** @type {Row[] | undefined} */
   #unsorted;
 
-  /** @param {Kind} kind @param {(summary: Summary) => Row} read */
+  /** @param {Kind} kind @param {(row: Json) => Row} read */
   constructor(kind, read) {
     this.kind = kind;
     this.read = read;
@@ -77,11 +74,9 @@ class LiveList {
     this.version = table.metadata.resourceVersion;
     if (type === "BOOKMARK") return;
     const size = this.#rows.size;
-    for (const { object } of table.rows) {
-      const { namespace, name, labels, resourceVersion: version } = object.metadata;
-      const key = keyOf(object.metadata);
-      if (type === "DELETED") this.#rows.delete(key);
-      else this.#rows.set(key, this.read({ key, namespace, name, labels: labels ?? {}, version, object }));
+    for (const row of table.rows.map(this.read)) {
+      if (type === "DELETED") this.#rows.delete(row.key);
+      else this.#rows.set(row.key, row);
     }
     this.#all = this.#unsorted = undefined;
     if (this.#rows.size !== size) this.#order = undefined;
@@ -89,9 +84,9 @@ class LiveList {
 }
 
 export const applications = new LiveList("applications", appOf);
-export const clusters = new LiveList("clusters", (summary) => summary);
-export const rollouts = new LiveList("rollouts", (summary) => summary);
-export const sets = new LiveList("applicationsets", (summary) => summary);
+export const clusters = new LiveList("clusters", summaryOf);
+export const rollouts = new LiveList("rollouts", summaryOf);
+export const sets = new LiveList("applicationsets", summaryOf);
 const LISTS = [applications, clusters, rollouts, sets];
 
 /** Why the lists are not current; empty while they are. */

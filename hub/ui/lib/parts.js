@@ -49,7 +49,7 @@ export const tags = (words) =>
     words.map((word) => h("span", {}, word)),
   );
 
-/** @param {Summary} summary */
+/** @param {Listed} summary */
 export const labels = (summary) => tags(pairs(summary.labels));
 
 /** @param {Content[]} content */

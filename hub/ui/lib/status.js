@@ -11,6 +11,7 @@ const WORDS = {
 };
 export const TONES = /** @type {Tone[]} */ (Object.keys(WORDS));
 const TONE_OF = new Map(TONES.flatMap((tone) => WORDS[tone].map((word) => [word, tone])));
+const NO_LABELS = Object.freeze({});
 const ACTIVITIES = new Map([
   ["Running", "Syncing"],
   ["Terminating", "Syncing"],
@@ -36,22 +37,38 @@ export const revisionsOf = (holder) => (holder?.revisions?.length ? holder.revis
 /** @param {Json} holder a spec, or an entry of the history @returns {Json[]} */
 export const sourcesOf = (holder) => (holder?.sources?.length ? holder.sources : [holder?.source].filter(Boolean));
 
-/** @param {Summary} summary @returns {App} */
-export function appOf(summary) {
-  const { metadata, spec, status, cluster } = summary.object;
-  const health = status?.health?.status || "Unknown";
-  const sync = status?.sync?.status || "Unknown";
-  const activity = metadata.deletionTimestamp ? "Deleting" : (ACTIVITIES.get(status?.operationState?.phase) ?? "");
-  return Object.assign(summary, {
-    project: spec?.project || "default",
-    cluster: cluster || spec?.destination?.name || spec?.destination?.server || "",
-    set: list(metadata.ownerReferences).find(({ kind }) => kind === "ApplicationSet")?.name,
+/** @param {Named} named */
+export const keyOf = ({ namespace, name }) => `${name} ${namespace ?? ""}`;
+
+/** @param {Json} row of a table of summaries @returns {Summary} */
+export function summaryOf({ object }) {
+  const { namespace, name, labels, resourceVersion: version } = object.metadata;
+  return { key: keyOf(object.metadata), namespace, name, labels: labels ?? NO_LABELS, version, object };
+}
+
+/** By index: taking a list apart is slow in code that runs for the first time. @param {Json} row of their table @returns {App} */
+export function appOf({ cells }) {
+  const health = cells[9] || "Unknown";
+  const sync = cells[10] || "Unknown";
+  const activity = cells[4] ? "Deleting" : (ACTIVITIES.get(cells[13]) ?? "");
+  return {
+    key: keyOf({ name: cells[0], namespace: cells[1] }),
+    name: cells[0],
+    namespace: cells[1],
+    version: cells[2],
+    labels: cells[3] ?? NO_LABELS,
+    set: cells[5] ?? undefined,
+    project: cells[6] || "default",
+    cluster: cells[16] || cells[7] || "",
+    destination: cells[8] ?? "",
     health,
     sync,
+    revisions: cells[12]?.length ? cells[12] : cells[11] ? [cells[11]] : [],
     activity,
-    revisions: revisionsOf(status?.sync),
-    tone: worst([health, sync, activity].map(toneOf)),
-  });
+    finishedAt: cells[14],
+    isDryRun: cells[15],
+    tone: worst([toneOf(health), toneOf(sync), toneOf(activity)]),
+  };
 }
 
 /** @param {Summary} cluster @returns {string} */

@@ -9,10 +9,7 @@ export const appLink = (app) => link("applications", app, app.namespace === CONT
 /** @param {App} app */
 export const clusterLink = ({ cluster: name }) => (live.clusters.find({ name }) ? link("clusters", { name }) : name);
 /** @param {App} app */
-export function lastSync(app) {
-  const state = app.object.status?.operationState;
-  return [state?.operation?.sync?.dryRun && "dry run: ", time(state?.finishedAt)];
-}
+export const lastSync = (app) => [app.isDryRun && "dry run: ", time(app.finishedAt)];
 
 /** @type {Column<App>[]} */
 export const COLUMNS = [
@@ -20,7 +17,7 @@ export const COLUMNS = [
   ["Health", (app) => status(app.health)],
   ["Sync", (app) => row(status(app.sync), status(app.activity))],
   ["Cluster", clusterLink, "minor long"],
-  ["Namespace", (app) => app.object.spec?.destination?.namespace, "minor"],
+  ["Namespace", (app) => app.destination, "minor"],
   ["Project", (app) => app.project, "minor"],
   ["In Git", (app) => revisions(app.revisions), "minor"],
   ["Last sync", lastSync, "minor"],

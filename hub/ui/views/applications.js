@@ -33,16 +33,12 @@ const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /
   /** Argo CD's links name several, with commas. @param {string | undefined} wanted @param {string} value */
   const fits = (wanted, value) => !wanted || wanted.split(",").includes(value);
   const chosen = apps.filter(
-    (app) =>
-      fits(health, app.health) &&
-      fits(sync, app.sync) &&
-      fits(proj, app.project) &&
-      fits(namespace, app.object.spec?.destination?.namespace),
+    (app) => fits(health, app.health) && fits(sync, app.sync) && fits(proj, app.project) && fits(namespace, app.destination),
   );
   const found = matching(chosen, words, (app) => [
     app.name,
     app.cluster,
-    app.object.spec?.destination?.namespace,
+    app.destination,
     ...pairs(app.labels),
     ...pairs(live.clusters.find({ name: app.cluster })?.labels ?? {}),
   ]);

@@ -51,13 +51,21 @@ async fn a_summary_has_names_and_states_and_little_else() {
     let hub = Hub::start().await;
     hub.make(APPLICATIONS, &application("a")).await;
     let table = "application/json;as=Table;g=meta.k8s.io;v=v1";
-    let row = &hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body["rows"][0];
-    assert_eq!(row["cells"], json!(["a"]));
-    assert_eq!(row["object"]["spec"], json!({"project": "default", "destination": {"name": "c", "namespace": "n"}}));
-    assert_eq!(row["object"]["metadata"].get("managedFields"), None);
+    let cell = async |name: &str| {
+        let table = hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body;
+        let (columns, cells) = (table["columnDefinitions"].as_array().unwrap(), &table["rows"][0]["cells"]);
+        assert_eq!(columns.len(), cells.as_array().unwrap().len());
+        cells[columns.iter().position(|column| column["name"] == name).unwrap()].clone()
+    };
+    assert_eq!((cell("Destination").await, cell("Labels").await), (json!("c"), json!(null)));
     hub.merge(&format!("{APPLICATIONS}/a"), &json!({"metadata": {"labels": {"ring": "1"}}})).await;
-    let row = &hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body["rows"][0];
-    assert_eq!(row["object"]["metadata"]["labels"], json!({"ring": "1"}));
+    assert_eq!(cell("Labels").await, json!({"ring": "1"}));
+    let cluster =
+        json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "c"}, "spec": {}});
+    hub.make(CLUSTERS, &cluster).await;
+    let row = &hub.get_as(&format!("{CLUSTERS}?includeObject=Summary"), table).await.body["rows"][0];
+    assert_eq!((&row["cells"], &row["object"]["metadata"]["name"]), (&json!(["c"]), &json!("c")));
+    assert_eq!(row["object"]["metadata"].get("managedFields"), None);
 }
 
 #[tokio::test]

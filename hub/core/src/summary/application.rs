@@ -1,0 +1,188 @@
+//! The summary of an Application is a flat row: of ten thousand nested ones, the names of the fields are most of what a browser reads.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+/// Name and type of each cell. Clients read them by their places, so new ones go to the end.
+pub const COLUMNS: [(&str, &str); 16] = [
+    ("Name", "string"),
+    ("Namespace", "string"),
+    ("Resource Version", "string"),
+    ("Labels", "object"),
+    ("Deletion Timestamp", "string"),
+    ("ApplicationSet", "string"),
+    ("Project", "string"),
+    ("Destination", "string"),
+    ("Destination Namespace", "string"),
+    ("Health Status", "string"),
+    ("Sync Status", "string"),
+    ("Revision", "string"),
+    ("Revisions", "array"),
+    ("Operation Phase", "string"),
+    ("Operation Finished", "string"),
+    ("Dry Run", "boolean"),
+];
+
+/// As it stands in the stored text.
+type Cell<'a> = Option<&'a RawValue>;
+
+#[derive(Deserialize)]
+struct Application<'a> {
+    #[serde(borrow)]
+    metadata: Metadata<'a>,
+    spec: Option<Spec<'a>>,
+    status: Option<Status<'a>>,
+}
+
+#[derive(Deserialize)]
+struct Named<'a> {
+    #[serde(borrow)]
+    metadata: Metadata<'a>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata<'a> {
+    #[serde(borrow)]
+    name: Cell<'a>,
+    namespace: Cell<'a>,
+    resource_version: Cell<'a>,
+    labels: Cell<'a>,
+    deletion_timestamp: Cell<'a>,
+    owner_references: Cell<'a>,
+}
+
+#[derive(Deserialize)]
+struct Owner<'a> {
+    #[serde(borrow)]
+    kind: Option<&'a str>,
+    name: Cell<'a>,
+}
+
+#[derive(Default, Deserialize)]
+struct Spec<'a> {
+    #[serde(borrow)]
+    project: Cell<'a>,
+    destination: Option<Destination<'a>>,
+}
+
+#[derive(Default, Deserialize)]
+struct Destination<'a> {
+    #[serde(borrow)]
+    name: Cell<'a>,
+    server: Cell<'a>,
+    namespace: Cell<'a>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Status<'a> {
+    #[serde(borrow)]
+    health: Option<Standing<'a>>,
+    sync: Option<Standing<'a>>,
+    operation_state: Option<OperationState<'a>>,
+}
+
+#[derive(Default, Deserialize)]
+struct Standing<'a> {
+    #[serde(borrow)]
+    status: Cell<'a>,
+    revision: Cell<'a>,
+    revisions: Cell<'a>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct OperationState<'a> {
+    #[serde(borrow)]
+    phase: Cell<'a>,
+    finished_at: Cell<'a>,
+    operation: Option<Operation<'a>>,
+}
+
+#[derive(Deserialize)]
+struct Operation<'a> {
+    #[serde(borrow)]
+    sync: Option<SyncOperation<'a>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SyncOperation<'a> {
+    #[serde(borrow)]
+    dry_run: Cell<'a>,
+}
+
+/// The cells as a JSON list, with null for what the Application does not have.
+pub(super) fn cells(object: &str) -> Option<String> {
+    let misshapen = |Named { metadata }| Application { metadata, spec: None, status: None };
+    let read = serde_json::from_str(object).or_else(|_| serde_json::from_str(object).map(misshapen));
+    let Application { metadata, spec, status } = read.ok()?;
+    let (spec, status) = (spec.unwrap_or_default(), status.unwrap_or_default());
+    let (destination, sync) = (spec.destination.unwrap_or_default(), status.sync.unwrap_or_default());
+    let state = status.operation_state.unwrap_or_default();
+    let owners = metadata.owner_references.and_then(|all| serde_json::from_str::<Vec<Owner<'_>>>(all.get()).ok());
+    let set = owners.into_iter().flatten().find(|owner| owner.kind == Some("ApplicationSet"));
+    let cells: [Cell<'_>; COLUMNS.len()] = [
+        metadata.name,
+        metadata.namespace,
+        metadata.resource_version,
+        metadata.labels,
+        metadata.deletion_timestamp,
+        set.and_then(|set| set.name),
+        spec.project,
+        destination.name.filter(|name| name.get() != "\"\"").or(destination.server),
+        destination.namespace,
+        status.health.and_then(|health| health.status),
+        sync.status,
+        sync.revision,
+        sync.revisions,
+        state.phase,
+        state.finished_at,
+        state.operation.and_then(|operation| operation.sync?.dry_run),
+    ];
+    serde_json::to_string(&cells).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn filled(object: &Value) -> Value {
+        let cells: Vec<Value> = serde_json::from_str(&cells(&object.to_string()).unwrap()).unwrap();
+        COLUMNS.iter().zip(cells).filter(|(_, cell)| !cell.is_null()).map(|((name, _), cell)| (*name, cell)).collect()
+    }
+
+    #[test]
+    fn each_cell_is_under_its_name() {
+        let owners = json!([{"kind": "Other", "name": "o"}, {"kind": "ApplicationSet", "name": "set"}]);
+        let object = json!({
+            "metadata": {
+                "name": "a", "namespace": "n", "resourceVersion": "7", "labels": {"k": "v"}, "deletionTimestamp": "then",
+                "ownerReferences": owners,
+            },
+            "spec": {"project": "p", "destination": {"name": "", "server": "https://c", "namespace": "d"}},
+            "status": {
+                "health": {"status": "Healthy"}, "sync": {"status": "Synced", "revision": "r", "revisions": ["r", "s"]},
+                "operationState": {"phase": "Failed", "finishedAt": "now", "operation": {"sync": {"dryRun": true}}},
+            },
+        });
+        let all = json!({
+            "Name": "a", "Namespace": "n", "Resource Version": "7", "Labels": {"k": "v"}, "Deletion Timestamp": "then",
+            "ApplicationSet": "set", "Project": "p", "Destination": "https://c", "Destination Namespace": "d",
+            "Health Status": "Healthy", "Sync Status": "Synced", "Revision": "r", "Revisions": ["r", "s"],
+            "Operation Phase": "Failed", "Operation Finished": "now", "Dry Run": true,
+        });
+        assert_eq!(filled(&object), all);
+    }
+
+    #[test]
+    fn a_misshapen_one_keeps_its_name() {
+        assert_eq!(
+            filled(&json!({"metadata": {"name": "a", "ownerReferences": 1}, "spec": "text"})),
+            json!({"Name": "a"})
+        );
+    }
+}
