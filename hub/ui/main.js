@@ -95,9 +95,15 @@ class Page extends View {
   }
 }
 
+/** @param {Place} place */
+function isOffered({ path }) {
+  const shown = [live.clusters, live.rollouts, live.sets].find(({ kind }) => kind === path);
+  return path === "audit" ? may("list", "auditrecords") : !shown?.isForbidden;
+}
+
 /** @param {Place} open */
 function sidebar(open) {
-  const links = PLACES.filter(({ path }) => path !== "audit" || may("list", "auditrecords")).map((place) => {
+  const links = PLACES.filter(isOffered).map((place) => {
     const [tone, title, find] = place.urgent ?? [];
     const count = find?.().length ?? 0;
     const mark = count > 0 && h(`span.count.${tone}`, { title }, number(count));

@@ -30,6 +30,8 @@ interface Summary extends Listed {
 interface App extends Listed {
   project: string;
   cluster: string;
+  /** The cluster as the spec names it. */
+  target: string;
   /** The namespace there. */
   destination: string;
   /** Name of the ApplicationSet that makes it. */
@@ -39,6 +41,7 @@ interface App extends Listed {
   revisions: string[];
   /** What happens to it or has gone wrong, besides health and sync; mostly empty. */
   activity: string;
+  createdAt: string;
   /** Of its last operation. */
   finishedAt?: string;
   isDryRun?: boolean;

@@ -228,9 +228,17 @@ chapter("the brake holds a deletion, and what went comes back", async () => {
   await me.open("/applicationsets/shop?tab=generators");
   await me.press("Edit");
   const text = await me.page.inputValue("textarea");
+  for (const [from, to, said] of [
+    ["shop-{{name}}", "same", "duplicate name"],
+    ["namespace: shop", "namespace: moved", "namespace or project: shop-berlin, shop-dublin, shop-ohio."],
+  ]) {
+    await me.fill({ YAML: text.replaceAll(from, to) });
+    await me.press("Check");
+    await me.sees(said);
+  }
   await me.fill({ YAML: text.replace(/\n {2}generators:\n.*/, `\n  generators: ${JSON.stringify(generators)}`) });
   await me.press("Check");
-  await me.sees("It makes 1 application. No longer: shop-berlin, shop-ohio.");
+  await me.sees("It makes 1 application. No longer generated: shop-berlin, shop-ohio.");
   await me.agree("Save");
   await me.sees("The brake holds this set");
   await me.sees("generators[0].clusters");
@@ -449,6 +457,41 @@ chapter("a view that could not be loaded is had again, and says so if it is not"
   await me.follow("Audit");
   await me.press("Load the page again");
   await me.find("heading", "Audit").waitFor();
+});
+
+chapter("a page that lost its hub while it was loaded comes back", async () => {
+  await me.page.route("**/main.js", (route) => route.abort(), { times: 1 });
+  await me.open("/applications?cluster=berlin%2520(https%253A%252F%252Fb)%2Cdub");
+  await me.sees("The hub went away");
+  await me.sees("billing");
+  assert.equal(await me.row("shop-dublin").count(), 0);
+});
+
+chapter("a dialog acts only on what it has shown, and lists tell when Git cannot be read", async () => {
+  const spec = { ...fleet.spec("swap", "ohio"), syncPolicy: {} };
+  const make = () => fleet.create(`${ARGO}/applications`, "Application", { name: "swap" }, { spec });
+  const first = fleet.commit("swap", workload("swap", "1.0"));
+  await make();
+  await me.open("/applications/swap");
+  await me.sees(first);
+  await me.press("Sync");
+  await me.sees(fleet.commit("swap", workload("swap", "2.0")));
+  await me.press("Sync", me.page.getByRole("dialog"));
+  await me.sees("Git has another commit by now");
+  await me.agree("Cancel");
+  await me.press("Delete");
+  await me.fill({ "Type “swap” to confirm": "swap" });
+  const { creationTimestamp } = (await stored("swap")).metadata;
+  await until(() => Date.now() > Date.parse(creationTimestamp) + 2000);
+  await fleet.api("DELETE", `${ARGO}/applications/swap`);
+  await until(() => make().catch(() => false));
+  await me.press("Delete", me.page.getByRole("dialog"));
+  await me.sees("Another Application has this name");
+  await me.agree("Cancel");
+  await fleet.api("PATCH", `${ARGO}/applications/swap`, { spec: { source: { repoURL: `${fleet.repoURL}-gone` } } });
+  await me.follow(/^Applications/);
+  await me.row("swap").filter({ hasText: "ComparisonError" }).waitFor();
+  await fleet.api("DELETE", `${ARGO}/applications/swap`);
 });
 
 chapter("an edited Application keeps its history, and shows several sources", async () => {

@@ -77,8 +77,10 @@ function translate() {
   if (!["", "tiles"].includes(param("view"))) setParams({ view: "" });
   // Its labels are encoded twice.
   const labels = new URLSearchParams(`labels=${param("labels")}`).get("labels");
-  const words = [labels?.replaceAll(",", " "), param("cluster")].filter(Boolean).join(" ");
-  if (words) setParams({ labels: "", cluster: "", search: `${param("search")} ${words}`.trim() });
+  if (labels) setParams({ labels: "", search: `${param("search")} ${labels.replaceAll(",", " ")}`.trim() });
+  // So are its clusters, each as `NAME (URL)` or one of the two.
+  const clusters = new URLSearchParams(`all=${param("cluster")}`).get("all");
+  if (clusters) setParams({ cluster: clusters.replace(/ \(.*?\)/g, "") });
 }
 
 translate();

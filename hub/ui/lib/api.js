@@ -160,7 +160,11 @@ export function create(kind, body) {
 /** Replaces an object, or creates one where there is no name. @param {Kind} kind @param {Partial<Named>} named @param {string} body @param {boolean} isDryRun */
 export async function writeYaml(kind, named, body, isDryRun) {
   const query = { fieldValidation: "Strict", dryRun: isDryRun ? "All" : "" };
-  const response = await send(named.name ? "PUT" : "POST", pathOf(kind, named), { body, query, type: "application/yaml" });
+  return withWarnings(await send(named.name ? "PUT" : "POST", pathOf(kind, named), { body, query, type: "application/yaml" }));
+}
+
+/** @param {Response} response */
+async function withWarnings(response) {
   const quoted = [...(response.headers.get("Warning") ?? "").matchAll(/"((?:[^"\\]|\\.)*)"/g)];
   return { object: await response.json(), warnings: quoted.map(([, text]) => text.replace(/\\(.)/g, "$1")) };
 }
@@ -178,7 +182,7 @@ export const below = (method, kind, named, part, options) => call(method, `${pat
 
 /** The Applications that a set would make. @param {Json} set */
 export const generate = (set) =>
-  call("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set });
+  send("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set }).then(withWarnings);
 
 /** @param {Kind} kind */
 export const summaries = (kind) => call("GET", pathOf(kind), { query: { includeObject: "Summary" }, accept: TABLE });

@@ -19,18 +19,35 @@ function written({ apiVersion, kind, metadata, status, ...rest }, resourceVersio
   return yaml({ apiVersion, kind, metadata: { ...own, resourceVersion }, ...rest });
 }
 
+/** @param {string} title @param {string[]} names */
+function some(title, names) {
+  const more = names.length > NAMES_MAX ? ` and ${number(names.length - NAMES_MAX)} more` : "";
+  return names.length > 0 ? ` ${title}: ${names.slice(0, NAMES_MAX).join(", ")}${more}.` : "";
+}
+
 /** What a set would make, beside what it has now. @param {Json} set */
 async function generated(set) {
   const { namespace, name } = set.metadata;
-  const wanted = new Set(list((await api.generate(set)).items).map(({ metadata }) => metadata.name));
-  const had = new Set(applications.all.filter((app) => app.set === name && app.namespace === namespace).map((app) => app.name));
-  /** @param {string} title @param {Set<string>} these @param {Set<string>} others */
-  const only = (title, these, others) => {
-    const names = [...these].filter((one) => !others.has(one));
-    const more = names.length > NAMES_MAX ? ` and ${number(names.length - NAMES_MAX)} more` : "";
-    return names.length > 0 ? ` ${title}: ${names.slice(0, NAMES_MAX).join(", ")}${more}.` : "";
+  const { object, warnings } = await api.generate(set);
+  const wanted = new Map(list(object.items).map(({ metadata, spec }) => [String(metadata.name), spec]));
+  const had = applications.all.filter((app) => app.set === name && app.namespace === namespace);
+  const names = new Set(had.map((app) => app.name));
+  /** @param {App} app */
+  const moves = (app) => {
+    const { project, destination: to = {} } = wanted.get(app.name) ?? {};
+    return (project || "default") !== app.project || (to.namespace ?? "") !== app.destination || (to.name || to.server) !== app.target;
   };
-  return `It makes ${count(wanted.size, "application")}.${only("New", wanted, had)}${only("No longer", had, wanted)}`;
+  const changes = {
+    New: [...wanted.keys()].filter((one) => !names.has(one)),
+    "No longer generated": [...names].filter((one) => !wanted.has(one)),
+    "To another cluster, namespace or project": had.filter((app) => wanted.has(app.name) && moves(app)).map((app) => app.name),
+  };
+  return {
+    words: `It makes ${count(wanted.size, "application")}.${Object.entries(changes)
+      .map(([title, all]) => some(title, all))
+      .join("")}`,
+    warnings,
+  };
 }
 
 /** @param {string} title @param {Json} object @param {(text: string, isDryRun: boolean) => Promise<Json>} write */
@@ -47,9 +64,10 @@ function editor(title, object, write) {
     check: async ({ text }) => {
       const { object, warnings } = await write(text, true);
       if (object.kind === "Application") await api.below("POST", "applications", object.metadata, "manifests", { body: object });
-      const made = object.kind === "ApplicationSet" ? await generated(object) : "";
-      if (warnings.length > 0) throw new Error(`The hub would store this, but warns:\n${warnings.join("\n")}\n${made}`);
-      return `The hub would accept this. ${made}`;
+      const made = object.kind === "ApplicationSet" ? await generated(object) : { words: "", warnings: [] };
+      warnings.push(...made.warnings);
+      if (warnings.length > 0) throw new Error(`The hub would store this, but warns:\n${warnings.join("\n")}\n${made.words}`);
+      return `The hub would accept this. ${made.words}`;
     },
     run: async ({ text }) => {
       const { object, warnings } = await write(text, false);
@@ -107,6 +125,13 @@ export function deleteButton(kind, named, effect) {
     field(`Type “${named.name}” to confirm`, "typed", { required: true, pattern });
   // This way a project that is in use is refused.
   const remove = () => (kind === "appprojects" ? api.argo("DELETE", ["projects", named.name]) : api.remove(kind, named));
-  const ask = () => confirm("Delete", named.name, [effect, typed], remove);
-  return may("delete", kind, named) && button("Delete", ask, "danger");
+  const uid = async () => (await api.get(kind, named)).metadata.uid;
+  const ask = async () => {
+    const meant = await uid();
+    confirm("Delete", named.name, [effect, typed], async () => {
+      if ((await uid()) !== meant) throw new Error("Another object has this name by now, and is left alone.");
+      return remove();
+    });
+  };
+  return may("delete", kind, named) && button("Delete", () => attempt(ask(), ""), "danger");
 }

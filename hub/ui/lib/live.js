@@ -5,8 +5,8 @@ import { forgetRights } from "./rights.js";
 import { appOf, keyOf, summaryOf } from "./status.js";
 import { askAgain, redraw } from "./view.js";
 
-/** The hub sends a bookmark every 30 s: a connection that is silent for two is dead. */
-const SILENCE_MS = 70_000;
+/** The hub sends a bookmark every 30 s: a connection that is silent for longer is dead. */
+const SILENCE_MS = 40_000;
 const PAUSE_MS = 250;
 const PAUSE_MAX_MS = 8000;
 /** Digits up to which numbers in names are sorted by their value. */

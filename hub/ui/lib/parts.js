@@ -79,7 +79,9 @@ export const loading = () => h("p.quiet", { "aria-busy": true }, "Loading…");
 
 /** @param {Answer} answer @param {(value: Json) => Content} show @returns {Content} */
 export function answered({ value, error }, show = (content) => content) {
-  if (error) return notice("warn", error.code === 403 ? "Your account may not see this" : "This cannot be shown now", error.message);
+  if (error?.code === 403)
+    return notice("warn", "Your account may not see this", ["An administrator can give it a role. ", h("span.dim", {}, error.message)]);
+  if (error) return notice("warn", "This cannot be shown now", error.message);
   return value === undefined ? loading() : show(value);
 }
 

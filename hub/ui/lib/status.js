@@ -2,8 +2,8 @@
 
 /** The worst first. @type {Record<Tone, string[]>} */
 const WORDS = {
-  bad: ["Degraded", "Failed", "Error", "SyncFailed", "Stopped", "Outside", "denied"],
-  silent: ["Unknown", "Silent", "Disconnected", "Unreachable", "Revoked"],
+  bad: ["Degraded", "Failed", "Error", "SyncFailed", "SyncError", "InvalidSpecError", "Stopped", "Outside", "denied"],
+  silent: ["Unknown", "Silent", "Disconnected", "Unreachable", "Revoked", "ComparisonError"],
   warn: ["OutOfSync", "Missing", "Paused", "RolledBack", "Returned", "Aborted", "Warning", "Held", "PruneSkipped"],
   busy: ["Progressing", "Running", "Syncing", "Terminating", "Deleting", "Current"],
   good: ["Healthy", "Synced", "Succeeded", "Connected", "Proven", "Done", "Within", "Pruned", "allowed"],
@@ -50,7 +50,7 @@ export function summaryOf({ object }) {
 export function appOf({ cells }) {
   const health = cells[9] || "Unknown";
   const sync = cells[10] || "Unknown";
-  const activity = cells[4] ? "Deleting" : (ACTIVITIES.get(cells[13]) ?? "");
+  const activity = cells[4] ? "Deleting" : (ACTIVITIES.get(cells[13]) ?? cells[17] ?? "");
   return {
     key: keyOf({ name: cells[0], namespace: cells[1] }),
     name: cells[0],
@@ -59,12 +59,14 @@ export function appOf({ cells }) {
     labels: cells[3] ?? NO_LABELS,
     set: cells[5] ?? undefined,
     project: cells[6] || "default",
-    cluster: cells[16] || cells[7] || "",
+    cluster: cells[18] || cells[7] || "",
+    target: cells[7],
     destination: cells[8] ?? "",
     health,
     sync,
     revisions: cells[12]?.length ? cells[12] : cells[11] ? [cells[11]] : [],
     activity,
+    createdAt: cells[16],
     finishedAt: cells[14],
     isDryRun: cells[15],
     tone: worst([toneOf(health), toneOf(sync), toneOf(activity)]),

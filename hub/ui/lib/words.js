@@ -22,6 +22,8 @@ export const sentence = (text) => short(text).replace(/^[a-z](?=[a-z]* )/, (firs
 /** @param {string | number} time */
 export function ago(time) {
   const seconds = (Date.now() - new Date(time).getTime()) / 1000;
+  // Further ahead than clocks differ.
+  if (seconds < -3600) return new Date(time).toDateString();
   const unit = UNITS.find(([, length]) => seconds >= length);
   return unit ? `${Math.floor(seconds / unit[1])} ${unit[0]} ago` : "just now";
 }

@@ -29,11 +29,16 @@ const EXAMPLE = {
 const projects = memo((/** @type {App[]} */ apps) => [...new Set(apps.map((app) => app.project))].sort());
 
 const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /** @type {Summary[]} */ _clusters) => {
-  const { search: words = "", health, sync, proj, namespace, order } = Object.fromEntries(new URLSearchParams(query));
+  const { search: words = "", health, sync, proj, cluster, namespace, order } = Object.fromEntries(new URLSearchParams(query));
   /** Argo CD's links name several, with commas. @param {string | undefined} wanted @param {string} value */
   const fits = (wanted, value) => !wanted || wanted.split(",").includes(value);
   const chosen = apps.filter(
-    (app) => fits(health, app.health) && fits(sync, app.sync) && fits(proj, app.project) && fits(namespace, app.destination),
+    (app) =>
+      fits(health, app.health) &&
+      fits(sync, app.sync) &&
+      fits(proj, app.project) &&
+      fits(namespace, app.destination) &&
+      (fits(cluster, app.cluster) || fits(cluster, app.target)),
   );
   const found = matching(chosen, words, (app) => [
     app.name,
@@ -87,6 +92,7 @@ class Applications extends View {
         choice("Health", "health", HEALTHS),
         choice("Sync", "sync", SYNCS),
         choice("Project", "proj", projects(live.applications.all)),
+        param("cluster") && choice("Cluster", "cluster", []),
         param("namespace") && choice("Namespace", "namespace", []),
         actions(choice("Order", "order", ["worst first"], "by name"), choice("View", "view", ["tiles"], "table")),
       ),

@@ -5,6 +5,9 @@ import { h } from "../lib/dom.js";
 import { time } from "../lib/parts.js";
 import { define, View } from "../lib/view.js";
 
+/** Letters of a first line that are shown before it is unfolded. */
+const SUBJECT_MAX = 160;
+
 /** @param {string} revision of a source; that of a chart is a version or a digest */
 const isCommit = (revision) => /^[0-9a-f]{40}$/.test(revision);
 
@@ -18,8 +21,13 @@ class Commit extends View {
     const { value, error } = this.ask(revision, () => api.argo("GET", path, { query: { appNamespace: app.namespace } }).catch(unknown));
     if (!value) return h("span.dim", {}, error ? "Its message cannot be had now." : "…");
     if (!value.author && !value.message) return h("span.dim", {}, "Its message cannot be had from Git.");
-    const [subject, ...rest] = value.message.split("\n");
-    const line = [subject, " ", h("span.dim", { title: value.author }, value.author.replace(/ <.*/, ""), ", ", time(value.date))];
+    const [first, ...more] = value.message.split("\n");
+    const [subject, rest] = first.length > SUBJECT_MAX ? [`${first.slice(0, SUBJECT_MAX)}…`, [first, ...more]] : [first, more];
+    const line = [
+      h("bdi", {}, subject),
+      " ",
+      h("span.dim", { title: value.author }, h("bdi", {}, value.author.replace(/ <.*/, "")), ", ", time(value.date)),
+    ];
     return rest.length > 0 ? h("details", {}, h("summary", {}, line), h("p.lines", {}, rest.join("\n").trim())) : line;
   }
 }

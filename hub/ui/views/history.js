@@ -11,6 +11,7 @@ import { list, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { short } from "../lib/words.js";
 import { commits } from "./commit.js";
+import { stillThere } from "./operations.js";
 
 /** @param {Json} holder an operation, or an entry of the history */
 export const initiator = (holder) => holder?.initiatedBy?.username || (holder?.initiatedBy?.automated && "automated sync");
@@ -118,6 +119,7 @@ function rollBack(app, entry) {
     verb: "Roll back",
     isDangerous: true,
     async run({ prune }) {
+      await stillThere(app);
       await api.argo("POST", ["applications", app.name, "rollback"], {
         body: { id: entry.id, appNamespace: app.namespace, prune: Boolean(prune) },
       });

@@ -7,7 +7,7 @@ import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { button, revisions, tags } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
-import { list, sourcesOf } from "../lib/status.js";
+import { list, revisionsOf, sourcesOf } from "../lib/status.js";
 import { count, messageOf, number } from "../lib/words.js";
 
 /** Requests at a time. */
@@ -59,6 +59,13 @@ async function forEach(left, work) {
   if (left.size > 0) throw new Error([...share, ...few(refusals)].join("\n"));
 }
 
+/** It as it is now, unless another one has taken its name while a dialog was open. @param {App} app */
+export async function stillThere(app) {
+  const now = await api.get("applications", app);
+  if (now.metadata.creationTimestamp !== app.createdAt) throw new Error("Another Application has this name by now, and is left alone.");
+  return now;
+}
+
 /** @param {App[]} apps @param {Json} [whole] the Application, where it is one and at hand @param {Json} [resource] only this one */
 export function sync(apps, whole, resource) {
   const left = new Set(apps);
@@ -88,7 +95,9 @@ export function sync(apps, whole, resource) {
     verb: "Sync",
     async run(values) {
       await forEach(left, async (app) => {
-        const now = await api.get("applications", app);
+        const now = await stillThere(app);
+        const isOther = app.revisions.length > 0 && String(revisionsOf(now.status?.sync)) !== String(app.revisions);
+        if (whole && isOther && !values.revision) throw new Error("Git has another commit by now. Cancel, and look at its diff.");
         const held = list(now.status?.conditions).find(({ type }) => ["Quarantined", "RolloutPending"].includes(type));
         if (held && !values.pass && !values.dryRun)
           throw new Error(`It is held: tick "Pass the gates" to sync it all the same.\n${held.message}`);
@@ -135,7 +144,7 @@ function remove(apps) {
   dialog({
     title: `Delete ${what}?`,
     body: [
-      namesOf(apps),
+      namesOf(apps) || h("p", {}, `It deploys to ${[apps[0].cluster, apps[0].destination].filter(Boolean).join(" / ")}.`),
       tick("Delete the resources in the cluster, too", "cascade", true, "Otherwise they run on, and nobody heals them."),
       h("p.dim", {}, "What an ApplicationSet or another Application makes may be made again."),
       field(`Type “${what}” to confirm`, "typed", { required: true }),
@@ -144,9 +153,10 @@ function remove(apps) {
     isDangerous: true,
     async run({ cascade, typed }) {
       if (typed.trim() !== what) throw new Error(`Nothing was deleted: type “${what}”.`);
-      await forEach(left, (app) =>
-        api.argo("DELETE", ["applications", app.name], { query: { appNamespace: app.namespace, cascade: Boolean(cascade) } }),
-      );
+      await forEach(left, async (app) => {
+        await stillThere(app);
+        await api.argo("DELETE", ["applications", app.name], { query: { appNamespace: app.namespace, cascade: Boolean(cascade) } });
+      });
       if (location.pathname !== "/applications") go("/applications");
       return `The deletion of ${what} has begun.`;
     },

@@ -3,8 +3,8 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// Name and type of each cell. Clients read them by their places, so new ones go to the end.
-pub const COLUMNS: [(&str, &str); 16] = [
+/// Name and type of each cell. The page reads them by their places.
+pub const COLUMNS: [(&str, &str); 18] = [
     ("Name", "string"),
     ("Namespace", "string"),
     ("Resource Version", "string"),
@@ -21,6 +21,8 @@ pub const COLUMNS: [(&str, &str); 16] = [
     ("Operation Phase", "string"),
     ("Operation Finished", "string"),
     ("Dry Run", "boolean"),
+    ("Creation Timestamp", "string"),
+    ("Error", "string"),
 ];
 
 /// As it stands in the stored text.
@@ -48,6 +50,7 @@ struct Metadata<'a> {
     namespace: Cell<'a>,
     resource_version: Cell<'a>,
     labels: Cell<'a>,
+    creation_timestamp: Cell<'a>,
     deletion_timestamp: Cell<'a>,
     owner_references: Cell<'a>,
 }
@@ -81,6 +84,13 @@ struct Status<'a> {
     health: Option<Standing<'a>>,
     sync: Option<Standing<'a>>,
     operation_state: Option<OperationState<'a>>,
+    conditions: Option<Vec<Condition<'a>>>,
+}
+
+#[derive(Deserialize)]
+struct Condition<'a> {
+    #[serde(borrow, rename = "type")]
+    kind: Cell<'a>,
 }
 
 #[derive(Default, Deserialize)]
@@ -123,6 +133,7 @@ pub(super) fn cells(object: &str) -> Option<String> {
     let state = status.operation_state.unwrap_or_default();
     let owners = metadata.owner_references.and_then(|all| serde_json::from_str::<Vec<Owner<'_>>>(all.get()).ok());
     let set = owners.into_iter().flatten().find(|owner| owner.kind == Some("ApplicationSet"));
+    let mut conditions = status.conditions.into_iter().flatten().filter_map(|condition| condition.kind);
     let cells: [Cell<'_>; COLUMNS.len()] = [
         metadata.name,
         metadata.namespace,
@@ -140,6 +151,8 @@ pub(super) fn cells(object: &str) -> Option<String> {
         state.phase,
         state.finished_at,
         state.operation.and_then(|operation| operation.sync?.dry_run),
+        metadata.creation_timestamp,
+        conditions.find(|kind| kind.get().ends_with("Error\"")),
     ];
     serde_json::to_string(&cells).ok()
 }
@@ -161,11 +174,12 @@ mod tests {
         let object = json!({
             "metadata": {
                 "name": "a", "namespace": "n", "resourceVersion": "7", "labels": {"k": "v"}, "deletionTimestamp": "then",
-                "ownerReferences": owners,
+                "ownerReferences": owners, "creationTimestamp": "before",
             },
             "spec": {"project": "p", "destination": {"name": "", "server": "https://c", "namespace": "d"}},
             "status": {
                 "health": {"status": "Healthy"}, "sync": {"status": "Synced", "revision": "r", "revisions": ["r", "s"]},
+                "conditions": [{"type": "SourceWarning"}, {"type": "ComparisonError"}],
                 "operationState": {"phase": "Failed", "finishedAt": "now", "operation": {"sync": {"dryRun": true}}},
             },
         });
@@ -174,6 +188,7 @@ mod tests {
             "ApplicationSet": "set", "Project": "p", "Destination": "https://c", "Destination Namespace": "d",
             "Health Status": "Healthy", "Sync Status": "Synced", "Revision": "r", "Revisions": ["r", "s"],
             "Operation Phase": "Failed", "Operation Finished": "now", "Dry Run": true,
+            "Creation Timestamp": "before", "Error": "ComparisonError",
         });
         assert_eq!(filled(&object), all);
     }
