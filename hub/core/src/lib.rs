@@ -41,7 +41,7 @@ pub use self::{
 
 /// Version of the state's meaning; raised by command once every member announces it. Until then hubs of both builds apply the same
 /// entries and must get the same bytes: whatever a new version changes in `apply`, statuses included, is a [`feature::Feature`] and done
-/// only where the state has it. The release in `.ci/released` has 5: until the next one, changes belong to 6.
-pub const STATE_VERSION: u32 = 6;
+/// only where the state has it. The release in `.ci/released` has 6, so changes belong to 7.
+pub const STATE_VERSION: u32 = 7;
 /// The oldest version that this build reads. New groups begin with it, so that raising it changes how old logs are replayed.
 pub const STATE_VERSION_MIN: u32 = 5;
