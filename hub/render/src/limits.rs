@@ -27,8 +27,9 @@ pub struct Limits {
     pub remotes: usize,
 }
 
-/// Steps that finding, reading and parsing a kustomization count for.
-pub(crate) const KUSTOMIZATION: usize = 100;
+/// The steps that one kustomization costs. Finding, reading and parsing it takes about as long as a thousand other steps, and the
+/// default limit then allows five kustomizations for each resource of the largest Application.
+pub(crate) const KUSTOMIZATION: usize = 1_000;
 
 impl Default for Limits {
     fn default() -> Self {

@@ -147,7 +147,7 @@ fn charts_share_the_limits_of_their_build() {
     };
     assert_eq!(build(&Limits::default()).expect("within all limits").manifests.len(), 20);
     for (limits, name) in [
-        (Limits { steps: 300, ..Limits::default() }, "steps"),
+        (Limits { steps: 1_200, ..Limits::default() }, "steps"),
         (Limits { render_bytes: 5_000, ..Limits::default() }, "render_bytes"),
         (Limits { bundle_resources: 10, ..Limits::default() }, "bundle_resources"),
     ] {

@@ -192,6 +192,34 @@ fn directories_that_name_each_other_twice_end() {
     assert!(error.to_string().contains("`steps`"), "{error}");
 }
 
+/// Returns levels of `width` kustomizations that each name all of the next level in `field`.
+fn multiplying_tree(levels: u32, width: usize, field: &str) -> MemoryTree {
+    let kind = if field == "components" { "kind: Component\n" } else { "" };
+    let next = |level: u32| (0..width).map(|at| format!("../{level}-{at}")).collect::<Vec<_>>().join(", ");
+    let mut files = vec![("top/kustomization.yaml".to_owned(), format!("{field}: [{}]\n", next(1)))];
+    for level in 1..=levels {
+        let own = if level == levels { "namePrefix: x-".to_owned() } else { format!("{field}: [{}]", next(level + 1)) };
+        files.extend((0..width).map(|at| (format!("{level}-{at}/kustomization.yaml"), format!("{kind}{own}\n"))));
+    }
+    MemoryTree::new(files.iter().map(|(path, content)| (path.as_str(), content.as_bytes())))
+}
+
+#[test]
+fn multiplying_bases_are_counted_instead_of_built() {
+    for field in ["resources", "components", "transformers"] {
+        let build = |levels, width| {
+            let tree = multiplying_tree(levels, width, field);
+            kustomize_build(&tree, "top", &KustomizeFlags::default(), &Limits::default())
+        };
+        for (levels, width) in [(24, 2), (15, 2), (10, 3), (4, 16)] {
+            let builds: usize = (0..=levels).map(|level| usize::pow(width, level)).sum();
+            let error = build(levels, width).expect_err(field).to_string();
+            assert!(error.contains(&format!("expand to {builds} kustomizations")), "{field}: {error}");
+        }
+        assert!(build(9, 2).is_ok(), "{field}: 1,023 kustomizations are within the limit");
+    }
+}
+
 #[test]
 fn what_only_stands_for_a_file_is_not_deployed() {
     let tree = MemoryTree::new(

@@ -1,5 +1,6 @@
 //! The recursion through kustomizations: what is read, in which order steps run, and what is done once at the root.
 
+mod expansion;
 mod loading;
 mod steps;
 
@@ -30,6 +31,8 @@ pub(super) struct Build<'r, 't> {
     pub(super) reader: &'r mut Reader<'t>,
     pub(super) flags: &'r KustomizeFlags,
     pub(super) schema: Schema,
+    /// The number of bases and components that were built so far.
+    directories: usize,
 }
 
 /// What has been gathered so far on one level.
@@ -79,7 +82,7 @@ impl Level<'_> {
 
 impl<'r, 't> Build<'r, 't> {
     pub(super) fn new(reader: &'r mut Reader<'t>, flags: &'r KustomizeFlags) -> Self {
-        Self { reader, flags, schema: Schema::default() }
+        Self { reader, flags, schema: Schema::default(), directories: 0 }
     }
 
     /// Builds the kustomization at `root` and finishes it.
@@ -212,6 +215,7 @@ impl<'r, 't> Build<'r, 't> {
         if level.depth() >= self.reader.limits.depth {
             return Err(Problem::limit("depth", self.reader.limits.depth).in_file(&level.file).into());
         }
+        self.count_directory(level)?;
         let (file, mut kustomization) = self.read_kustomization(target)?;
         kustomization.build_metadata.clone_from(&level.kustomization.build_metadata);
         self.set_schema(target, &kustomization)?;
