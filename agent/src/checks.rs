@@ -3,6 +3,7 @@
 //! Decides nothing: whether a value is good, and what follows, is the hub's. Without a hub nobody waits for an answer, so that only the
 //! newest one of each check is kept for it.
 
+mod config;
 mod endpoint;
 mod prometheus;
 
@@ -22,8 +23,8 @@ use windlass_protocol::{
     rules::ClusterRules,
 };
 
+pub use self::config::{EndpointConfig, EndpointConfigError};
 use self::endpoint::Endpoint;
-pub use self::endpoint::EndpointConfig;
 use crate::executor::Shared;
 
 /// Requests at a time: they must not load what they watch.
@@ -93,7 +94,7 @@ impl Asker {
         let names: BTreeSet<&str> = questions.iter().map(|question| question.endpoint.as_str()).collect();
         let mut endpoints = BTreeMap::new();
         for name in names {
-            // Made anew, since certificates may have changed.
+            // Created for each round, because certificates and credentials may have been rotated.
             endpoints.insert(name, self.endpoint(name).await);
         }
         let asked: Vec<_> = questions.into_iter().map(|question| answer(&endpoints, question)).collect();

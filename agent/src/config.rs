@@ -303,7 +303,7 @@ impl Config {
             }
         }
         for (name, endpoint) in &self.endpoints {
-            endpoint.address().map_err(|why| ConfigError::Invalid(format!("endpoint {name}: {why}")))?;
+            endpoint.validate().map_err(|why| ConfigError::Invalid(format!("endpoint {name}: {why}")))?;
         }
         if let Some(pin) = &self.root_pin {
             let digits = pin.strip_prefix("sha256:").unwrap_or_default();
@@ -362,7 +362,7 @@ mod tests {
         check("hubs = ['nowhere']", "HOST:PORT");
         check("root_pin = 'sha256:12'", "64 hexadecimal digits");
         check("hub = 'x'", "unknown field `hub`");
-        check("[endpoints.a]\nurl = 'a:9090'", "endpoint a: \"a:9090\" is no address of HTTP");
+        check("[endpoints.a]\nurl = 'a:9090'", "endpoint a: url is not an HTTP or HTTPS URL");
         check("[limits]\nlist_page = 1", "limit list_page must be between");
         check("in_cluster = true\ncluster = 'embedded'", "exclude each other");
     }

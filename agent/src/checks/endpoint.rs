@@ -1,17 +1,21 @@
 //! One named endpoint of the cluster: bounded in time and size, and never where machines get their credentials.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use reqwest::{
     Certificate, Url,
     dns::{Addrs, Name, Resolve, Resolving},
+    header::{AUTHORIZATION, HeaderMap},
     redirect::Policy,
 };
-use serde::Deserialize;
 use windlass_protocol::checks::{CheckAnswer, Question};
 use windlass_transport::outgoing;
 
-use super::prometheus;
+use super::{
+    config::{EndpointConfig, EndpointConfigError, header_name, header_value},
+    prometheus,
+};
 
 /// One request, with everything that belongs to it.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -20,53 +24,18 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// Of a token or a certificate file.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// How to reach an endpoint, as it is configured.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct EndpointConfig {
-    /// `http` or `https`, with a path if it has one.
-    pub url: String,
-    /// Its content is the bearer token; read for each request, since tokens of service accounts change.
-    #[serde(default)]
-    pub token_file: Option<PathBuf>,
-    /// Certificates (PEM) to trust besides those of the system.
-    #[serde(default)]
-    pub ca_file: Option<PathBuf>,
-}
-
-impl EndpointConfig {
-    /// Reads the address.
-    ///
-    /// # Errors
-    /// It is none, or one that is never asked.
-    pub fn address(&self) -> Result<Url, String> {
-        let url = Url::parse(&self.url).map_err(|error| format!("{:?}: {error}", self.url))?;
-        if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none() {
-            return Err(format!("{:?} is no address of HTTP, such as http://prometheus.monitoring:9090", self.url));
-        }
-        if !url.username().is_empty() || url.password().is_some() {
-            return Err("the address holds credentials: they belong into the file that token_file names".to_owned());
-        }
-        if url.query().is_some() || url.fragment().is_some() {
-            return Err(format!("{:?} has more than a path", self.url));
-        }
-        outgoing::host_refusal(url.host_str().unwrap_or_default()).map_or(Ok(url), Err)
-    }
-}
-
 /// An endpoint that can be asked.
-#[derive(Debug)]
 pub(super) struct Endpoint {
     url: Url,
-    token_file: Option<PathBuf>,
     client: reqwest::Client,
 }
 
 impl Endpoint {
     pub(super) async fn new(config: &EndpointConfig) -> Result<Self, String> {
-        let url = config.address()?;
+        let url = config.validate().map_err(|error| error.to_string())?;
         let mut builder = reqwest::Client::builder()
             .user_agent("windlass-agent")
+            .default_headers(read_headers(config).await?)
             .timeout(TIME_MAX)
             // A way around the addresses that are never asked, both of them.
             .redirect(Policy::none())
@@ -76,8 +45,8 @@ impl Endpoint {
             let roots = Certificate::from_pem_bundle(&read(path).await?);
             builder = builder.tls_certs_merge(roots.map_err(|error| format!("{}: {error}", path.display()))?);
         }
-        let client = builder.build().map_err(|error| describe(&error))?;
-        Ok(Self { url, token_file: config.token_file.clone(), client })
+        let client = builder.build().map_err(describe)?;
+        Ok(Self { url, client })
     }
 
     pub(super) async fn ask(&self, question: &Question) -> CheckAnswer {
@@ -85,18 +54,14 @@ impl Endpoint {
     }
 
     async fn answer(&self, question: &Question) -> Result<CheckAnswer, String> {
-        let mut request = self.client.get(address(&self.url, question)?);
-        if let Some(path) = &self.token_file {
-            let token = String::from_utf8(read(path).await?).map_err(|_| format!("{} is no text", path.display()))?;
-            request = request.bearer_auth(token.trim());
-        }
-        let mut response = request.send().await.map_err(|error| describe(&error))?;
+        let request = self.client.get(address(&self.url, question)?);
+        let mut response = request.send().await.map_err(describe)?;
         let status = response.status().as_u16();
         if question.query.is_empty() {
             return Ok(CheckAnswer::Status(status));
         }
         let mut body = Vec::new();
-        while let Some(part) = response.chunk().await.map_err(|error| describe(&error))? {
+        while let Some(part) = response.chunk().await.map_err(describe)? {
             if body.len().saturating_add(part.len()) > BODY_BYTES_MAX {
                 return Err(format!("the answer has more than {BODY_BYTES_MAX} bytes"));
             }
@@ -108,7 +73,9 @@ impl Endpoint {
 
 /// Where a question goes: below the endpoint's own path, whatever the question says.
 fn address(endpoint: &Url, question: &Question) -> Result<Url, String> {
-    let base = endpoint.as_str().trim_end_matches('/');
+    let mut base = endpoint.clone();
+    base.set_query(None);
+    let base = base.as_str().trim_end_matches('/');
     let path = if question.query.is_empty() { question.path.as_str() } else { "/api/v1/query" };
     let mut url = Url::parse(&format!("{base}{path}")).map_err(|error| format!("path {path:?}: {error}"))?;
     let own = endpoint.path().trim_end_matches('/');
@@ -116,13 +83,43 @@ fn address(endpoint: &Url, question: &Question) -> Result<Url, String> {
     if url.origin() != endpoint.origin() || !is_below {
         return Err(format!("path {path:?} leaves the endpoint"));
     }
+    // A policy must not override a parameter of the endpoint, such as its tenant.
+    if let Some((name, _)) = url.query_pairs().find(|(name, _)| endpoint.query_pairs().any(|(own, _)| own == *name)) {
+        return Err(format!("path {path:?} sets the parameter {name}, which the endpoint already sets"));
+    }
+    if endpoint.query().is_some() {
+        url.query_pairs_mut().extend_pairs(endpoint.query_pairs());
+    }
     if !question.query.is_empty() {
         url.query_pairs_mut().append_pair("query", &question.query);
     }
     Ok(url)
 }
 
-async fn read(path: &PathBuf) -> Result<Vec<u8>, String> {
+/// Returns the configured headers, including the authorization.
+async fn read_headers(config: &EndpointConfig) -> Result<HeaderMap, String> {
+    let mut values: Vec<(String, String)> = config.headers.clone().into_iter().collect();
+    for (name, path) in &config.header_files {
+        values.push((name.clone(), read_line(path).await?));
+    }
+    if let Some(path) = &config.token_file {
+        values.push((AUTHORIZATION.to_string(), format!("Bearer {}", read_line(path).await?.trim())));
+    }
+    if let (Some(username), Some(path)) = (&config.username, &config.password_file) {
+        let credentials = STANDARD.encode(format!("{username}:{}", read_line(path).await?));
+        values.push((AUTHORIZATION.to_string(), format!("Basic {credentials}")));
+    }
+    let headers = values.iter().map(|(name, value)| Ok((header_name(name)?, header_value(name, value)?)));
+    headers.collect::<Result<HeaderMap, EndpointConfigError>>().map_err(|error| error.to_string())
+}
+
+/// Returns the content of a file without its final line break.
+async fn read_line(path: &Path) -> Result<String, String> {
+    let text = String::from_utf8(read(path).await?).map_err(|_| format!("{} is not UTF-8", path.display()))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+async fn read(path: &Path) -> Result<Vec<u8>, String> {
     let content = tokio::fs::read(path).await.map_err(|error| format!("{}: {error}", path.display()))?;
     if content.len() > FILE_BYTES_MAX {
         return Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display()));
@@ -130,12 +127,13 @@ async fn read(path: &PathBuf) -> Result<Vec<u8>, String> {
     Ok(content)
 }
 
-/// The cause says more than the sentence around it.
-fn describe(error: &reqwest::Error) -> String {
+/// Returns the innermost cause, never the URL: its parameters may be credentials.
+fn describe(error: reqwest::Error) -> String {
     if error.is_timeout() {
         return format!("nothing within {} s", TIME_MAX.as_secs());
     }
-    let mut cause: &dyn std::error::Error = error;
+    let error = error.without_url();
+    let mut cause: &dyn std::error::Error = &error;
     while let Some(source) = cause.source() {
         cause = source;
     }
@@ -163,26 +161,6 @@ impl Resolve for Addresses {
 mod tests {
     use super::*;
 
-    fn config(url: &str) -> EndpointConfig {
-        EndpointConfig { url: url.to_owned(), ..EndpointConfig::default() }
-    }
-
-    #[test]
-    fn an_endpoint_has_a_plain_address() {
-        assert!(config("http://prometheus.monitoring:9090").address().is_ok());
-        for (url, expected) in [
-            ("prometheus:9090", "no address of HTTP"),
-            ("file:///etc/passwd", "no address of HTTP"),
-            ("http://me:secret@prometheus", "token_file"),
-            ("http://prometheus/?a=b", "more than a path"),
-            ("http://169.254.169.254/latest", "may not be asked"),
-            ("http://[fe80::1]/", "may not be asked"),
-        ] {
-            let error = config(url).address().unwrap_err();
-            assert!(error.contains(expected) && !error.contains("secret"), "{url}: {error}");
-        }
-    }
-
     #[test]
     fn questions_stay_below_their_endpoint() {
         let at = |endpoint: &str, path: &str| {
@@ -191,6 +169,8 @@ mod tests {
         };
         assert_eq!(at("http://shop", "/healthz?full=1").unwrap(), "http://shop/healthz?full=1");
         assert_eq!(at("http://shop/api/", "/healthz").unwrap(), "http://shop/api/healthz");
+        assert_eq!(at("http://shop/api?tenant=a", "/ok?full=1").unwrap(), "http://shop/api/ok?full=1&tenant=a");
+        assert!(at("http://shop?tenant=a", "/ok?tenant=b").unwrap_err().contains("already sets"));
         assert_eq!(at("http://shop", "//other/x").unwrap(), "http://shop//other/x");
         for path in ["/../admin", "/%2e%2e/admin", "@other/", ":81/x", "x"] {
             assert!(at("http://shop/api", path).unwrap_err().contains("leaves the endpoint"), "{path}");

@@ -1,47 +1,61 @@
-//! What Prometheus answers to an instant query.
+//! Parses the response of Prometheus to an instant query.
+//!
+//! Invariant: a response yields values, or "no data", only if it is complete and every sample in it is a number. Anything else is
+//! [`CheckAnswer::Unanswered`], which never passes a check. The part that is missing or unreadable may be the part with the errors.
 
 use serde::Deserialize;
 use serde_json::Value;
 use windlass_protocol::checks::CheckAnswer;
 
 #[derive(Deserialize)]
-struct Answer {
+struct QueryResponse {
+    #[serde(default)]
+    status: String,
     #[serde(default)]
     error: String,
-    data: Option<Data>,
+    /// Thanos and Mimir list unavailable stores here and still respond with 200.
+    #[serde(default)]
+    warnings: Option<Vec<String>>,
+    /// VictoriaMetrics marks a partial response with this flag instead of a warning.
+    #[serde(default, rename = "isPartial")]
+    is_partial: bool,
+    data: Option<QueryData>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Data {
+struct QueryData {
     result_type: String,
     result: Value,
 }
 
-/// Reads the body of `/api/v1/query`. Of several series, the lowest and the highest count.
+/// Why a response cannot be compared with the limits of a check.
+#[derive(Debug, thiserror::Error)]
+enum UnusableResponse {
+    #[error("HTTP {0}, and the body is not a Prometheus response")]
+    NotPrometheus(u16),
+    #[error("HTTP {0}: {1}")]
+    Failed(u16, String),
+    #[error("the result may be incomplete: {0}")]
+    Partial(String),
+    #[error("the query returns a {0}; it must return an instant vector or a scalar")]
+    ResultType(String),
+    #[error("a series is a native histogram; reduce it to a number, for example with histogram_quantile")]
+    Histogram,
+    #[error("a series has no numeric value")]
+    NotNumeric,
+    #[error("a series is NaN, for example 0/0; to drop such series, filter the query with `>= 0`")]
+    NotANumber,
+}
+
+/// Returns the result of a response of `/api/v1/query`: the lowest and the highest value of its series.
 pub(super) fn read(status: u16, body: &[u8]) -> CheckAnswer {
-    let Ok(answer) = serde_json::from_slice::<Answer>(body) else {
-        return CheckAnswer::unanswered(&format!("HTTP {status}, and no answer of Prometheus"));
+    let mut samples = match parse_samples(status, body) {
+        Ok(samples) => samples,
+        Err(unusable) => return CheckAnswer::unanswered(&unusable.to_string()),
     };
-    let Some(data) = answer.data.filter(|_| answer.error.is_empty() && status == 200) else {
-        return CheckAnswer::unanswered(&format!("HTTP {status}: {}", answer.error));
-    };
-    let series = match (data.result_type.as_str(), &data.result) {
-        ("vector", Value::Array(series)) => series.iter().map(|one| one.get("value")).collect(),
-        ("scalar", sample) => vec![Some(sample)],
-        (other, _) => {
-            return CheckAnswer::unanswered(&format!("the query gives a {other}, not values of one moment"));
-        }
-    };
-    let text = |sample: Option<&Value>| sample?.get(1)?.as_str().map(str::to_owned);
-    let numbers = series.into_iter().filter_map(|sample| {
-        let text = text(sample)?;
-        Some((text.parse::<f64>().ok()?, text))
-    });
-    // What was divided by nothing is no value.
-    let mut numbers: Vec<(f64, String)> = numbers.filter(|(number, _)| !number.is_nan()).collect();
-    numbers.sort_by(|(a, _), (b, _)| a.total_cmp(b));
-    match (numbers.first(), numbers.last()) {
+    samples.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+    match (samples.first(), samples.last()) {
         (Some((_, lowest)), Some((_, highest))) => {
             CheckAnswer::Values { lowest: lowest.clone(), highest: highest.clone() }
         }
@@ -49,33 +63,119 @@ pub(super) fn read(status: u16, body: &[u8]) -> CheckAnswer {
     }
 }
 
+/// Returns the value of each series, as a number and as Prometheus wrote it.
+fn parse_samples(status: u16, body: &[u8]) -> Result<Vec<(f64, String)>, UnusableResponse> {
+    let response: QueryResponse = serde_json::from_slice(body).map_err(|_| UnusableResponse::NotPrometheus(status))?;
+    if !response.error.is_empty() {
+        return Err(UnusableResponse::Failed(status, response.error));
+    }
+    let is_success = status == 200 && response.status == "success";
+    let data = response.data.filter(|_| is_success).ok_or(UnusableResponse::NotPrometheus(status))?;
+    if let Some(warnings) = response.warnings.filter(|warnings| !warnings.is_empty()) {
+        return Err(UnusableResponse::Partial(warnings.join("; ")));
+    }
+    if response.is_partial {
+        return Err(UnusableResponse::Partial("the server marked it as partial".to_owned()));
+    }
+    match (data.result_type.as_str(), &data.result) {
+        ("vector", Value::Array(series)) => series.iter().map(parse_series).collect(),
+        ("vector", _) => Err(UnusableResponse::NotPrometheus(status)),
+        ("scalar", sample) => Ok(vec![parse_sample(sample)?]),
+        _ => Err(UnusableResponse::ResultType(data.result_type)),
+    }
+}
+
+fn parse_series(series: &Value) -> Result<(f64, String), UnusableResponse> {
+    if series.get("histogram").is_some() {
+        return Err(UnusableResponse::Histogram);
+    }
+    parse_sample(series.get("value").ok_or(UnusableResponse::NotNumeric)?)
+}
+
+fn parse_sample(sample: &Value) -> Result<(f64, String), UnusableResponse> {
+    let text = sample.get(1).and_then(Value::as_str).ok_or(UnusableResponse::NotNumeric)?;
+    let number: f64 = text.parse().map_err(|_| UnusableResponse::NotNumeric)?;
+    if number.is_nan() { Err(UnusableResponse::NotANumber) } else { Ok((number, text.to_owned())) }
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn check(status: u16, body: &str, expected: &str) {
         assert_eq!(read(status, body.as_bytes()).to_string(), expected, "{body}");
     }
 
-    fn vector(samples: &str) -> String {
-        format!(r#"{{"status":"success","data":{{"resultType":"vector","result":[{samples}]}}}}"#)
+    fn vector(series: &[Value]) -> Value {
+        json!({"status": "success", "data": {"resultType": "vector", "result": series}})
+    }
+
+    fn series(value: &str) -> Value {
+        json!({"metric": {}, "value": [1_435_781_451.781, value]})
     }
 
     #[test]
     fn values_are_read_from_every_series() {
-        check(200, &vector(r#"{"metric":{},"value":[1435781451.781,"0.25"]}"#), "0.25");
-        check(200, &vector(r#"{"value":[1,"10"]},{"value":[1,"9"]},{"value":[1,"NaN"]}"#), "9 to 10");
+        check(200, &vector(&[series("0.25")]).to_string(), "0.25");
+        check(200, &vector(&[series("10"), series("+Inf"), series("9")]).to_string(), "9 to +Inf");
         check(200, r#"{"status":"success","data":{"resultType":"scalar","result":[1,"3"]}}"#, "3");
+        check(200, &vector(&[]).to_string(), "no data");
     }
 
     #[test]
-    fn nothing_is_not_an_answer() {
-        check(200, &vector(""), "no data");
-        check(200, &vector(r#"{"value":[1,"NaN"]}"#), "no data");
+    fn informational_annotations_do_not_block_a_check() {
+        let mut response = vector(&[series("1")]);
+        response["infos"] = json!(["PromQL info: metric might not be a counter"]);
+        response["warnings"] = json!([]);
+        response["isPartial"] = json!(false);
+        check(200, &response.to_string(), "1");
+    }
+
+    #[test]
+    fn errors_name_their_cause() {
         let matrix = r#"{"status":"success","data":{"resultType":"matrix","result":[]}}"#;
-        check(200, matrix, "no answer: the query gives a matrix, not values of one moment");
+        check(200, matrix, "no answer: the query returns a matrix; it must return an instant vector or a scalar");
         let error = r#"{"status":"error","errorType":"bad_data","error":"parse error: unexpected <op:/>"}"#;
         check(400, error, "no answer: HTTP 400: parse error: unexpected <op:/>");
-        check(502, "<html>", "no answer: HTTP 502, and no answer of Prometheus");
+        check(502, "<html>", "no answer: HTTP 502, and the body is not a Prometheus response");
+        let mut partial = vector(&[series("0")]);
+        partial["warnings"] = json!(["store eu-1 is unavailable"]);
+        check(200, &partial.to_string(), "no answer: the result may be incomplete: store eu-1 is unavailable");
+    }
+
+    #[test]
+    fn one_defect_makes_the_whole_response_unusable() {
+        let defective_series = [
+            series("NaN"),
+            series(""),
+            series("many"),
+            json!({"metric": {}, "histogram": [1, {"count": "3", "sum": "1"}]}),
+            json!({"metric": {}, "values": [[1, "0"]]}),
+            json!({"metric": {}, "value": [1, 0]}),
+            json!({"metric": {}, "value": [1]}),
+            Value::Null,
+        ];
+        let defective_fields =
+            [("warnings", json!(["partial"])), ("isPartial", json!(true)), ("status", json!("error"))];
+        for count in 0..4 {
+            let good = vec![series("0"); count];
+            let with_series = defective_series.iter().flat_map(|defect| (0..=count).map(move |at| (defect, at)));
+            let with_series = with_series.map(|(defect, at)| {
+                let mut all = good.clone();
+                all.insert(at, defect.clone());
+                vector(&all)
+            });
+            let with_field = defective_fields.iter().map(|(field, value)| {
+                let mut response = vector(&good);
+                response[field] = value.clone();
+                response
+            });
+            for response in with_series.chain(with_field) {
+                let answer = read(200, response.to_string().as_bytes());
+                assert!(matches!(answer, CheckAnswer::Unanswered(_)), "{response}: {answer}");
+            }
+        }
     }
 }

@@ -28,7 +28,7 @@ async fn server(status: u16, body: String) -> (String, Arc<Mutex<Vec<String>>>) 
                 let read = stream.read(&mut part).await.unwrap();
                 request.push_str(&String::from_utf8_lossy(&part[..read]));
             }
-            let is_told = |line: &&str| line.starts_with("GET") || line.starts_with("authorization");
+            let is_told = |line: &&str| ["GET", "authorization", "x-"].iter().any(|start| line.starts_with(start));
             heard.lock().unwrap().extend(request.lines().filter(is_told).map(str::to_owned));
             let length = body.len();
             let head = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n");
@@ -104,6 +104,33 @@ async fn what_is_asked_is_told_once_for_each_application() {
     assert_eq!(asked, ["GET /api/v1/query?query=rate%28a%5B5m%5D%29 HTTP/1.1", "authorization: Bearer s3cret"]);
     shutdown.cancel();
     running.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_request_carries_the_parameters_headers_and_basic_authentication_of_its_endpoint() {
+    windlass_transport::install_crypto_provider();
+    let folder = tempfile::tempdir().unwrap();
+    let secret = folder.path().join("secret");
+    std::fs::write(&secret, "open sesame\r\n").unwrap();
+    let (thanos, seen) = server(200, vector("1")).await;
+    let config = EndpointConfig {
+        username: Some("Aladdin".to_owned()),
+        password_file: Some(secret.clone()),
+        headers: BTreeMap::from([("X-Scope-OrgID".to_owned(), "shop".to_owned())]),
+        header_files: BTreeMap::from([("X-Api-Key".to_owned(), secret)]),
+        ..at(&format!("{thanos}/thanos?partial_response=false"))
+    };
+    let answer = Endpoint::new(&config).await.unwrap().ask(&question("a", "up", "")).await;
+    assert_eq!(answer.to_string(), "1");
+    let mut lines = seen.lock().unwrap().clone();
+    lines.sort();
+    let expected = [
+        "GET /thanos/api/v1/query?partial_response=false&query=up HTTP/1.1",
+        "authorization: Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==",
+        "x-api-key: open sesame",
+        "x-scope-orgid: shop",
+    ];
+    assert_eq!(lines, expected);
 }
 
 #[tokio::test]
