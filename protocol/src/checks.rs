@@ -10,6 +10,8 @@ use crate::{ids::Ordinal, time::Millis};
 
 /// Says that a hub takes [`Receipt::Checked`](crate::message::Receipt::Checked).
 pub const CHECKS_CAPABILITY: &str = "checks";
+/// The capability of an agent that rejects partial query results and NaN series.
+pub const COMPLETE_RESULTS_CAPABILITY: &str = "complete-check-results";
 /// Between two answers of one check.
 pub const CHECK_INTERVAL: Millis = Millis::from_secs(15);
 /// Characters of what an agent says where it has no answer: a receipt has little room.

@@ -12,6 +12,7 @@
 //!
 //! This crate never opens a socket, reads a clock, draws a random number or touches a disk; a test enforces it.
 
+pub mod agent_feature;
 pub mod application;
 pub mod ask;
 pub mod audit;

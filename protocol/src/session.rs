@@ -57,6 +57,11 @@ pub fn rules_capability(rules: &RulesDocument) -> String {
     format!("{RULES_CAPABILITY}{}", rules.digest)
 }
 
+/// Returns whether the agent with this hello takes rules.
+pub(crate) fn takes_rules(hello: &Hello) -> bool {
+    stated(hello, RULES_CAPABILITY).is_some()
+}
+
 /// The digest that an agent states with a capability of this prefix.
 fn stated(hello: &Hello, prefix: &str) -> Option<Digest> {
     hello.capabilities.iter().find_map(|capability| capability.strip_prefix(prefix)?.parse().ok())

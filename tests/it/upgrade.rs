@@ -1,8 +1,9 @@
-//! An upgrade: hubs of the newest release, replaced one by one under load while the group goes on.
+//! Upgrades from the newest release: its hubs are replaced one by one under load, and its agents work with the new hub.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
 use windlass_chaos::cluster::{
     group::{GroupOptions, Network},
     programs::Programs,
@@ -10,17 +11,53 @@ use windlass_chaos::cluster::{
 };
 use windlass_tests::{Binaries, scenario, skip};
 
+use crate::fleet::{AgentOptions, Fleet, automated, same};
+
 const SEED: u64 = 1;
 /// Writes and reads go on for so long in each mixture.
 const WORK: Duration = Duration::from_millis(1_500);
 
+/// Returns the hub binary of the release, or skips the test.
+fn released_hub() -> Option<PathBuf> {
+    let released = skip::peer("WINDLASS_RELEASED_HUB")?;
+    if released.as_os_str() == "none" {
+        skip::skipped("the release's commit is neither in this clone nor available from its origin");
+        return None;
+    }
+    Some(released)
+}
+
+#[test]
+fn an_agent_of_the_release_syncs_prunes_and_heals() -> Result<()> {
+    let Some(released) = released_hub() else { return Ok(()) };
+    let options = AgentOptions { binary: Some(released.with_file_name("windlass-agent")), ..AgentOptions::default() };
+    scenario(async {
+        let fleet = Fleet::start_with(["east"], options).await?;
+        let (site, repository) = (fleet.first()?, fleet.repository("shop")?);
+        let map = |name: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}}).to_string();
+        repository.write("kept.json", &map("kept"))?;
+        repository.write("pruned.json", &map("pruned"))?;
+        let first = repository.commit_and_push("two objects")?;
+        fleet.hub.apply(&fleet.application("shop", &repository, ".", automated(true, true))?).await?;
+        fleet.hub.settled("shop", &first).await?;
+
+        repository.remove("pruned.json")?;
+        let second = repository.commit_and_push("one object")?;
+        fleet.hub.push_event(repository.url(), &second).await?;
+        fleet.hub.settled("shop", &second).await?;
+        site.look.until_gone("configmaps", "shop", "pruned").await?;
+
+        site.plane.kubectl(&["-n", "shop", "delete", "configmap", "kept"]).await?;
+        site.look.until("configmaps", "shop", "kept", |_| Ok(())).await?;
+
+        let cluster = fleet.hub.kubectl.run(&["get", "cluster", "east", "-o", "json"]).await?;
+        same(&serde_json::from_str(&cluster)?, "/status/facts/missingFeatures/0", "complete-check-results")
+    })
+}
+
 #[test]
 fn hubs_of_two_releases_run_mixed() -> Result<()> {
-    let Some(released) = skip::peer("WINDLASS_RELEASED_HUB") else { return Ok(()) };
-    if released.as_os_str() == "none" {
-        skip::skipped("the release's commit is neither in this clone nor to be had from its origin");
-        return Ok(());
-    }
+    let Some(released) = released_hub() else { return Ok(()) };
     let current = Binaries::locate()?.path("windlass-hub")?;
     scenario(async {
         let folder = released.parent().context("a program without a folder")?.to_path_buf();

@@ -7,6 +7,7 @@
 //! This crate never reads a clock, a socket, a disk or a random number: times, names, uids and nonces arrive in the envelope.
 
 pub mod access;
+pub mod agent_upgrade;
 pub mod app_of_apps;
 pub mod apply;
 pub mod audit;

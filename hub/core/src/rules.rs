@@ -172,6 +172,11 @@ pub fn is_skipped(application: &ObjectRecord) -> bool {
     application.body.contains(SKIP_RECONCILE_ANNOTATION) && application::is_skipped(&application.value())
 }
 
+/// Returns whether syncs act as the service accounts of their projects.
+pub(crate) fn impersonates(state: &State) -> bool {
+    accounts::is_on(state)
+}
+
 /// What there is to say of one Application that the hub syncs itself.
 #[must_use]
 pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) -> ApplicationRules {

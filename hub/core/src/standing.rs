@@ -9,7 +9,7 @@ use windlass_protocol::{
 };
 
 use crate::{
-    app_of_apps,
+    agent_upgrade, app_of_apps,
     feature::Feature,
     state::{
         AssignmentRecord, BY_ROLLOUT, ClusterRecord, ObjectKey, QuarantineRecord, State, TriedOutcome, TriedRecord,
@@ -36,6 +36,8 @@ pub struct Standing<'a> {
     replaced: &'a [BundleRef],
     /// Its target is not released yet: who can tell why.
     waiting: Option<(&'a State, &'a NamespacedName)>,
+    /// The state and the Application's name, for conditions that are looked up only when the status is read.
+    stored: Option<(&'a State, &'a NamespacedName)>,
 }
 
 impl State {
@@ -56,6 +58,7 @@ impl State {
                 .then(|| self.assignments.get_key_value(application))
                 .flatten()
                 .map(|(application, _)| (self, application)),
+            stored: self.objects.get_key_value(&owner).map(|(key, _)| (self, &key.name)),
             assignment,
             quarantine: quarantine.filter(|record| record.uid == uid),
             may_retry: quarantine.is_some_and(|record| self.may_retry(application, record)),
@@ -171,6 +174,9 @@ impl<'a> Standing<'a> {
             let why = state.why_waiting(application);
             let message = format!("commit {} {why}", target.revision);
             conditions.push(Condition::new(conditions::ROLLOUT_PENDING, message));
+        }
+        if let Some((state, application)) = self.stored {
+            conditions.extend(agent_upgrade::conditions(state, application, self.cluster));
         }
         conditions
     }

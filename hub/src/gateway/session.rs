@@ -15,10 +15,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use windlass_hub_core::{Command, State, command::ReceiptBatch, desired, feature::Feature};
+use windlass_hub_core::{Command, State, agent_upgrade, command::ReceiptBatch, desired, feature::Feature};
 use windlass_protocol::{
     ask, handshake,
-    ids::{Digest, Generation, Incarnation, ReceiptSeq},
+    ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq},
     message::{
         AgentControl, BlobRequest, ENDED_CAPABILITY, FACTS_BYTES_MAX, GoAway, HubControl, Receipt, ReceiptUpload,
         Retry, StreamOpen,
@@ -289,6 +289,7 @@ impl Session {
 
     fn tell_rules(&mut self, state: &State) {
         self.rules_at = Instant::now() + RULES_EVERY;
+        self.machine.reconsider_withheld();
         if let Some(rules) = self.gateway.rules.document(state, &self.cluster) {
             self.machine.handle_rules(&rules);
         }
@@ -334,20 +335,7 @@ impl Session {
                 HubAction::Acknowledged { epoch, generation } => {
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
                 }
-                HubAction::Delta { epoch, generation } => {
-                    let state = self.gateway.replica.state();
-                    // First, and from the same state: an Application that is to be left alone must not be begun.
-                    if generation == Generation::ZERO {
-                        if let Some(rules) = self.gateway.rules.recalling(&state, &self.cluster) {
-                            self.machine.handle_rules(&rules);
-                        }
-                    } else {
-                        self.tell_rules(&state);
-                    }
-                    let delta = if self.takes_ended { desired::recalling } else { desired::delta };
-                    let parts = delta(&state, &self.cluster, epoch, generation);
-                    self.machine.handle_delta(parts);
-                }
+                HubAction::Delta { epoch, generation } => self.send_delta(epoch, generation),
                 HubAction::Serve(digests) => self.blobs.serve(&self.gateway, &self.cluster, digests),
                 HubAction::Commit(receipts) => {
                     // They name the details before them.
@@ -377,6 +365,28 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Sends the changes since the generation that the agent has, without the work that needs a feature that the agent lacks.
+    fn send_delta(&mut self, epoch: Epoch, generation: Generation) {
+        let state = self.gateway.replica.state();
+        // Rules go first and come from the same state, so that the agent never starts an Application that they restrict.
+        if generation == Generation::ZERO {
+            if let Some(rules) = self.gateway.rules.recalling(&state, &self.cluster) {
+                self.machine.handle_rules(&rules);
+            }
+        } else {
+            self.tell_rules(&state);
+        }
+        let delta = if self.takes_ended { desired::recalling } else { desired::delta };
+        let mut parts = delta(&state, &self.cluster, epoch, generation);
+        let newest = parts.last().map(|part| (part.epoch, part.to));
+        if agent_upgrade::withhold(&state, &self.cluster, self.machine.missing_features(), &mut parts)
+            && let Some((epoch, generation)) = newest
+        {
+            self.machine.handle_withheld(epoch, generation);
+        }
+        self.machine.handle_delta(parts);
     }
 
     /// Waits for one of the details that are being stored; whether there was one.

@@ -38,6 +38,8 @@ import { tree } from "./tree.js";
 
 /** @type {Record<string, [title: string, advice: string] | undefined>} */
 const CONDITIONS = {
+  AgentUpgradeRequired: ["The agent must be upgraded", ""],
+  AgentVersionWarning: ["The agent lacks a safeguard", ""],
   ComparisonError: [
     "Git cannot be compared with the cluster",
     "What runs stays as it is. Mend what the message names: the source, its credentials or the agent.",

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::{SessionError, assembly::Assembly};
 use crate::{
+    agent_feature::AgentFeature,
     handshake::{self, Agreed},
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     json::Json,
@@ -80,6 +81,9 @@ pub struct HubSession {
     trust: Option<Digest>,
     /// Of the rules that the agent has, as far as this session knows; `None` for an agent that takes none.
     rules: Option<Digest>,
+    missing_features: Vec<AgentFeature>,
+    /// The desired state from which work was withheld last. The agent cannot acknowledge it, so it is not computed again.
+    withheld_from: Option<(Epoch, Generation)>,
     actions: VecDeque<HubAction>,
 }
 
@@ -97,6 +101,8 @@ impl HubSession {
             detail: Assembly::new(),
             trust: None,
             rules: None,
+            missing_features: Vec::new(),
+            withheld_from: None,
             actions: VecDeque::new(),
         }
     }
@@ -116,6 +122,7 @@ impl HubSession {
                 let agreed = handshake::agree(&self.hello, &hello)?;
                 self.trust = super::stated(&hello, super::TRUST_CAPABILITY);
                 self.rules = super::stated(&hello, super::RULES_CAPABILITY);
+                self.missing_features = AgentFeature::missing_from(&hello);
                 self.phase = Phase::Admitting;
                 self.actions.push_back(HubAction::Admit { incarnation, agreed });
                 Ok(())
@@ -133,7 +140,8 @@ impl HubSession {
                 self.advance();
                 Ok(())
             }
-            (Phase::Ready, AgentControl::Facts { facts }) => {
+            (Phase::Ready, AgentControl::Facts { mut facts }) => {
+                AgentFeature::record_missing(&self.missing_features, &mut facts.0);
                 self.actions.push_back(HubAction::Facts(facts));
                 Ok(())
             }
@@ -207,6 +215,24 @@ impl HubSession {
         self.actions.extend(parts.into_iter().map(|part| HubAction::Control(HubControl::Desired(part))));
     }
 
+    /// Returns the features that the agent lacks.
+    #[must_use]
+    pub fn missing_features(&self) -> &[AgentFeature] {
+        &self.missing_features
+    }
+
+    /// Records that the delta in flight omits work of this desired state, because the agent lacks a feature.
+    pub const fn handle_withheld(&mut self, epoch: Epoch, generation: Generation) {
+        self.withheld_from = Some((epoch, generation));
+    }
+
+    /// Computes the delta again if work was withheld, because the setting that needed the feature may be gone.
+    pub fn reconsider_withheld(&mut self) {
+        if self.withheld_from.take().is_some() {
+            self.advance();
+        }
+    }
+
     /// A frame of the blobs stream.
     ///
     /// # Errors
@@ -266,7 +292,8 @@ impl HubSession {
 
     fn advance(&mut self) {
         let Some((epoch, generation)) = self.have else { return };
-        if self.phase == Phase::Ready && !self.in_flight && (epoch, generation) != self.current {
+        let is_delivered = (epoch, generation) == self.current || self.withheld_from >= Some(self.current);
+        if self.phase == Phase::Ready && !self.in_flight && !is_delivered {
             self.in_flight = true;
             self.actions.push_back(HubAction::Delta { epoch, generation });
         }

@@ -335,6 +335,30 @@ fn told(agent: &mut AgentSession, rules: &RulesDocument) -> Vec<&'static str> {
 }
 
 #[test]
+fn withheld_work_is_not_offered_again_until_something_changes() {
+    let mut hub = pair(3).1;
+    hub.handle_control(AgentControl::Hello { hello: handshake::hello("agent"), incarnation: Incarnation(1) }).unwrap();
+    hub.handle_admitted();
+    let acknowledge = |hub: &mut HubSession| {
+        hub.handle_control(AgentControl::Have { epoch: Epoch(1), generation: Generation(1) }).unwrap();
+    };
+    let deltas = |hub: &mut HubSession| {
+        std::iter::from_fn(|| hub.poll()).filter(|action| matches!(action, HubAction::Delta { .. })).count()
+    };
+    acknowledge(&mut hub);
+    assert_eq!(deltas(&mut hub), 1);
+    hub.handle_withheld(Epoch(1), Generation(3));
+    acknowledge(&mut hub);
+    assert_eq!(deltas(&mut hub), 0);
+    hub.reconsider_withheld();
+    assert_eq!(deltas(&mut hub), 1);
+    hub.handle_withheld(Epoch(1), Generation(3));
+    acknowledge(&mut hub);
+    hub.handle_changed(Epoch(1), Generation(4));
+    assert_eq!(deltas(&mut hub), 1);
+}
+
+#[test]
 fn rules_come_before_what_they_concern() {
     let settings = BTreeMap::from([("resource.exclusions".to_owned(), "x".repeat(3 * CHUNK_BYTES))]);
     let rules = ClusterRules { settings, ..ClusterRules::default() }.document().unwrap();

@@ -1,5 +1,9 @@
 //! Types of the conditions of an Application. Where Argo CD has one for it, it is that one.
 
+/// Windlass only: the hub withholds work, because the agent lacks a feature that the Application needs.
+pub const AGENT_UPGRADE_REQUIRED: &str = "AgentUpgradeRequired";
+/// Windlass only: the agent does the work, but lacks a safeguard of newer agents.
+pub const AGENT_VERSION_WARNING: &str = "AgentVersionWarning";
 /// What Git holds cannot be compared with the cluster: it cannot be read or rendered, or the cluster cannot be seen.
 pub const COMPARISON_ERROR: &str = "ComparisonError";
 /// A hook or a right holds the deletion.

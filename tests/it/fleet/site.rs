@@ -22,6 +22,8 @@ pub(crate) struct AgentOptions {
     pub(crate) flags: Vec<String>,
     /// Another kubeconfig than the administrator's.
     pub(crate) kubeconfig: Option<PathBuf>,
+    /// Another binary than the agent of this commit.
+    pub(crate) binary: Option<PathBuf>,
 }
 
 impl Site {
@@ -34,7 +36,10 @@ impl Site {
     /// Starts the agent with a token that is there already.
     pub(crate) fn start(join: &Join, plane: ControlPlane, options: &AgentOptions) -> Result<Self> {
         let data = Workdir::new(&format!("agent-{}", plane.name()))?;
-        let mut command = Command::new(Binaries::locate()?.path("windlass-agent")?);
+        let mut command = match &options.binary {
+            Some(binary) => Command::new(binary),
+            None => Command::new(Binaries::locate()?.path("windlass-agent")?),
+        };
         command.arg("--data").arg(data.join("data"));
         command.arg("--kubeconfig").arg(options.kubeconfig.clone().unwrap_or_else(|| plane.kubeconfig()));
         command.args(["--root-pin", &join.pin]).args(&options.flags);

@@ -1,5 +1,6 @@
 //! The state driven through its only door, with properties that hold for every history.
 
+mod agent_upgrade;
 mod app_of_apps;
 mod brake;
 mod gates;

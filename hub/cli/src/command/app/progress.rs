@@ -13,7 +13,8 @@ use crate::{
 };
 
 /// Conditions that say why an Application does not come to what is waited for.
-pub(super) const HOLDS: [&str; 5] = [
+pub(super) const HOLDS: [&str; 6] = [
+    conditions::AGENT_UPGRADE_REQUIRED,
     conditions::COMPARISON_ERROR,
     conditions::DELETION_ERROR,
     conditions::QUARANTINED,

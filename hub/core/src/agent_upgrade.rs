@@ -1,0 +1,112 @@
+//! Withholds work from an agent that lacks a feature that the work needs, and explains that in a condition.
+//!
+//! Invariant: an agent never receives an assignment or a tombstone whose restrictions it would ignore, and the generation that it
+//! acknowledges never passes withheld work. The second half makes the work arrive as soon as the agent is upgraded or the restriction
+//! is removed, through any hub, without a record of what was withheld.
+
+use serde_json::Value;
+use windlass_protocol::{
+    agent_feature::{AgentFeature, MISSING_FEATURES_FACT},
+    ids::{Generation, NamespacedName},
+    json,
+    message::Delta,
+    resource::Kind,
+    status::{Condition, conditions},
+};
+
+use crate::{
+    rules,
+    state::{ClusterRecord, ObjectKey, State},
+    windows,
+};
+
+/// Returns the setting of an Application that an agent without `feature` would violate.
+fn restriction(state: &State, application: &NamespacedName, feature: AgentFeature) -> Option<&'static str> {
+    match feature {
+        AgentFeature::ApplicationRules => {
+            let record = state.object(&ObjectKey::application(application))?;
+            if rules::is_skipped(record) {
+                Some("skip-reconcile")
+            } else if !windows::of_application(state, record, &application.name).is_empty() {
+                Some("sync windows")
+            } else {
+                rules::impersonates(state).then_some("impersonation")
+            }
+        }
+        // Withholding checks would block every gated rollout, including the one that upgrades the agents.
+        AgentFeature::CompleteCheckResults => None,
+    }
+}
+
+/// Removes the work that needs a missing feature from the parts of a delta for `cluster` (a uid). Returns whether any was removed.
+///
+/// A withheld Application stays in [`Delta::known`], so the agent keeps the version that it has.
+pub fn withhold(state: &State, cluster: &str, missing: &[AgentFeature], parts: &mut [Delta]) -> bool {
+    let Some(record) = state.cluster(cluster) else { return false };
+    let is_restricted =
+        |name: &NamespacedName| missing.iter().any(|feature| restriction(state, name, *feature).is_some());
+    let mut withheld: Vec<Generation> = Vec::new();
+    for part in parts.iter_mut() {
+        for assignment in part.assignments.extract_if(.., |it| is_restricted(&it.application)) {
+            // An assignment that is only sent for its deletion is covered by its tombstone.
+            let assigned = state.on_agent(&assignment.application).filter(|it| it.cluster == cluster);
+            withheld.extend(assigned.map(|it| it.changed_at));
+        }
+        for tombstone in part.tombstones.extract_if(.., |it| is_restricted(&it.application)) {
+            withheld.extend(record.tombstones.iter().filter(|(_, it)| **it == tombstone).map(|(at, _)| *at));
+        }
+    }
+    let Some(earliest) = withheld.into_iter().min() else { return false };
+    for part in parts {
+        part.to = Generation(earliest.0.saturating_sub(1)).max(part.from);
+    }
+    true
+}
+
+/// Returns the cluster whose agent has to delete an Application, if that deletion can be withheld.
+fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Option<&'a ClusterRecord> {
+    // The search below is linear, so the common cases return first.
+    let object = state.object(&ObjectKey::application(application)).filter(|object| object.deleting)?;
+    restriction(state, application, AgentFeature::ApplicationRules)?;
+    let ((cluster, _), _) = state.endings.iter().find(|(_, record)| record.uid == object.uid)?;
+    state.cluster(cluster).map(|record| &**record)
+}
+
+/// Returns the conditions of an Application whose agent lacks a feature that it uses. `assigned` is the cluster that runs it.
+pub(crate) fn conditions(
+    state: &State,
+    application: &NamespacedName,
+    assigned: Option<&ClusterRecord>,
+) -> Vec<Condition> {
+    let Some(cluster) = assigned.or_else(|| deleting_cluster(state, application)) else { return Vec::new() };
+    let Some(object) = state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())) else {
+        return Vec::new();
+    };
+    let lacks = |feature: AgentFeature| {
+        let is_listed = |object: Value| {
+            let listed = json::at(&object, &["status", "facts", MISSING_FEATURES_FACT]).and_then(Value::as_array);
+            listed.is_some_and(|names| names.iter().any(|name| name == feature.name()))
+        };
+        // This runs for every Application of a list, so the Cluster is parsed only if its text has the name.
+        object.body.contains(feature.name()) && is_listed(object.value())
+    };
+    let (name, mut found) = (&cluster.name, Vec::new());
+    if lacks(AgentFeature::ApplicationRules)
+        && let Some(setting) = restriction(state, application, AgentFeature::ApplicationRules)
+    {
+        let message = format!(
+            "The agent of cluster {name} does not support {setting}, so the hub withholds new revisions, syncs and the deletion of \
+             this Application. The agent keeps running the last version that it received. Upgrade the agent."
+        );
+        found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
+    }
+    let has_query = state.asked(application).is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));
+    if has_query && lacks(AgentFeature::CompleteCheckResults) {
+        let message = format!(
+            "The agent of cluster {name} accepts partial query results and ignores NaN series, so a check of this rollout can \
+             pass on incomplete data. Upgrade the agent."
+        );
+        found.push(Condition::new(conditions::AGENT_VERSION_WARNING, message));
+    }
+    found
+}

@@ -1,0 +1,122 @@
+//! Work that needs a feature is withheld from an agent without it, and arrives after the upgrade.
+
+use std::collections::BTreeMap;
+
+use windlass_protocol::{agent_feature::AgentFeature, json::Json, resource::SKIP_RECONCILE_ANNOTATION};
+
+use super::*;
+use crate::agent_upgrade::withhold;
+
+const OLD: &[AgentFeature] = &[AgentFeature::ApplicationRules];
+
+/// The desired state that an agent has stored.
+#[derive(Default)]
+struct AgentModel {
+    generation: Generation,
+    targets: BTreeMap<String, Option<BundleRef>>,
+}
+
+impl AgentModel {
+    /// Takes one delta and returns the names of the Applications in it.
+    fn pull(&mut self, hub: &Hub, missing: &[AgentFeature]) -> Vec<String> {
+        let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, self.generation);
+        withhold(&hub.state, CLUSTER, missing, &mut parts);
+        let mut names = Vec::new();
+        for part in parts {
+            assert!(part.to >= self.generation, "the agent would drop this delta");
+            self.generation = part.to;
+            for assignment in part.assignments {
+                names.push(assignment.application.name.clone());
+                self.targets.insert(assignment.application.name, assignment.target);
+            }
+            names.extend(part.tombstones.into_iter().map(|tombstone| tombstone.application.name));
+        }
+        names
+    }
+}
+
+fn set_skipped(hub: &mut Hub, name: &str, is_skipped: bool) {
+    let key = ObjectKey::new(Kind::Application, "argocd", name);
+    let mut body = hub.object(name).unwrap();
+    body["metadata"]["annotations"] = json!({SKIP_RECONCILE_ANNOTATION: is_skipped.to_string()});
+    let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] }).unwrap();
+}
+
+fn report_missing(hub: &mut Hub, missing: &[AgentFeature]) {
+    let mut facts = json!({"agentVersion": "0.1.0"});
+    AgentFeature::record_missing(missing, &mut facts);
+    let sessions = vec![SessionChange::Facts { cluster: CLUSTER.to_owned(), facts: Json(facts) }];
+    hub.apply(Command::Batch { hub: 1, sessions, receipts: Vec::new() }).unwrap();
+}
+
+fn upgrade_messages(hub: &Hub, name: &str) -> Vec<String> {
+    let conditions = hub.state.standing(&NamespacedName::new("argocd", name), name).conditions(Millis(0));
+    let conditions = conditions.into_iter().filter(|it| json!(it)["type"] == "AgentUpgradeRequired");
+    conditions.map(|it| it.message).collect()
+}
+
+#[test]
+fn a_deletion_under_impersonation_waits_for_the_upgrade() {
+    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
+    hub.application("shop", "shop", &[RESOURCES_FINALIZER]);
+    hub.target("shop", "shop", "v1", true).unwrap();
+    report_missing(&mut hub, OLD);
+    assert_eq!(agent.pull(&hub, OLD), ["shop"]);
+    assert_eq!(upgrade_messages(&hub, "shop"), [""; 0]);
+
+    let data = json!({"application.sync.impersonation.enabled": "true"});
+    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
+    hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "settings", settings).unwrap();
+    let messages = upgrade_messages(&hub, "shop");
+    assert!(messages[0].contains("cluster east does not support impersonation"), "{messages:?}");
+    report_missing(&mut hub, &[]);
+    assert_eq!(upgrade_messages(&hub, "shop"), [""; 0]);
+
+    report_missing(&mut hub, OLD);
+    hub.delete("shop");
+    assert_eq!(agent.pull(&hub, OLD), [""; 0]);
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 1, "the deletion is explained, too");
+    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
+    assert_eq!(agent.generation, hub.generation());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn restricted_work_is_withheld_and_none_is_lost(events in prop::collection::vec((0..3_usize, 0..3_u8), 1..24)) {
+        let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
+        let (names, mut skipped) = (["a", "b", "c"], [false; 3]);
+        let target = |hub: &Hub, name: &str| {
+            hub.state.assignment(&NamespacedName::new("argocd", name)).map(|record| record.target.clone())
+        };
+        for name in names {
+            hub.application(name, name, &[]);
+        }
+        for (number, (index, event)) in events.into_iter().enumerate() {
+            match event {
+                0 => drop(hub.target(names[index], names[index], &format!("v{number}"), true)),
+                1 => {
+                    skipped[index] = !skipped[index];
+                    set_skipped(&mut hub, names[index], skipped[index]);
+                }
+                _ => {
+                    let received = agent.pull(&hub, OLD);
+                    for (name, is_skipped) in names.into_iter().zip(skipped) {
+                        if is_skipped {
+                            prop_assert!(!received.iter().any(|it| it == name));
+                        } else {
+                            prop_assert_eq!(agent.targets.get(name).cloned(), target(&hub, name));
+                        }
+                    }
+                }
+            }
+        }
+        agent.pull(&hub, &[]);
+        prop_assert_eq!(agent.generation, hub.generation());
+        for name in names {
+            prop_assert_eq!(agent.targets.get(name).cloned(), target(&hub, name));
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Features of an agent that some work depends on, and how a hub finds out which of them an agent lacks.
+
+use serde_json::Value;
+
+use crate::{checks::COMPLETE_RESULTS_CAPABILITY, message::Hello, session};
+
+/// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
+pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
+
+/// A feature that agents of an earlier Windlass version lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentFeature {
+    /// The agent obeys [`crate::rules`]: sync windows, `skip-reconcile` and impersonation.
+    ApplicationRules,
+    /// The agent rejects partial query results and NaN series in checks.
+    CompleteCheckResults,
+}
+
+impl AgentFeature {
+    const ALL: [Self; 2] = [Self::ApplicationRules, Self::CompleteCheckResults];
+
+    /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ApplicationRules => "application-rules",
+            Self::CompleteCheckResults => COMPLETE_RESULTS_CAPABILITY,
+        }
+    }
+
+    /// Returns the features that the agent with this hello lacks.
+    #[must_use]
+    pub fn missing_from(hello: &Hello) -> Vec<Self> {
+        let is_offered = |feature: Self| match feature {
+            Self::ApplicationRules => session::takes_rules(hello),
+            Self::CompleteCheckResults => hello.capabilities.iter().any(|name| name == feature.name()),
+        };
+        Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
+    }
+
+    /// Writes the missing features into the facts that an agent has sent, replacing any list of its own.
+    pub fn record_missing(missing: &[Self], facts: &mut Value) {
+        let Some(facts) = facts.as_object_mut() else { return };
+        facts.remove(MISSING_FEATURES_FACT);
+        if !missing.is_empty() {
+            facts.insert(MISSING_FEATURES_FACT.to_owned(), missing.iter().map(|feature| feature.name()).collect());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{handshake, rules::RulesDocument};
+
+    #[test]
+    fn the_hello_of_each_version_shows_its_missing_features() {
+        let mut hello = handshake::hello("agent");
+        hello.capabilities.push(session::rules_capability(&RulesDocument::default()));
+        assert_eq!(AgentFeature::missing_from(&hello), []);
+        hello.capabilities.retain(|name| name != COMPLETE_RESULTS_CAPABILITY);
+        assert_eq!(AgentFeature::missing_from(&hello), [AgentFeature::CompleteCheckResults]);
+        hello.capabilities = vec!["ask".to_owned()];
+        assert_eq!(AgentFeature::missing_from(&hello), AgentFeature::ALL);
+    }
+
+    #[test]
+    fn only_the_hub_decides_the_recorded_list() {
+        let mut facts = json!({"agentVersion": "1", "missingFeatures": ["invented"]});
+        AgentFeature::record_missing(&[AgentFeature::ApplicationRules], &mut facts);
+        assert_eq!(facts, json!({"agentVersion": "1", "missingFeatures": ["application-rules"]}));
+        AgentFeature::record_missing(&[], &mut facts);
+        assert_eq!(facts, json!({"agentVersion": "1"}));
+    }
+}
