@@ -160,6 +160,7 @@ impl Syncer {
         for effect in effects {
             match effect {
                 Effect::Object(change) => {
+                    self.assigned |= rules::pause::is_toggled_by(change);
                     self.slots.values_mut().for_each(|slot| slot.notice(&self.port, &state, change));
                 }
                 Effect::Desired { cluster, .. } if cluster == app_of_apps::CLUSTER => self.assigned = true,

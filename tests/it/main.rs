@@ -27,6 +27,7 @@ mod nested;
 mod newcomers;
 mod operator_key;
 mod outage;
+mod paused;
 mod peers;
 mod power;
 mod released;

@@ -347,6 +347,14 @@ chapter("the editor keeps every text, shows refusals, and writes over nobody", a
   await me.agree("Cancel");
 });
 
+chapter("a stored setting without effect is shown", async () => {
+  await fleet.create(CONFIG_MAPS, "ConfigMap", { name: "argocd-cmd-params-cm" }, { data: { "server.insecure": "true" } });
+  await me.open("/settings?tab=configuration");
+  await me.sees("key server.insecure is not supported");
+  await fleet.api("DELETE", `${CONFIG_MAPS}/argocd-cmd-params-cm`);
+  await me.open("/settings?tab=configuration");
+});
+
 chapter("projects and repositories are set up", async () => {
   await me.follow("Projects");
   await me.press("New project");

@@ -25,12 +25,12 @@ pub mod notes;
 pub mod planner;
 pub mod projects;
 pub mod rules;
+pub mod settings;
 pub mod snapshot;
 pub mod standing;
 pub mod state;
 pub mod status;
 pub mod summary;
-pub mod unread;
 pub mod validate;
 pub mod windows;
 

@@ -7,6 +7,7 @@ mod accounts;
 mod beside;
 pub(crate) mod endings;
 mod kinds;
+pub mod pause;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
+use self::pause::PausedCluster;
 use crate::{
     app_of_apps,
     effect::Change,
@@ -141,6 +143,7 @@ pub fn concerned(state: &State, change: &Change) -> Concerned {
         }
         // It may have come to forbid what is being deleted.
         Kind::AppProject => Concerned::These(ending_clusters(state)),
+        Kind::Cluster if pause::is_toggled_by(change) => Concerned::These(BTreeSet::from([change.object.uid.clone()])),
         Kind::Application => {
             let is_any =
                 |is: fn(&ObjectRecord) -> bool| is(&change.object) || change.previous.as_deref().is_some_and(is);
@@ -182,7 +185,8 @@ pub(crate) fn impersonates(state: &State) -> bool {
 pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) -> ApplicationRules {
     let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
     let said = Sayer::new(state, moment, windows::CHANGES_MAX, &[]).said(name, record);
-    ApplicationRules { way_back: way_back(state, app_of_apps::CLUSTER, name), ..said }
+    let skip_reconcile = said.skip_reconcile || PausedCluster::with_uid(state, app_of_apps::CLUSTER).is_some();
+    ApplicationRules { way_back: way_back(state, app_of_apps::CLUSTER, name), skip_reconcile, ..said }
 }
 
 /// Finds out what there is to say; many Applications have the same windows.
@@ -269,7 +273,9 @@ fn applications(state: &State, cluster: &str, moment: Moment<'_>, changes: usize
     beside::note(&mut known);
     let is_news =
         |said: &ApplicationRules| *said != ApplicationRules { uid: said.uid.clone(), ..ApplicationRules::default() };
-    let rules = known.into_iter().filter(|(.., said)| is_news(said)).map(|(name, _, said)| (name, said)).collect();
+    let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();
+    pause::skip_all(state, cluster, &mut rules);
+    rules.retain(|_, said| is_news(said));
     Said { applications: rules, projects, checks }
 }
 

@@ -25,6 +25,8 @@ use crate::{
     state::{AssignmentRecord, GatesRecord, Held, ObjectKey, ObjectRecord, State, Wait},
 };
 
+/// Type of the condition of an Application that has `skip-reconcile`, or whose cluster has it.
+pub const RECONCILE_SKIPPED: &str = "ReconcileSkipped";
 /// Applications that a set lists, as in Argo CD.
 const SET_RESOURCES_MAX: usize = 5_000;
 
@@ -104,7 +106,7 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
             "{SKIP_RECONCILE_ANNOTATION} is set: nothing is compared, applied, healed or deleted for it, and its status is that of \
              before"
         );
-        said.push(Condition::new("ReconcileSkipped", message));
+        said.push(Condition::new(RECONCILE_SKIPPED, message));
     }
     let is_dry_run = value.pointer("/status/operationState/operation/sync/dryRun") == Some(&json!(true));
     let tried = json::text(value, &["status", "operationState", "syncResult", "revision"]);

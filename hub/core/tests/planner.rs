@@ -305,3 +305,67 @@ fn a_cluster_secret_gives_a_cluster_its_metadata() {
     hub.apply(Command::Write { writes: vec![Write::Delete { key: cluster }] });
     assert_eq!(plan(&hub, "c"), []);
 }
+
+/// Stores a cluster Secret, applies what the planner makes of it, and returns the warning that the write gets.
+fn write_cluster_secret(hub: &mut Hub, key: &ObjectKey, [name, server, ring]: [&str; 3]) -> Option<String> {
+    let mut secret = json!({
+        "apiVersion": "v1", "kind": "Secret",
+        "metadata": {"name": key.name.name, "labels": {"argocd.argoproj.io/secret-type": "cluster", "ring": ring}},
+    });
+    if hub.state.object(key).is_some() {
+        cluster_secrets::keep_link(&hub.value(key), &mut secret);
+        let write = Write::Replace { key: key.clone(), part: Part::Main, body: secret.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] });
+    } else {
+        hub.create(Kind::Secret, "argocd", &secret);
+    }
+    secret["stringData"] = json!({"name": name, "server": server});
+    let warning = cluster_secrets::secret_warning(&hub.state, key, &secret);
+    let (record, uid) = (hub.state.object(key).unwrap(), format!("cluster-{}", hub.requests));
+    let writes = cluster_secrets::plan(&hub.state, key, record, &ClusterSecret::read(&secret).unwrap(), uid);
+    if !writes.is_empty() {
+        hub.apply(Command::Write { writes });
+    }
+    warning
+}
+
+#[test]
+fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
+    let mut hub = Hub::new();
+    let [secret, second] = ["one", "two"].map(|name| ObjectKey::new(Kind::Secret, "argocd", name));
+    let [east, west] = ["east", "west"].map(|name| ObjectKey::new(Kind::Cluster, "", name));
+    let ring = |hub: &Hub, cluster: &ObjectKey| hub.value(cluster)["metadata"]["labels"]["ring"].clone();
+    for step in ["created", "replaced", "recreated", "replaced-again"] {
+        if step == "recreated" {
+            hub.apply(Command::Write { writes: vec![Write::Delete { key: secret.clone() }] });
+        }
+        assert_eq!(write_cluster_secret(&mut hub, &secret, ["east", "https://east", step]), None, "{step}");
+        assert_eq!(ring(&hub, &east), step);
+    }
+    let warning = write_cluster_secret(&mut hub, &second, ["east", "https://east", "rival"]).unwrap();
+    assert!(warning.contains("another Secret") && ring(&hub, &east) == "replaced-again", "{warning}");
+
+    let warning = write_cluster_secret(&mut hub, &secret, ["orient", "https://east", "renamed"]).unwrap();
+    assert!(warning.contains("cannot be renamed") && ring(&hub, &east) == "renamed", "{warning}");
+    assert_eq!(Applications::cluster_views(&hub.state)[0].name, "east");
+    let (old, mut new) = (hub.value(&east), hub.value(&east));
+    assert_eq!(cluster_secrets::cluster_warning(&hub.state, &east, &old, &new), None);
+    new["metadata"]["labels"]["ring"] = json!("edited");
+    assert!(cluster_secrets::cluster_warning(&hub.state, &east, &old, &new).unwrap().contains("Secret argocd/one"));
+
+    // A Secret that is reused for another cluster must not redirect the first one.
+    assert_eq!(write_cluster_secret(&mut hub, &secret, ["west", "https://west", "reused"]), None);
+    assert_eq!((ring(&hub, &east), ring(&hub, &west)), (json!("renamed"), json!("reused")));
+
+    hub.apply(Command::Write { writes: vec![Write::Delete { key: west.clone() }] });
+    let warning = write_cluster_secret(&mut hub, &secret, ["west", "https://west", "late"]).unwrap();
+    assert!(warning.contains("was deleted") && hub.state.object(&west).is_none(), "{warning}");
+
+    hub.create(
+        Kind::Cluster,
+        "",
+        &json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "west"}}),
+    );
+    let warning = write_cluster_secret(&mut hub, &second, ["west", "https://west", "manual"]).unwrap();
+    assert!(warning.contains("not created from a Secret") && ring(&hub, &west).is_null(), "{warning}");
+}

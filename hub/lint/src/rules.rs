@@ -11,6 +11,7 @@ mod project;
 mod schema;
 mod secrets;
 mod sets;
+mod settings;
 mod sync;
 mod workloads;
 mod yaml;
@@ -27,7 +28,7 @@ use crate::{
 /// Every rule, by id.
 #[must_use]
 pub fn rules() -> Vec<&'static Rule> {
-    let topics: [&[&'static Rule]; 14] = [
+    let topics: [&[&'static Rule]; 15] = [
         application::RULES,
         health::RULES,
         ignore::RULES,
@@ -39,6 +40,7 @@ pub fn rules() -> Vec<&'static Rule> {
         schema::RULES,
         secrets::RULES,
         sets::RULES,
+        settings::RULES,
         sync::RULES,
         workloads::RULES,
         yaml::RULES,
@@ -60,6 +62,7 @@ pub(crate) fn check(
     schema::check(repository, findings);
     application::check(repository, fleet, findings);
     sync::check(repository, fleet, findings);
+    settings::check(repository, fleet, findings);
     sets::check(repository, fleet, findings);
     project::check(fleet, findings);
     kustomize::check(repository, fleet, limits, notes, findings);

@@ -1,11 +1,14 @@
 //! What is checked and completed of an object before anybody proposes it: address, defaults, validation, fields that never change.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use windlass_hub_core::{
-    ObjectKey,
+    ObjectKey, State,
     access::{Permission, sets},
     gating::Policy,
-    unread,
+    planner::cluster_secrets,
+    settings,
     validate::{Scope, prune, validate},
     windows::{self, Moment},
 };
@@ -98,7 +101,7 @@ pub(super) fn confine(asked: &Asked, set: &mut Value) {
 
 /// What validation says, as an error or as warnings; fields that the kind does not have are taken away.
 pub(super) fn check(
-    asked: &Asked,
+    (asked, state): (&Asked, &State),
     key: &ObjectKey,
     part: TargetPart,
     value: &mut Value,
@@ -123,8 +126,10 @@ pub(super) fn check(
         errors.extend(held(key, value, &errors));
         return Err(ApiError::invalid(key, &errors));
     }
+    // `kubectl --validate=false` turns off schema checks, not the warnings about settings.
+    let ineffective = ineffective_settings(asked, state, key, value, old);
     if policy == FieldValidation::Ignore {
-        return Ok(Vec::new());
+        return Ok(ineffective);
     }
     let known =
         old.filter(|_| !unknown.is_empty()).map(|old| prune(key.kind, scope, &mut old.clone())).unwrap_or_default();
@@ -133,11 +138,9 @@ pub(super) fn check(
     let doubled = duplicates.iter().map(|path| format!("duplicate field \"{path}\""));
     let found: Vec<String> = unknown.chain(doubled).collect();
     if policy == FieldValidation::Warn || found.is_empty() {
-        let before = old.map(|old| unread::sentences(key, old)).unwrap_or_default();
-        let unread = unread::sentences(key, value).into_iter().filter(|sentence| !before.contains(sentence));
         return Ok(found
             .into_iter()
-            .chain(unread)
+            .chain(ineffective)
             .chain(asked.rights.policy().problems_of(key, value))
             .chain(unusable_windows(key, value, old))
             .chain(unusable_schedules(key, value, old))
@@ -149,6 +152,29 @@ pub(super) fn check(
     let message =
         format!("{kind} in version \"{version}\" cannot be handled as a {kind}: strict decoding error: {all}");
     Err(ApiError::bad_request(message))
+}
+
+/// Returns the warnings about settings that have no effect. A ConfigMap or a Secret gets all of them with every write, since it has no
+/// status that shows them. Other kinds get only the new ones.
+fn ineffective_settings(
+    asked: &Asked,
+    state: &State,
+    key: &ObjectKey,
+    new: &Value,
+    old: Option<&Value>,
+) -> Vec<String> {
+    let mut warnings = settings::warnings(key, new);
+    if let Some(old) = old.filter(|_| !warnings.is_empty() && !matches!(key.kind, Kind::ConfigMap | Kind::Secret)) {
+        let before: BTreeSet<String> = settings::warnings(key, old).into_iter().collect();
+        warnings.retain(|warning| !before.contains(warning));
+    }
+    let link = match (key.kind, old) {
+        (Kind::Secret, _) => cluster_secrets::secret_warning(state, key, new),
+        // Argo CD's gateway updates the Secret too.
+        (Kind::Cluster, Some(old)) if !asked.is_for_argo => cluster_secrets::cluster_warning(state, key, old, new),
+        _ => None,
+    };
+    link.into_iter().chain(warnings).collect()
 }
 
 /// What would only be warned of, were a policy not refused for other fields: who mends these should not have to come back.

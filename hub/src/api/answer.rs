@@ -33,9 +33,21 @@ pub(super) fn typed(code: StatusCode, media: HeaderValue, body: Bytes) -> Respon
     response
 }
 
-/// Adds `Warning` headers (RFC 7234, code 299), which kubectl prints.
+/// The warnings of a response as an extension, so that Argo CD's gateway can pass them on.
+#[derive(Clone, Debug)]
+pub(super) struct Warnings(pub(super) Vec<String>);
+
+/// Adds `Warning` headers (RFC 7234, code 299), which kubectl prints. If there are too many, the last one counts those left out.
 pub(super) fn warn(response: &mut Response<Body>, warnings: &[String]) {
-    for warning in warnings.iter().take(WARNINGS_MAX) {
+    if warnings.is_empty() {
+        return;
+    }
+    response.extensions_mut().insert(Warnings(warnings.to_vec()));
+    let shown = if warnings.len() > WARNINGS_MAX { WARNINGS_MAX - 1 } else { warnings.len() };
+    let omitted = (shown < warnings.len()).then(|| {
+        format!("{} more warnings are not shown: `windlass lint` lists those of a manifest", warnings.len() - shown)
+    });
+    for warning in warnings.iter().take(shown).chain(&omitted) {
         let text: String =
             warning.chars().map(|char| if char.is_ascii() && !char.is_ascii_control() { char } else { '?' }).collect();
         let text: String = text.chars().take(WARNING_BYTES_MAX).collect();

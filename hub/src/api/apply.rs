@@ -79,7 +79,7 @@ impl ApiServer {
         let applied = managed::applied(schema::of(key.kind), old.as_ref(), config, &author, configuration.force);
         let mut new = applied.map_err(|conflicts| contested(key, &conflicts))?;
         complete(asked, key, &mut new);
-        let warnings = check(asked, key, part, &mut new, old.as_ref(), &configuration.duplicates)?;
+        let warnings = check((asked, &state), key, part, &mut new, old.as_ref(), &configuration.duplicates)?;
         let (Some(record), Some(old)) = (record, old) else {
             return match self.create_at(asked, key, new, &warnings).await? {
                 Err(error @ CommandError::Rejected(Rejection::AlreadyExists { .. })) => {

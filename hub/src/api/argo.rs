@@ -7,6 +7,7 @@
 //! Errors are grpc-gateway's: `{"error", "code", "message"}` with the code of gRPC.
 
 mod applications;
+mod cluster_update;
 mod clusters;
 mod error;
 mod fields;
@@ -14,13 +15,16 @@ mod gate;
 mod listing;
 mod live;
 mod operations;
+mod parameters;
 mod projects;
 mod repositories;
 mod revisions;
+mod routes;
 mod secrets;
 mod session;
 mod sets;
 mod stream;
+mod warnings;
 
 use axum::body::Body;
 use http::{HeaderMap, Method, Response, header, request::Parts};
@@ -76,7 +80,7 @@ pub(super) fn credentials(parts: &Parts) -> HeaderMap {
 impl ApiServer {
     /// Answers a path of the gateway; the text is the account that asked.
     pub(super) async fn argo(&self, path: Vec<String>, parts: Parts, body: Body) -> (Response<Body>, String) {
-        let gate = match Gate::new(self, parts) {
+        let mut gate = match Gate::new(self, parts) {
             Ok(gate) => gate,
             Err(error) => return (error.response(), String::new()),
         };
@@ -92,8 +96,13 @@ impl ApiServer {
             Ok(identity) => identity.name.clone(),
             Err(error) => return (error.response(), String::new()),
         };
-        let answer = answer(&gate, &account, &segments, body).await;
-        (answer.unwrap_or_else(|error| error.response()), account)
+        let answer = match parameters::admit(&mut gate, &segments, body).await {
+            Ok(body) => answer(&gate, &account, &segments, body).await,
+            Err(error) => Err(error),
+        };
+        let mut response = answer.unwrap_or_else(|error| error.response());
+        gate.add_warnings(&mut response);
+        (response, account)
     }
 
     /// What anybody may ask.
@@ -112,6 +121,7 @@ async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> An
     match path {
         ["account", "can-i", resource, action, object @ ..] => can_i(gate, resource, action, &object.join("/")).await,
         ["settings", "plugins"] => Ok(gate::json(&serde_json::json!({"plugins": []}))),
+        ["settings", "warnings"] if gate.method == Method::GET => warnings::list(gate).await,
         ["account", rest @ ..] => session::accounts(gate, rest, body).await,
         ["applications", rest @ ..] => applications::answer(gate, account, rest, body).await,
         ["applicationsets", rest @ ..] => sets::answer(gate, rest, body).await,
@@ -120,8 +130,12 @@ async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> An
         }
         ["projects", rest @ ..] => projects::answer(gate, rest, body).await,
         ["clusters", rest @ ..] => clusters::answer(gate, rest, body).await,
-        ["repositories" | "write-repositories", rest @ ..] => repositories::answer(gate, rest, body).await,
-        ["repocreds" | "write-repocreds", rest @ ..] => repositories::credentials(gate, rest, body).await,
+        ["repositories", rest @ ..] => repositories::answer(gate, rest, body).await,
+        ["repocreds", rest @ ..] => repositories::credentials(gate, rest, body).await,
+        ["write-repositories" | "write-repocreds", ..] => Err(unimplemented(
+            "write credentials are not supported, because Windlass never pushes to Git. Credentials for reading are at \
+             /api/v1/repositories and /api/v1/repocreds",
+        )),
         ["stream", "applications"] => stream::applications(gate).await,
         ["stream", "applications", name, "resource-tree"] => stream::resource_tree(gate, name).await,
         _ => Err(ArgoError::no_such_path()),

@@ -195,6 +195,7 @@ impl ApiServer {
             ))
         })?;
         asked.permit = Some(Arc::clone(&place));
+        refuse_unsupported_dry_run(route, &asked)?;
         let body = self.admit(route, &mut asked, body).await?;
         let Route::Resource(target) = route else { return self.answer_other(route, asked, body).await };
         let limit = self.context.limits.request_timeout;
@@ -311,6 +312,22 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     tracing::debug!(%method, path, code = response.status().as_u16(), account, elapsed_ms, "request");
     if account.is_empty() { response } else { door::while_admitted(api, credentials, remote, response) }
+}
+
+/// Refuses `dryRun` on the routes that would make their change anyway.
+fn refuse_unsupported_dry_run(route: &Route, asked: &Asked) -> Result<(), ApiError> {
+    let is_safe = matches!(
+        route,
+        Route::Resource(_)
+            | Route::Review(_)
+            | Route::Generate { .. }
+            | Route::Manifests { .. }
+            | Route::RepositoryCheck
+    );
+    if is_safe || asked.method == Method::GET || asked.query.get("dryRun").is_none() {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(format!("dryRun is not supported for {}: nothing was changed", asked.path)))
 }
 
 /// A path that answers one method alone.

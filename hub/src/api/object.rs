@@ -12,9 +12,10 @@ use serde_json::{Map, Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     access::{Guarded, Rights, without_password},
-    rules::is_skipped,
+    rules::{is_skipped, pause::PausedCluster},
+    settings,
     state::{GatesRecord, Held},
-    status, unread,
+    status,
 };
 use windlass_protocol::{
     ids::NamespacedName,
@@ -93,9 +94,10 @@ impl View {
                     && !standing.is_unheard()
                     && standing.conditions(wall_clock()).is_empty()
                     && !is_skipped(record)
-                    && unread::conditions(key, &record.body, || record.value()).is_empty()
+                    && PausedCluster::of_application(&self.state, &key.name).is_none()
+                    && !settings::has_conditions(key, &record.body)
             }
-            Kind::AppProject => unread::conditions(key, &record.body, || record.value()).is_empty(),
+            Kind::AppProject => !settings::has_conditions(key, &record.body),
             Kind::Rollout => {
                 let is_at_rest = self.state.gates(&key.name).is_some_and(GatesRecord::is_at_rest);
                 !is_at_rest && self.held(&key.name).is_none()
@@ -147,10 +149,13 @@ impl View {
             }
             _ => {}
         }
-        let unread = unread::conditions(key, &record.body, || record.value());
-        if !unread.is_empty() {
+        let mut added = settings::conditions(key, &value);
+        if key.kind == Kind::Application {
+            added.extend(PausedCluster::of_application(&self.state, &key.name).map(|cluster| cluster.condition()));
+        }
+        if !added.is_empty() {
             let known = json::at(&value, &["status", "conditions"]).and_then(Value::as_array).cloned();
-            let all = known.unwrap_or_default().into_iter().chain(unread.iter().map(|condition| json!(condition)));
+            let all = known.unwrap_or_default().into_iter().chain(added.iter().map(|condition| json!(condition)));
             json::set(&mut value, &["status", "conditions"], all.collect());
         }
         Ok(value)

@@ -57,6 +57,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/sets.js",
     "views/settings.js",
     "views/tree.js",
+    "views/warnings.js",
 ];
 
 /// First segments of the addresses that the page shows by itself; Argo CD's links are among them.

@@ -11,6 +11,7 @@ mod objects;
 mod page;
 mod reading;
 mod serving;
+mod settings;
 mod sign_in;
 mod tenants;
 mod validation;

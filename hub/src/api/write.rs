@@ -7,7 +7,9 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_hub_core::{ObjectKey, ObjectRecord, Precondition, Rejection, State, apply::MODIFIED, command::Write};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, Precondition, Rejection, State, apply::MODIFIED, command::Write, planner::cluster_secrets,
+};
 use windlass_protocol::{
     json,
     resource::{FieldError, Kind},
@@ -57,7 +59,8 @@ impl ApiServer {
                 return Err(ApiError::invalid(&key, &[error]));
             }
             complete(asked, &key, &mut value);
-            let warnings = check(asked, &key, TargetPart::Whole, &mut value, None, &document.duplicates)?;
+            let state = self.context.replica.state();
+            let warnings = check((asked, &state), &key, TargetPart::Whole, &mut value, None, &document.duplicates)?;
             manage(asked, &key, TargetPart::Whole, None, &mut value)?;
             match self.create_at(asked, &key, value.clone(), &warnings).await? {
                 Ok(response) => return Ok(response),
@@ -111,7 +114,10 @@ impl ApiServer {
         let record = state.object(key).ok_or_else(|| ApiError::not_found(key))?;
         complete(asked, key, &mut value);
         let old = self.view_of(asked, Arc::clone(&state)).stored(key, record)?;
-        let warnings = check(asked, key, part, &mut value, Some(&old), &duplicates)?;
+        if key.kind == Kind::Secret {
+            cluster_secrets::keep_link(&old, &mut value);
+        }
+        let warnings = check((asked, &state), key, part, &mut value, Some(&old), &duplicates)?;
         manage(asked, key, part, Some(&old), &mut value)?;
         // Without a revision another writer may come between: then the content is always sent.
         let prepared = self.prepare(key, value.clone(), revision.map(|_| &old))?;
@@ -188,7 +194,7 @@ impl ApiServer {
         }
         unchanged_identity(key, &old, &new)?;
         complete(asked, key, &mut new);
-        let warnings = check(asked, key, part, &mut new, Some(&old), duplicates)
+        let warnings = check((asked, &state), key, part, &mut new, Some(&old), duplicates)
             .map_err(|error| as_patch_error(key, patch, error))?;
         if new == old {
             return Ok(self.shown(asked, StatusCode::OK, key, record, &warnings).await?);

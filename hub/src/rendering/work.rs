@@ -6,6 +6,7 @@ use serde_json::Value;
 use windlass_hub_core::{
     app_of_apps::Shares,
     planner::{Observed, ToRender},
+    settings,
 };
 use windlass_protocol::{ids::Digest, manifest, message::BundleRef, resource::ApplicationSource, sources};
 use windlass_render::{BuildEnvironment, Mounted, Request, Tree as _};
@@ -67,6 +68,7 @@ impl Work {
             read.push(paths);
             unreadable.push(files);
         }
+        warnings.extend(settings::manifest_warnings(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
         let bundle = encoded.map_err(|error| Refusal::Problems(vec![error.to_string()]))?;
         let observed = Observed {

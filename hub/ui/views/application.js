@@ -55,7 +55,8 @@ const CONDITIONS = {
   ExcludedResourceWarning: ["The settings exclude a resource", "Take it out of Git, or out of resource.exclusions in argocd-cm."],
   SettingsWarning: ["A setting has no effect", "Correct it under Settings."],
   SourceWarning: ["Reading the source gave a warning", ""],
-  UnsupportedWarning: ["A field of the spec has no effect", ""],
+  UnsupportedWarning: ["A setting of this Application has no effect", ""],
+  ReconcileSkipped: ["Reconciliation is paused", ""],
 };
 
 /** @extends {View<Named>} */

@@ -12,6 +12,7 @@ import { matching } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { accounts } from "./accounts.js";
 import { repositories } from "./repositories.js";
+import { settingWarnings } from "./warnings.js";
 
 const CONTROL = { namespace: api.CONTROL_NAMESPACE };
 const PROJECT = {
@@ -38,6 +39,7 @@ class Settings extends View {
   render() {
     return [
       heading("Settings", ""),
+      settingWarnings({}),
       tabs("tab", {
         Projects: () => this.#projects(),
         Repositories: () => repositories({}),

@@ -145,6 +145,7 @@ fn message(cluster: &Value) -> String {
         }
         "Disconnected" if !since.is_empty() => format!("since {since}"),
         "Connected" if !unseen.is_empty() => format!("its agent cannot reach the API server: {unseen}"),
+        _ if windlass_protocol::application::is_skipped(cluster) => "paused by skip-reconcile".to_owned(),
         _ => String::new(),
     }
 }

@@ -3,11 +3,6 @@
 use serde_json::Value;
 use windlass_protocol::{json, resource::ROLLOUT_POLICY_ANNOTATION};
 
-/// Whether the text of an object may name a policy in a wrong way: a look that spares parsing it.
-pub(crate) fn may_have(body: &str) -> bool {
-    body.contains("windlass.io/rollout") || body.contains("olicy\":\"")
-}
-
 /// Those of an Application, an ApplicationSet or a project, one sentence each.
 pub(crate) fn sentences(object: &Value) -> Vec<String> {
     let mut said = Vec::new();

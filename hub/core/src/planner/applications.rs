@@ -232,6 +232,14 @@ impl Applications {
         self.uids.get(&self.destinations.resolve(&spec.destination).ok()?.name).cloned()
     }
 
+    /// Returns whether an Application is assigned to a paused cluster and still has that destination. It is not planned then, so that
+    /// no rollout waits for it. An Application that moves to or from a paused cluster is planned once, to move its assignment.
+    #[must_use]
+    pub fn stays_paused(&self, state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
+        let paused = crate::rules::pause::PausedCluster::of_application(state, name);
+        paused.is_some_and(|paused| self.cluster_of(record).is_some_and(|destination| destination == paused.uid))
+    }
+
     /// The clusters, as the cluster generator sees them.
     #[must_use]
     pub fn cluster_views(state: &State) -> Vec<ClusterView> {

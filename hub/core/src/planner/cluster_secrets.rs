@@ -1,8 +1,8 @@
 //! Clusters for those who come from Argo CD: each of its cluster Secrets gives a Cluster its name, labels and URL, which then waits
 //! for its agent (`windlass cluster token NAME`).
 //!
-//! While both are there the Secret says what the Cluster's metadata is. A Cluster that somebody made, or took away, stays so; the
-//! end of a Secret ends nothing.
+//! While both exist, the Cluster follows its Secret, however the Secret is written. A Secret that cannot take effect gets a warning. A
+//! Cluster that a user created or deleted stays that way, and deleting a Secret does not delete its Cluster.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use windlass_protocol::{
     json,
     resource::{
-        CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind,
+        CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME,
+        IN_CLUSTER_SERVER, Kind, SECRET_TYPE_LABEL,
     },
 };
 
@@ -22,27 +23,160 @@ use crate::{
 
 /// Longest name of a Cluster: it is a label (RFC 1123).
 const NAME_BYTES_MAX: usize = 63;
+/// Path of the annotation that links a Secret to its Cluster by uid.
+const LINK: [&str; 3] = ["metadata", "annotations", CLUSTER_MADE_ANNOTATION];
+const ALIAS: [&str; 3] = ["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION];
 
-/// What a Secret changes, to be proposed together; nothing most of the time. `uid` is for a new Cluster.
+/// The relation between a cluster Secret and a Cluster.
+enum Link<'a> {
+    /// The Secret determines the metadata and the spec of this Cluster, which has this name.
+    Linked(&'a str, &'a ObjectRecord),
+    /// This Cluster was created from a Secret, and no Secret is linked to it any more: that Secret was deleted and created again.
+    Lost(&'a str, &'a ObjectRecord),
+    /// No Cluster has the name yet.
+    New,
+    /// The Secret has no effect, for this reason.
+    Inactive(&'static str),
+}
+
+impl<'a> Link<'a> {
+    /// `uid` is the value of the Secret's link annotation.
+    fn find(state: &'a State, uid: &str, secret: &ClusterSecret) -> Self {
+        let name = object_name(secret);
+        let with_uid = |uid: &str| {
+            let name = state.cluster(uid)?.name.as_str();
+            state.object(&cluster_key(name)).filter(|record| !record.deleting).map(|record| (name, &**record))
+        };
+        if !uid.is_empty() {
+            match with_uid(uid) {
+                Some((own, record)) if own == name || has_server(record, secret) => return Self::Linked(own, record),
+                // With another name and another URL, the Secret describes another cluster.
+                Some(_) => {}
+                None => {
+                    return Self::Inactive(
+                        "its Cluster was deleted. Remove the annotation windlass.io/cluster to create the Cluster again",
+                    );
+                }
+            }
+        }
+        if name.is_empty() {
+            return Self::Inactive("the field name contains no letter or digit");
+        }
+        let Some(record) = state.object(&cluster_key(&name)) else { return Self::New };
+        match with_uid(&record.uid) {
+            None => Self::Inactive("the Cluster of that name is being deleted"),
+            Some(_) if !is_from_secret(record) => Self::Inactive(
+                "a Cluster of that name exists and was not created from a Secret. Edit that Cluster instead",
+            ),
+            Some(_) if secret_of(state, record).is_some() => {
+                Self::Inactive("another Secret already describes the Cluster of that name")
+            }
+            // Authorization checks the URL and the explicit name of a Secret, so only those may claim an existing Cluster.
+            Some((name, record)) if has_server(record, secret) || is_named(record, name, secret) => {
+                Self::Lost(name, record)
+            }
+            Some(_) => Self::Inactive("a Cluster of that name exists and has another URL"),
+        }
+    }
+}
+
+/// Returns the writes that make the Cluster match its Secret, to be proposed together. `uid` is for a new Cluster.
 #[must_use]
 pub fn plan(state: &State, key: &ObjectKey, record: &ObjectRecord, secret: &ClusterSecret, uid: String) -> Vec<Write> {
     let mut own = record.value();
-    let made = json::text(&own, &["metadata", "annotations", CLUSTER_MADE_ANNOTATION]).to_owned();
-    let named = |name: &str| state.object(&ObjectKey::new(Kind::Cluster, "", name));
-    let name = object_name(secret);
-    let cluster = ObjectKey::new(Kind::Cluster, "", name.as_str());
-    if !made.is_empty() {
-        let Some(known) = named(&name).filter(|known| known.uid == made && !known.deleting) else { return Vec::new() };
-        let before = known.value();
-        let body = body(&name, secret, before.clone());
-        return if body == before { Vec::new() } else { vec![replace(cluster, &body)] };
+    let link = Link::find(state, json::text(&own, &LINK), secret);
+    let update = |name: &str, cluster: &ObjectRecord| {
+        let before = cluster.value();
+        let after = body(name, secret, before.clone());
+        (after != before).then(|| replace(cluster_key(name), &after))
+    };
+    let (write, uid) = match link {
+        Link::Inactive(_) => return Vec::new(),
+        Link::Linked(name, cluster) => return update(name, cluster).into_iter().collect(),
+        Link::Lost(name, cluster) => (update(name, cluster), cluster.uid.clone()),
+        Link::New => {
+            let name = object_name(secret);
+            let body =
+                body(&name, secret, json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster"})).to_string();
+            (Some(Write::Create { key: cluster_key(&name), uid: uid.clone(), body, sealed: None }), uid)
+        }
+    };
+    json::set(&mut own, &LINK, json!(uid));
+    write.into_iter().chain([replace(key.clone(), &own)]).collect()
+}
+
+/// Copies the link to the Cluster into the replacement of a Secret. The hub writes that annotation, so manifests do not contain it.
+pub fn keep_link(old: &Value, new: &mut Value) {
+    if let (Some(uid), None) = (json::at(old, &LINK), json::at(new, &LINK)) {
+        json::set(new, &LINK, uid.clone());
     }
-    if name.is_empty() || named(&name).is_some() {
-        return Vec::new();
+}
+
+/// Returns the Secret that is linked to a Cluster.
+#[must_use]
+pub fn secret_of<'a>(state: &'a State, cluster: &ObjectRecord) -> Option<&'a ObjectKey> {
+    if !is_from_secret(cluster) {
+        return None;
     }
-    json::set(&mut own, &["metadata", "annotations", CLUSTER_MADE_ANNOTATION], json!(uid));
-    let body = body(&name, secret, json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster"})).to_string();
-    vec![Write::Create { key: cluster, uid, body, sealed: None }, replace(key.clone(), &own)]
+    let mut secrets = state.objects(Kind::Secret, Some(CONTROL_NAMESPACE));
+    let found = secrets.find(|(_, secret)| {
+        is_from_secret(secret)
+            && secret.body.contains(&cluster.uid)
+            && json::text(&secret.value(), &LINK) == cluster.uid
+    });
+    found.map(|(key, _)| key)
+}
+
+/// Returns a warning if a cluster Secret, given with its data, will not be fully reflected in a Cluster.
+#[must_use]
+pub fn secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<String> {
+    let secret = ClusterSecret::read(value).filter(|_| key.name.namespace == CONTROL_NAMESPACE)?;
+    let own = match Link::find(state, json::text(value, &LINK), &secret) {
+        Link::Inactive(reason) => return Some(format!("the cluster Secret has no effect: {reason}")),
+        Link::Linked(name, _) if name != object_name(&secret) => {
+            return Some(format!("field name of a cluster Secret has no effect: Cluster {name} cannot be renamed"));
+        }
+        Link::Linked(_, cluster) | Link::Lost(_, cluster) => Some(cluster),
+        Link::New => None,
+    };
+    let is_taken = own.is_none_or(|cluster| !has_server(cluster, &secret))
+        && state.objects(Kind::Cluster, None).any(|(_, cluster)| has_server(cluster, &secret));
+    is_taken.then(|| "the cluster Secret has no effect: another Cluster has the URL in its field server".to_owned())
+}
+
+/// Returns a warning if a write changes a Cluster that a Secret describes.
+#[must_use]
+pub fn cluster_warning(state: &State, key: &ObjectKey, old: &Value, new: &Value) -> Option<String> {
+    let paths = [&["metadata", "labels"][..], &["metadata", "annotations"], &["spec"]];
+    let cluster = state.object(key).filter(|_| paths.iter().any(|path| json::at(old, path) != json::at(new, path)))?;
+    let secret = &secret_of(state, cluster)?.name;
+    Some(format!(
+        "this change will be overwritten: the labels, annotations and spec of {key} come from the Secret {secret}. Edit that Secret \
+         instead"
+    ))
+}
+
+/// Returns whether an object has the label of cluster Secrets. A Cluster inherits it from its Secret.
+fn is_from_secret(record: &ObjectRecord) -> bool {
+    record.labels.get(SECRET_TYPE_LABEL).is_some_and(|label| label == "cluster")
+}
+
+fn has_server(cluster: &ObjectRecord, secret: &ClusterSecret) -> bool {
+    let wanted = secret.server.trim_end_matches('/');
+    let is_listed = |cluster: Value| {
+        let servers = json::at(&cluster, &["spec", "servers"]).and_then(Value::as_array);
+        servers.into_iter().flatten().filter_map(Value::as_str).any(|server| server.trim_end_matches('/') == wanted)
+    };
+    cluster.body.contains(wanted) && is_listed(cluster.value())
+}
+
+/// Returns whether the field `name` of a Secret is set, and is the name or the alias of a Cluster.
+fn is_named(cluster: &ObjectRecord, name: &str, secret: &ClusterSecret) -> bool {
+    secret.name != secret.server && (secret.name == name || secret.name == json::text(&cluster.value(), &ALIAS))
+}
+
+fn cluster_key(name: &str) -> ObjectKey {
+    ObjectKey::new(Kind::Cluster, "", name)
 }
 
 fn replace(key: ObjectKey, value: &Value) -> Write {
@@ -65,12 +199,14 @@ fn object_name(secret: &ClusterSecret) -> String {
 }
 
 fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
+    // A renamed Secret does not rename its Cluster, so the Applications that name the Cluster keep their destination.
+    let alias = if object_name(secret) == name { secret.name.clone() } else { json::text(&value, &ALIAS).to_owned() };
     let mut annotations: BTreeMap<&str, &str> =
         secret.annotations.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     annotations.remove(CLUSTER_MADE_ANNOTATION);
-    if secret.name != name {
-        annotations.insert(CLUSTER_ALIAS_ANNOTATION, &secret.name);
+    if !alias.is_empty() && alias != name {
+        annotations.insert(CLUSTER_ALIAS_ANNOTATION, &alias);
     }
     json::set(&mut value, &["metadata", "name"], json!(name));
     json::set(&mut value, &["metadata", "labels"], json!(secret.labels));

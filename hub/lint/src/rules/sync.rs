@@ -2,19 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use windlass_hub_core::settings::{
+    SettingWarning,
+    sync_options::{self, OptionScope},
+};
 use windlass_protocol::manifest;
 
 use crate::{
     edit,
     finding::{Finding, Findings, Rule, Severity},
     fleet::{Application, Fleet},
-    repository::Repository,
+    repository::{File, Repository, Spot},
 };
 
 static UNKNOWN_OPTION: Rule = Rule::new(
     "sync/unknown-option",
     Severity::Warning,
-    "Nobody reads an entry of `syncOptions` that is written wrongly, and nobody complains.",
+    "A sync option with an unknown name or value has no effect, in `syncOptions` or in the annotation `sync-options`.",
 );
 static DEFAULT_OPTION: Rule =
     Rule::new("sync/default-option", Severity::Info, "An entry of `syncOptions` says what holds without it.");
@@ -32,23 +36,6 @@ static CHILD_WAVES: Rule = Rule::new(
 );
 pub(super) static RULES: &[&Rule] = &[&UNKNOWN_OPTION, &DEFAULT_OPTION, &PRODUCTION, &CHILD_WAVES];
 
-/// Options with the values that they take; the first is the default, if there is one.
-const OPTIONS: [(&str, &[&str]); 14] = [
-    ("ApplyOutOfSyncOnly", &["false", "true"]),
-    ("ClientSideApplyMigration", &["true", "false"]),
-    ("CreateNamespace", &["false", "true"]),
-    ("Delete", &["true", "false", "confirm"]),
-    ("FailOnSharedResource", &["false", "true"]),
-    ("Force", &["false", "true"]),
-    ("Prune", &["true", "false", "confirm"]),
-    ("PruneLast", &["false", "true"]),
-    ("PrunePropagationPolicy", &["foreground", "background", "orphan"]),
-    ("Replace", &["false", "true"]),
-    ("RespectIgnoreDifferences", &["false", "true"]),
-    ("ServerSideApply", &["", "true", "false"]),
-    ("SkipDryRunOnMissingResource", &["false", "true"]),
-    ("Validate", &["true", "false"]),
-];
 const WAVE: &str = "argocd.argoproj.io/sync-wave";
 /// The key of argocd-cm that gives Applications a health check.
 const HEALTH_KEY: &str = "resource.customizations.health.argoproj.io_Application";
@@ -71,38 +58,33 @@ fn options(application: &Application<'_>, findings: &mut Findings) {
     for (index, option) in options.enumerate() {
         let spot = application.at(&["spec", "syncPolicy", "syncOptions", &index.to_string()]);
         let file = application.document.file;
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        match OPTIONS.iter().find(|(known, _)| *known == name) {
-            Some((_, values)) if values.first() == Some(&value) && !value.is_empty() => {
-                let message = format!("`{option}` is the default");
-                let lines = spot.value.place.line..=spot.value.place.line;
-                let alone = file.line(spot.value.place.line).trim_start().starts_with("- ");
-                let list = application.at(&["spec", "syncPolicy", "syncOptions"]).value;
-                let edits = (alone && list.items().len() > 1)
-                    .then(|| vec![edit::delete(&(edit::comment_start(file, *lines.start())..=*lines.end()))]);
-                findings.push(Finding::new(&DEFAULT_OPTION, file, spot.place(), message).fix("delete it", true, edits));
-            }
-            Some((_, values)) if values.contains(&value) => {}
-            Some((_, values)) => {
-                let values: Vec<&str> = values.iter().copied().filter(|value| !value.is_empty()).collect();
-                let message = format!("`{name}` takes {}, not '{value}': the option is ignored", values.join(" or "));
-                findings.push(Finding::new(&UNKNOWN_OPTION, file, spot.place(), message));
-            }
-            None => {
-                let message = format!("there is no sync option `{name}`: it is ignored");
-                let finding = Finding::new(&UNKNOWN_OPTION, file, spot.place(), message);
-                let near = OPTIONS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-                findings.push(match near {
-                    Some((known, _)) => finding.help(format!("write `{known}`")).fix(
-                        format!("write `{known}`, which then takes effect"),
-                        false,
-                        Some(vec![edit::replace(spot.value.place, format!("{known}={value}"))]),
-                    ),
-                    None => finding,
-                });
-            }
+        if sync_options::is_default(option) {
+            let message = format!("`{option}` is the default");
+            let lines = spot.value.place.line..=spot.value.place.line;
+            let alone = file.line(spot.value.place.line).trim_start().starts_with("- ");
+            let list = application.at(&["spec", "syncPolicy", "syncOptions"]).value;
+            let edits = (alone && list.items().len() > 1)
+                .then(|| vec![edit::delete(&(edit::comment_start(file, *lines.start())..=*lines.end()))]);
+            findings.push(Finding::new(&DEFAULT_OPTION, file, spot.place(), message).fix("delete it", true, edits));
+        } else if let Some(warning) = sync_options::check(option, OptionScope::Application) {
+            // This finds what a template expands to. A literal option is also found in its document, and is reported once.
+            findings.push(unknown_option(&warning, file, spot));
         }
     }
+}
+
+/// Returns the finding for a sync option that has no effect. It has a fix if `spot` is the literal list entry of that option.
+pub(super) fn unknown_option(warning: &SettingWarning, file: &File, spot: Spot<'_>) -> Finding {
+    let finding = Finding::new(&UNKNOWN_OPTION, file, spot.place(), &warning.message);
+    let Some(suggestion) = &warning.suggestion else { return finding };
+    let written = spot.value.text();
+    let is_entry = spot.key.is_none() && written.contains('=') && !written.contains(['{', ',']);
+    let edits = is_entry.then(|| vec![edit::replace(spot.value.place, suggestion.clone())]);
+    finding.help(format!("did you mean `{suggestion}`?")).fix(
+        format!("write `{suggestion}`, which then takes effect"),
+        false,
+        edits,
+    )
 }
 
 fn production(application: &Application<'_>, findings: &mut Findings) {

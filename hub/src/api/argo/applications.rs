@@ -17,7 +17,7 @@ use super::{
     Answered,
     error::{ArgoError, Code},
     fields::Fields,
-    gate::{self, Gate, collection, object, or_control},
+    gate::{self, Gate, collection, object},
     listing, live, operations,
 };
 use crate::repositories::Repositories;
@@ -29,6 +29,12 @@ const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/backg
 
 /// `/api/v1/applications...`
 pub(super) async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> Answered {
+    // `project` is a precondition of every route of an Application.
+    if let Some(name) = path.first()
+        && named_project(gate)?.is_some()
+    {
+        fetch(gate, name).await?;
+    }
     match (gate.method.as_str(), path) {
         ("GET", []) => listing::applications(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
@@ -94,16 +100,27 @@ pub(super) fn labels(gate: &Gate<'_>, mark: char) -> String {
 /// Reads an Application; a project that is named must be its own.
 pub(super) async fn fetch(gate: &Gate<'_>, name: &str) -> Result<Value, ArgoError> {
     let application = gate.get(&object(Kind::Application, gate.namespace(), name)).await?;
-    let projects: Vec<&str> = gate.all("project").into_iter().chain(gate.all("projects")).collect();
-    if projects.len() > 1 {
-        let message = "multiple projects specified - the get endpoint accepts either zero or one project";
-        return Err(ArgoError::invalid(message));
+    require_project(gate, &application)?;
+    Ok(application)
+}
+
+/// Returns the project that a request for one Application names.
+fn named_project<'a>(gate: &'a Gate<'_>) -> Result<Option<&'a str>, ArgoError> {
+    match [gate.all("project"), gate.all("projects")].concat().as_slice() {
+        [] => Ok(None),
+        [project] => Ok(Some(*project)),
+        _ => {
+            Err(ArgoError::invalid("multiple projects specified - the get endpoint accepts either zero or one project"))
+        }
     }
-    let own = json::text(&application, &["spec", "project"]);
-    if projects.first().is_some_and(|named| *named != own) {
+}
+
+/// Fails if the request names a project and the Application is in another one.
+fn require_project(gate: &Gate<'_>, application: &Value) -> Result<(), ArgoError> {
+    if named_project(gate)?.is_some_and(|named| named != windlass_protocol::application::project(application)) {
         return Err(ArgoError::new(Code::PermissionDenied, "permission denied"));
     }
-    Ok(application)
+    Ok(())
 }
 
 async fn get(gate: &Gate<'_>, name: &str) -> Answered {
@@ -134,7 +151,8 @@ async fn refreshed(gate: &Gate<'_>, name: &str) {
 
 async fn create(gate: &Gate<'_>, application: &Value) -> Answered {
     let mut application = application.clone();
-    let namespace = or_control(json::text(&application, &["metadata", "namespace"])).to_owned();
+    require_project(gate, &application)?;
+    let namespace = gate.namespace().to_owned();
     json::set(&mut application, &["metadata", "namespace"], json!(namespace));
     let name = gate::name(&application).to_owned();
     validate(gate, &namespace, &application).await?;
@@ -142,7 +160,7 @@ async fn create(gate: &Gate<'_>, application: &Value) -> Answered {
         Ok(created) => Ok(gate::json(&created)),
         Err(error) if error.reason == "AlreadyExists" => {
             let path = object(Kind::Application, &namespace, &name);
-            let existing = gate.get(&path).await?;
+            let existing = fetch(gate, &name).await?;
             let same = existing.get("spec") == application.get("spec");
             if same && metadata_is_in(&application, &existing) {
                 return Ok(gate::json(&existing));
@@ -245,7 +263,7 @@ async fn validate(gate: &Gate<'_>, namespace: &str, application: &Value) -> Resu
 
 async fn update(gate: &Gate<'_>, name: &str, application: &Value) -> Answered {
     let mut named = application.clone();
-    let own = or_control(json::text(application, &["metadata", "namespace"])).to_owned();
+    let own = gate.namespace().to_owned();
     json::set(&mut named, &["metadata", "namespace"], json!(own));
     json::set(&mut named, &["metadata", "name"], json!(name));
     let path = object(Kind::Application, &own, name);
@@ -272,11 +290,7 @@ async fn update_spec(gate: &Gate<'_>, name: &str, spec: &Value) -> Answered {
 
 /// `{"patch": "<text>", "patchType": "json" | "merge"}`
 async fn patch(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
-    let namespace = match json::text(question, &["appNamespace"]) {
-        "" => gate.namespace(),
-        namespace => namespace,
-    };
-    let path = object(Kind::Application, namespace, name);
+    let path = object(Kind::Application, gate.namespace(), name);
     let text = json::text(question, &["patch"]);
     let patched = match json::text(question, &["patchType"]) {
         "" | "json" => gate.json_patch(&path, text.to_owned()).await?,
@@ -295,18 +309,24 @@ async fn patch(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
 
 async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
     let path = object(Kind::Application, gate.namespace(), name);
-    fetch(gate, name).await?;
-    let mut options = json!({});
-    match gate.flag("cascade") {
+    let application = fetch(gate, name).await?;
+    // The Application that passed the checks is the one that is deleted.
+    let mut options = json!({"preconditions": {"uid": json::text(&application, &["metadata", "uid"])}});
+    let policy = gate.query("propagationPolicy").to_lowercase();
+    let finalizer = match policy.as_str() {
+        "" => RESOURCES_FINALIZER,
+        "foreground" => FINALIZER_FOREGROUND,
+        "background" => FINALIZER_BACKGROUND,
+        other => return Err(ArgoError::invalid(format!("invalid propagation policy: {other}"))),
+    };
+    let cascade = gate.flag("cascade");
+    if !policy.is_empty() && cascade != Some(true) {
+        gate.warn("the query parameter `propagationPolicy` has no effect without `cascade=true`".to_owned());
+    }
+    match cascade {
         None => {}
         Some(false) => json::set(&mut options, &["propagationPolicy"], json!("Orphan")),
         Some(true) => {
-            let finalizer = match gate.query("propagationPolicy").to_lowercase().as_str() {
-                "" => RESOURCES_FINALIZER,
-                "foreground" => FINALIZER_FOREGROUND,
-                "background" => FINALIZER_BACKGROUND,
-                other => return Err(ArgoError::invalid(format!("invalid propagation policy: {other}"))),
-            };
             let changed = gate.change(&path, |application| {
                 let old = json::at(application, &["metadata", "finalizers"]).and_then(Value::as_array).cloned();
                 let theirs = |one: &Value| !one.as_str().is_some_and(|name| name.starts_with(RESOURCES_FINALIZER));

@@ -8,7 +8,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answered,
+    Answered, cluster_update,
     error::{ArgoError, Code},
     gate::{self, Gate, collection, object},
 };
@@ -38,7 +38,10 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
         }
         ("POST", [] | [_, "rotate-auth"]) => Err(ArgoError::precondition(DIALS_IN)),
         ("GET", [id]) => find(gate, id).await.map(|cluster| gate::json(&cluster)),
-        ("PUT", [id]) => update(gate, id, &gate.body(body).await?).await,
+        ("PUT", [id]) => {
+            let (body, current) = (gate.body(body).await?, find(gate, id).await?);
+            Ok(gate::json(&shown(&cluster_update::update(gate, &current, &body).await?)))
+        }
         ("DELETE", [id]) => {
             let cluster = find(gate, id).await?;
             gate.delete(&object(Kind::Cluster, "", json::text(&cluster, &["name"])), &json!({})).await?;
@@ -62,29 +65,16 @@ async fn find(gate: &Gate<'_>, id: &str) -> Result<Value, ArgoError> {
         .await?
         .into_iter()
         .find(|cluster| if by_name { json::text(cluster, &["name"]) == id } else { is_at(cluster, id) });
-    found.ok_or_else(|| ArgoError::new(Code::NotFound, format!("cluster {id:?} not found")))
+    let found = found.ok_or_else(|| ArgoError::new(Code::NotFound, format!("cluster {id:?} not found")))?;
+    let (server, name) = (gate.query("server"), gate.query("name"));
+    if !server.is_empty() && !is_at(&found, server) || !name.is_empty() && json::text(&found, &["name"]) != name {
+        return Err(ArgoError::invalid(format!("the query parameter name or server does not match cluster {id:?}")));
+    }
+    Ok(found)
 }
 
 fn is_at(cluster: &Value, server: &str) -> bool {
     json::text(cluster, &["server"]).trim_end_matches('/') == server.trim_end_matches('/')
-}
-
-/// Labels, annotations and the project can be changed here.
-async fn update(gate: &Gate<'_>, id: &str, wanted: &Value) -> Answered {
-    let cluster = find(gate, id).await?;
-    let path = object(Kind::Cluster, "", json::text(&cluster, &["name"]));
-    let changed = gate.change(&path, |cluster| {
-        for field in ["labels", "annotations"] {
-            if let Some(map) = wanted.get(field).filter(|map| map.is_object()) {
-                json::set(cluster, &["metadata", field], map.clone());
-            }
-        }
-        if let Some(project) = wanted.get("project").filter(|project| project.is_string()) {
-            json::set(cluster, &["spec", "project"], project.clone());
-        }
-        Ok(())
-    });
-    Ok(gate::json(&shown(&changed.await?)))
 }
 
 fn shown(cluster: &Value) -> Value {

@@ -1,6 +1,9 @@
 //! The way from the gateway to the resource API: a request of the gateway, and the requests that it makes of it.
 
-use std::net::IpAddr;
+use std::{
+    net::IpAddr,
+    sync::{Mutex, PoisonError},
+};
 
 use axum::{body::Body, extract::Query as Pairs};
 use futures::future::BoxFuture;
@@ -23,6 +26,8 @@ const COOKIE: &str = "argocd.token";
 const COOKIE_BYTES_MAX: usize = 16 * 1024;
 /// Attempts of a change that others come between.
 pub(super) const ATTEMPTS_MAX: usize = 5;
+/// Most warnings that are recorded for one request, since each is compared with the others.
+const RECORDED_WARNINGS_MAX: usize = 1_000;
 const JSON: &str = "application/json";
 
 /// One request of the gateway without its body.
@@ -33,7 +38,10 @@ pub(super) struct Gate<'a> {
     authorization: Option<HeaderValue>,
     identity: OnceCell<Identity>,
     extensions: Extensions,
-    query: Vec<(String, String)>,
+    /// The query parameters.
+    pub(super) parameters: Vec<(String, String)>,
+    /// Warnings about the request itself and about the writes that it has made.
+    warnings: Mutex<Vec<String>>,
 }
 
 impl<'a> Gate<'a> {
@@ -42,27 +50,38 @@ impl<'a> Gate<'a> {
             .map_err(|error| ArgoError::invalid(format!("the query cannot be read: {error}")))?;
         let authorization = parts.headers.get(header::AUTHORIZATION).cloned().or_else(|| cookie(&parts.headers));
         let Parts { method, headers, extensions, .. } = parts;
-        Ok(Self { api, method, headers, authorization, identity: OnceCell::new(), extensions, query: query.0 })
+        let (identity, warnings) = (OnceCell::new(), Mutex::default());
+        Ok(Self { api, method, headers, authorization, identity, extensions, parameters: query.0, warnings })
+    }
+
+    /// Records a warning for the response.
+    pub(super) fn warn(&self, warning: String) {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        if warnings.len() < RECORDED_WARNINGS_MAX && !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+
+    /// Adds the recorded warnings to the response as `Warning` headers.
+    pub(super) fn add_warnings(&self, response: &mut Response<Body>) {
+        answer::warn(response, &self.warnings.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// A parameter; empty when it is absent.
     pub(super) fn query(&self, name: &str) -> &str {
-        let found = self.query.iter().find(|(key, _)| key == name);
+        let found = self.parameters.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_str()).unwrap_or_default()
     }
 
     /// All values of a parameter.
     pub(super) fn all(&self, name: &str) -> Vec<&str> {
-        let values = self.query.iter().filter(|(key, value)| key == name && !value.is_empty());
+        let values = self.parameters.iter().filter(|(key, value)| key == name && !value.is_empty());
         values.map(|(_, value)| value.as_str()).collect()
     }
 
-    /// A parameter that is true or false; `None` when it is absent.
+    /// A parameter that [`super::routes`] lists as a flag; `None` when it is absent.
     pub(super) fn flag(&self, name: &str) -> Option<bool> {
-        match self.query(name) {
-            "" => None,
-            text => Some(matches!(text, "true" | "1" | "True" | "TRUE" | "t")),
-        }
+        self.query(name).parse().ok()
     }
 
     /// The namespace of an Application: the control namespace unless it is named.
@@ -125,6 +144,8 @@ impl<'a> Gate<'a> {
             parts.extensions.insert(ForArgo);
             let (answer, _) = self.api.answer(parts, body).await;
             let answer = answer.unwrap_or_else(|error: ApiError| error.response());
+            let warnings = answer.extensions().get::<answer::Warnings>().map(|warnings| warnings.0.clone());
+            warnings.into_iter().flatten().for_each(|warning| self.warn(warning));
             if answer.status().is_success() { Ok(answer) } else { Err(failure(answer).await) }
         })
     }

@@ -20,28 +20,8 @@ const REVISION_MIN: usize = 7;
 /// second.
 const ATTEMPTS_MAX: usize = 100;
 
-/// Fields of a request for a sync, and for a rollback.
-const FIELDS: [&str; 15] = [
-    "appNamespace",
-    "dryRun",
-    "id",
-    "infos",
-    "manifests",
-    "name",
-    "project",
-    "prune",
-    "resources",
-    "retryStrategy",
-    "revision",
-    "revisions",
-    "sourcePositions",
-    "strategy",
-    "syncOptions",
-];
-
 /// `POST {name}/sync`
 pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &Value) -> Answered {
-    let question = &spelt(question);
     let has = |field: &str| question.get(field).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
     if has("manifests") {
         return Err(ArgoError::precondition("syncing local manifests is not supported: commit them"));
@@ -76,7 +56,10 @@ pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &
         if !revisions.is_empty() {
             json::set(&mut sync, &["revisions"], json!(revisions));
         }
-        let options = json::at(question, &["syncOptions", "items"]);
+        // Argo CD's shape is `{"items": [...]}`. Some clients send the list itself.
+        let options = question.get("syncOptions").filter(|options| options.is_array());
+        let options =
+            options.or_else(|| json::at(question, &["syncOptions", "items"]).filter(|items| items.is_array()));
         if let Some(options) = options.or_else(|| json::at(application, &["spec", "syncPolicy", "syncOptions"])) {
             json::set(&mut sync, &["syncOptions"], options.clone());
         }
@@ -105,7 +88,6 @@ pub(super) fn by_position(question: &Value, sources: usize) -> Result<Vec<String
 
 /// `POST {name}/rollback`
 pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, question: &Value) -> Answered {
-    let question = &spelt(question);
     // grpc-gateway writes 64 bit numbers as texts, and takes both.
     let id = match question.get("id") {
         Some(Value::String(text)) => text.parse().ok(),
@@ -148,19 +130,6 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, questio
     .await
 }
 
-/// Argo CD's server takes the names of fields whatever their case: `dryrun` must not deploy.
-fn spelt(question: &Value) -> Value {
-    let mut question = question.clone();
-    let Some(fields) = question.as_object_mut() else { return question };
-    for field in FIELDS.into_iter().filter(|field| !fields.contains_key(*field)).collect::<Vec<_>>() {
-        let other = fields.keys().find(|key| key.eq_ignore_ascii_case(field)).cloned();
-        if let Some(value) = other.and_then(|other| fields.remove(&other)) {
-            fields.insert(field.to_owned(), value);
-        }
-    }
-    question
-}
-
 /// Writes an operation into an Application that has none, or one that gives way, on exactly what was read.
 async fn operate(
     gate: &Gate<'_>,
@@ -169,14 +138,10 @@ async fn operate(
     question: &Value,
     sync: impl Fn(&Value) -> Result<Value, ArgoError>,
 ) -> Answered {
-    let namespace = match json::text(question, &["appNamespace"]) {
-        "" => gate.namespace(),
-        namespace => namespace,
-    };
-    let path = object(Kind::Application, namespace, name);
+    let path = object(Kind::Application, gate.namespace(), name);
     let mut attempt = 1;
     loop {
-        let application = gate.get(&path).await?;
+        let application = applications::fetch(gate, name).await?;
         if json::at(&application, &["metadata", "deletionTimestamp"]).is_some() {
             return Err(ArgoError::precondition("application is deleting"));
         }

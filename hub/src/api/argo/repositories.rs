@@ -1,6 +1,7 @@
 //! Repositories and credential templates of the gateway: Secrets in Argo CD's shape, of which nothing secret is ever returned.
 
 use axum::body::Body;
+use http::Method;
 use serde_json::{Value, json};
 use windlass_protocol::{json, percent};
 
@@ -26,7 +27,7 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
             Ok(gate::json(&json!({"metadata": {}, "items": items})))
         }
         ("POST", []) => create(gate, "repository", "repo", &gate.body(body).await?).await,
-        ("GET", [url]) => find(gate, "repository", url).await.map(|found| gate::json(&found.shown)),
+        ("GET", [url]) => find(gate, "repository", url, None).await.map(|found| gate::json(&found.shown)),
         ("PUT", [url]) => update(gate, "repository", url, &gate.body(body).await?).await,
         ("DELETE", [url]) => delete(gate, "repository", url).await,
         ("POST", [url, "validate"]) => validate(gate, url, body).await,
@@ -58,16 +59,44 @@ pub(super) async fn all(gate: &Gate<'_>, kind: &'static str) -> Result<Vec<Value
     Ok(secrets::list(gate, kind).await?.into_iter().map(|stored| stored.shown).collect())
 }
 
-async fn find(gate: &Gate<'_>, kind: &'static str, url: &str) -> Result<Stored, ArgoError> {
-    let project = gate.query("appProject");
-    let wanted = same_url(url);
-    let found = secrets::list(gate, kind).await?.into_iter().find(|stored| {
-        same_url(&stored.url) == wanted && (project.is_empty() || json::text(&stored.shown, &["project"]) == project)
-    });
-    found.ok_or_else(|| {
+/// Returns the entry for a URL and a project. The query parameter `appProject` takes precedence over the project of the body.
+async fn find(gate: &Gate<'_>, kind: &'static str, url: &str, project: Option<&str>) -> Result<Stored, ArgoError> {
+    let project = Some(gate.query("appProject")).filter(|project| !project.is_empty()).or(project);
+    select(gate, kind, url, project).await?.ok_or_else(|| {
         let what = if kind == "repository" { "repo" } else { "repository credentials" };
         ArgoError::new(Code::NotFound, format!("{what} '{url}' not found"))
     })
+}
+
+/// Selects among the entries for a URL. Without a project, the entry that belongs to no project is preferred. A write fails if the
+/// choice is ambiguous.
+async fn select(
+    gate: &Gate<'_>,
+    kind: &'static str,
+    url: &str,
+    project: Option<&str>,
+) -> Result<Option<Stored>, ArgoError> {
+    let is_of = |stored: &Stored, project: &str| json::text(&stored.shown, &["project"]) == project;
+    let mut found = secrets::list(gate, kind).await?;
+    found.retain(|stored| {
+        same_url(&stored.url) == same_url(url) && project.is_none_or(|project| is_of(stored, project))
+    });
+    if found.iter().any(|stored| is_of(stored, "")) {
+        found.retain(|stored| is_of(stored, ""));
+    }
+    let first = found.first().map(|first| json::text(&first.shown, &["project"])).unwrap_or_default();
+    let is_one_project = found.iter().all(|stored| is_of(stored, first));
+    if is_one_project && found.iter().any(|stored| stored.url == url) {
+        found.retain(|stored| stored.url == url);
+    }
+    if found.len() > 1 && gate.method != Method::GET {
+        let names: Vec<&str> = found.iter().map(|stored| stored.name.as_str()).collect();
+        return Err(ArgoError::invalid(format!(
+            "several Secrets match the URL ({}): select one with appProject, or change that Secret directly",
+            names.join(", ")
+        )));
+    }
+    Ok(found.into_iter().next())
 }
 
 async fn create(gate: &Gate<'_>, kind: &'static str, field: &str, wanted: &Value) -> Answered {
@@ -76,9 +105,7 @@ async fn create(gate: &Gate<'_>, kind: &'static str, field: &str, wanted: &Value
         return Err(ArgoError::invalid(format!("{field}: required")));
     }
     let project = json::text(wanted, &["project"]);
-    let same =
-        |stored: &Stored| same_url(&stored.url) == same_url(url) && json::text(&stored.shown, &["project"]) == project;
-    if let Some(known) = secrets::list(gate, kind).await?.into_iter().find(same) {
+    if let Some(known) = select(gate, kind, url, Some(project)).await? {
         if gate.flag("upsert") != Some(true) {
             let what = if kind == "repository" { "repository" } else { "repository credentials" };
             let message = format!("existing {what} spec is different, use upsert flag to force update");
@@ -95,12 +122,12 @@ async fn create(gate: &Gate<'_>, kind: &'static str, field: &str, wanted: &Value
 }
 
 async fn update(gate: &Gate<'_>, kind: &'static str, url: &str, wanted: &Value) -> Answered {
-    let known = find(gate, kind, url).await?;
+    let known = find(gate, kind, url, wanted.get("project").and_then(Value::as_str)).await?;
     secrets::update(gate, kind, &known, wanted).await.map(|shown| gate::json(&shown))
 }
 
 async fn delete(gate: &Gate<'_>, kind: &'static str, url: &str) -> Answered {
-    let known = find(gate, kind, url).await?;
+    let known = find(gate, kind, url, None).await?;
     secrets::delete(gate, &known).await?;
     Ok(gate::json(&json!({})))
 }

@@ -170,7 +170,7 @@ impl Planner {
                 // Thousands of them must not hold a thread of the runtime.
                 tokio::task::consume_budget().await;
                 let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
-                if rules::is_skipped(record) {
+                if rules::is_skipped(record) || applications.stays_paused(state, name, record) {
                     // Planned anew once it is not left alone any more.
                     self.seen.remove(name);
                     if let Some(change) = planner::left_alone(name, record) {

@@ -151,6 +151,7 @@ impl Planner {
             _ if rules::is_skipped(&record) => {
                 Err(format!("the Application is left alone: it has the annotation {SKIP_RECONCILE_ANNOTATION}"))
             }
+            _ if let Some(message) = pause_message(&self.replica.state(), &application) => Err(message),
             _ if let Some(message) = closed(&self.replica.state(), &application, &record) => Err(message),
             Ok(mut asked) => {
                 asked.retry = asked.retry.or_else(|| own_retry(&record));
@@ -323,6 +324,7 @@ impl Planner {
     ) -> Answer {
         let state = self.replica.state();
         if !rules::is_skipped(record)
+            && pause_message(&state, &application).is_none()
             && let Prepared::Render(render) = repositories.applications(&state).prepare(&application, record)
         {
             let named = Named::followed(&render, repositories);
@@ -371,6 +373,11 @@ fn part_of_newest(
         ));
     }
     Ok(standing.assignment.and_then(|assignment| assignment.target.clone()))
+}
+
+/// Returns the reason why an Application is not synced if its cluster is paused.
+fn pause_message(state: &State, application: &NamespacedName) -> Option<String> {
+    rules::pause::PausedCluster::of_application(state, application).map(|cluster| cluster.message())
 }
 
 /// Why nobody may sync an Application now, if its project's windows say so.

@@ -8,6 +8,7 @@ use windlass_hub_core::{
     gating::Rolling,
     generate::ClusterView,
     planner::{self, Applications},
+    rules::pause,
 };
 use windlass_protocol::{
     ids::{Digest, StateRevision},
@@ -24,7 +25,7 @@ pub(super) struct Known {
     views: Option<Arc<Vec<ClusterView>>>,
     /// Raised when a generator could see a difference.
     views_version: u64,
-    /// Raised when a destination could lead elsewhere.
+    /// Raised when a destination could lead elsewhere, or a cluster is paused or resumed.
     destinations_version: u64,
     applications: Option<(Digest, Arc<Applications>)>,
 }
@@ -34,6 +35,7 @@ struct Cluster {
     revision: StateRevision,
     uid: String,
     view: ClusterView,
+    is_paused: bool,
 }
 
 impl Known {
@@ -69,9 +71,10 @@ impl Known {
         let view = ClusterView::of_cluster(&record.value());
         let same = known.filter(|known| known.uid == record.uid);
         let place = |view: &ClusterView| (view.name.clone(), view.server.clone(), view.project.clone());
-        let (views, destinations) =
-            (same.is_none_or(|known| known.view != view), same.is_none_or(|known| place(&known.view) != place(&view)));
-        let cluster = Cluster { revision: record.revision, uid: record.uid.clone(), view };
+        let is_paused = pause::is_paused(record);
+        let views = same.is_none_or(|known| known.view != view);
+        let destinations = same.is_none_or(|known| place(&known.view) != place(&view) || known.is_paused != is_paused);
+        let cluster = Cluster { revision: record.revision, uid: record.uid.clone(), view, is_paused };
         self.clusters.insert(name.to_owned(), cluster);
         self.count(views, destinations);
     }

@@ -10,6 +10,7 @@ use anyhow::Result;
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
+use windlass_hub_core::status::RECONCILE_SKIPPED;
 use windlass_protocol::{
     application::is_skipped,
     json,
@@ -150,6 +151,12 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
         Some(app) if states.look() && is_skipped(app) => {
             let why = "so nobody compares it with Git, and its health is that of before";
             Err(Failure::new(format!("it is left alone ({SKIP_RECONCILE_ANNOTATION}), {why}")))
+        }
+        Some(app)
+            if states.look()
+                && let Some(paused) = problems(app, &[RECONCILE_SKIPPED]).next() =>
+        {
+            Err(Failure::new(json::text(paused, &["message"])))
         }
         Some(app) if states.sync && is_comparing(app) => Ok(false),
         Some(app) => match (hopeless(app), sync_failed(app)) {

@@ -202,3 +202,35 @@ fn newcomers_are_named_until_their_agent_has_them() {
     hub.delete("broken");
     assert_eq!((newcomers(&hub), told(&hub)), (Vec::new(), BTreeSet::from([CLUSTER.to_owned()])));
 }
+
+#[test]
+fn a_paused_cluster_skips_every_application_until_it_is_resumed() {
+    let mut hub = Hub::new();
+    for name in ["running", "deleted", "gone"] {
+        hub.application(name, name, if name == "gone" { &[] } else { &[RESOURCES_FINALIZER] });
+        hub.target(name, name, "v1", true).unwrap();
+    }
+    hub.delete("deleted");
+    hub.delete("gone");
+    let set = |hub: &mut Hub, value: &str| {
+        let key = ObjectKey::new(Kind::Cluster, "", "east");
+        let mut body = hub.state.object(&key).unwrap().value();
+        body["metadata"]["annotations"] = json!({SKIP_RECONCILE_ANNOTATION: value});
+        let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    };
+    let skipped = |hub: &Hub| {
+        ["running", "deleted", "gone"]
+            .map(|name| rules(hub).of(&NamespacedName::new("argocd", name), name).skip_reconcile)
+    };
+    let running = NamespacedName::new("argocd", "running");
+    for (value, is_paused, is_toggled) in
+        [("false", false, false), ("true", true, true), ("1", true, false), ("", false, true)]
+    {
+        set(&mut hub, value);
+        assert_eq!(told(&hub).contains(CLUSTER), is_toggled, "{value}");
+        assert_eq!(skipped(&hub), [is_paused; 3], "{value}");
+        let paused = crate::rules::pause::PausedCluster::of_application(&hub.state, &running);
+        assert_eq!(paused.map(|cluster| cluster.name), is_paused.then_some("east"));
+    }
+}

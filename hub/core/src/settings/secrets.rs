@@ -1,0 +1,112 @@
+//! The fields of repository and cluster Secrets that Windlass implements. Warnings name fields and never quote their values.
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::Value;
+use windlass_protocol::{json, manifest, resource::SECRET_TYPE_LABEL};
+
+use super::{GO_BOOLEANS, SettingWarning, alternatives, closest, entries, is_templated, shorten};
+
+/// A field, and the values that have an effect. An empty list allows any value.
+type Field = (&'static str, &'static [&'static str]);
+
+/// The fields that `hub/src/repositories.rs` reads.
+pub(super) const REPOSITORY_FIELDS: &[Field] = &[
+    ("bearerToken", &[]),
+    ("enableLfs", GO_BOOLEANS),
+    ("enableOCI", GO_BOOLEANS),
+    ("githubAppEnterpriseBaseUrl", &[]),
+    ("githubAppID", &[]),
+    ("githubAppInstallationID", &[]),
+    ("githubAppPrivateKey", &[]),
+    ("insecure", GO_BOOLEANS),
+    ("insecureIgnoreHostKey", GO_BOOLEANS),
+    ("insecureOCIForceHttp", GO_BOOLEANS),
+    ("name", &[]),
+    ("noProxy", &[]),
+    ("passCredentials", GO_BOOLEANS),
+    ("password", &[]),
+    ("project", &[]),
+    ("proxy", &[]),
+    ("sshPrivateKey", &[]),
+    ("tlsClientCertData", &[]),
+    ("tlsClientCertKey", &[]),
+    ("type", &["git", "helm", "oci"]),
+    ("url", &[]),
+    ("username", &[]),
+];
+/// The fields that `ClusterSecret::read` reads.
+const CLUSTER_FIELDS: &[Field] = &[("name", &[]), ("project", &[]), ("server", &[])];
+/// Unsupported fields of cluster Secrets, and what applies instead. This list only adds advice to a warning.
+const CLUSTER_ADVICE: [(&str, &str); 3] = [
+    ("clusterResources", "limit cluster-scoped kinds in the AppProject or in the agent's RBAC"),
+    ("config", "the agent connects to its cluster with its own credentials"),
+    ("namespaces", "all namespaces are deployed to unless the AppProject or the agent's RBAC limits them"),
+];
+
+/// Returns the field that holds the URL of a repository or cluster Secret, or `None` for any other Secret.
+pub(super) fn address_field(secret: &Value) -> Option<&'static str> {
+    match manifest::label(secret, SECRET_TYPE_LABEL)? {
+        "repository" | "repo-creds" => Some("url"),
+        "cluster" => Some("server"),
+        _ => None,
+    }
+}
+
+/// Returns a warning if a repository or cluster Secret has no URL, since the hub then skips it.
+pub(super) fn missing_address(secret: &Value) -> Option<String> {
+    let field = address_field(secret)?;
+    let is_missing = ["stringData", "data"].iter().all(|section| json::text(secret, &[section, field]).is_empty());
+    is_missing.then(|| format!("the Secret has no effect: the field {field} is missing"))
+}
+
+/// Returns the warnings about the fields of a repository or cluster Secret.
+pub(super) fn check(secret: &Value) -> Vec<SettingWarning> {
+    let (noun, fields, advice) = match manifest::label(secret, SECRET_TYPE_LABEL) {
+        Some("repository" | "repo-creds") => ("repository", REPOSITORY_FIELDS, &[][..]),
+        Some("cluster") => ("cluster", CLUSTER_FIELDS, &CLUSTER_ADVICE[..]),
+        _ => return Vec::new(),
+    };
+    let plain = entries(secret, &["stringData"])
+        .map(|(name, value)| ("stringData", name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+    let encoded = entries(secret, &["data"]).filter(|(name, _)| json::at(secret, &["stringData", name]).is_none());
+    let mut warnings = Vec::new();
+    for (section, name, value) in plain.chain(encoded.map(|(name, value)| ("data", name, decode(value)))) {
+        let (subject, value) = (format!("field {} of a {noun} Secret", shorten(name)), value.trim());
+        let warning = |problem: String| SettingWarning::unsupported(&[section, name], format!("{subject} {problem}"));
+        match fields.iter().find(|(known, _)| known == name) {
+            Some((_, values)) if values.is_empty() || value.is_empty() || values.contains(&value) => {}
+            Some(_) if is_templated(value) => {}
+            Some((_, values)) => {
+                warnings.push(warning(format!("has no effect: the value must be {}", alternatives(values))));
+            }
+            None if name == "config" && serde_json::from_str(value).is_ok_and(|config| is_unset(&config)) => {}
+            // Argo CD's clients write every flag. Only `clusterResources` restricts something when it is false.
+            None if value.is_empty() || value == "false" && name != "clusterResources" => {}
+            None => {
+                let advice = advice.iter().find(|(field, _)| field == name).map(|(_, advice)| format!(": {advice}"));
+                let problem = format!("is not supported and has no effect{}", advice.unwrap_or_default());
+                warnings.push(warning(problem).suggesting(closest(name, fields.iter().map(|(known, _)| *known))));
+            }
+        }
+    }
+    warnings
+}
+
+/// Decodes a value of `data`. A value that is not base64 is returned as it is.
+fn decode(value: &Value) -> String {
+    let text = value.as_str().unwrap_or_default();
+    STANDARD.decode(text).map_or_else(|_| text.to_owned(), |bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns whether a JSON value contains only Go's zero values, which Argo CD's clients write for fields that are not set.
+#[must_use]
+pub fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(flag) => !flag,
+        Value::Number(number) => number.as_u64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.values().all(is_unset),
+    }
+}

@@ -1,0 +1,22 @@
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: argocd-cm}
+data:
+  url: https://hub.example.com
+  resource.exclusion: "[]"
+  exec.enabled: "true"
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: argocd-cmd-params-cm}
+data:
+  server.insecure: "true"
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: east
+  labels: {argocd.argoproj.io/secret-type: cluster}
+stringData:
+  server: https://east.example.com
+  namespaces: shop

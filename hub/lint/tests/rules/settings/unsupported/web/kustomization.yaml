@@ -1,0 +1,3 @@
+resources: [prices.yaml]
+commonAnnotations:
+  argocd.argoproj.io/sync-wave: last

@@ -1,0 +1,6 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: prices
+  annotations:
+    argocd.argoproj.io/sync-option: Prune=false

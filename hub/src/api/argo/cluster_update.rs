@@ -1,0 +1,111 @@
+//! `PUT /api/v1/clusters/ID`: changes the fields that `updatedFields` names, or all that the body contains.
+
+use serde_json::{Map, Value, json};
+use windlass_hub_core::{
+    ObjectKey,
+    planner::cluster_secrets,
+    settings::{closest, is_unset, shorten},
+};
+use windlass_protocol::{
+    json,
+    resource::{CLUSTER_ALIAS_ANNOTATION, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+};
+
+use super::{
+    error::ArgoError,
+    gate::{Gate, object},
+};
+
+/// The values of `updatedFields` in Argo CD.
+const FIELDS: [&str; 8] =
+    ["annotations", "clusterResources", "config", "labels", "name", "namespaces", "project", "shard"];
+/// The maps of a cluster, each with the key that the hub maintains in it.
+const MAPS: [(&str, &str); 2] = [("labels", SECRET_TYPE_LABEL), ("annotations", CLUSTER_ALIAS_ANNOTATION)];
+
+/// Updates a cluster, given in Argo CD's shape, and returns the new Cluster object.
+pub(super) async fn update(gate: &Gate<'_>, current: &Value, body: &Value) -> Result<Value, ArgoError> {
+    let changes = select_changes(&gate.all("updatedFields"), body)?;
+    refuse_unsupported(current, &changes)?;
+    for field in ["clusterResources", "config", "shard"] {
+        if changes.get(field).is_some_and(|value| !is_unset(value)) {
+            gate.warn(format!("the field {field} of a cluster is not supported and has no effect"));
+        }
+    }
+    let name = json::text(current, &["name"]);
+    update_secret(gate, current, &changes).await?;
+    let path = object(Kind::Cluster, "", name);
+    let changed = gate.change(&path, |cluster| {
+        for (field, own_key) in MAPS {
+            let Some(mut map) = changes.get(field).and_then(Value::as_object).cloned() else { continue };
+            if let Some(own) = json::at(cluster, &["metadata", field, own_key]) {
+                map.entry(own_key).or_insert_with(|| own.clone());
+            }
+            json::set(cluster, &["metadata", field], Value::Object(map));
+        }
+        if let Some(project) = changes.get("project") {
+            json::set(cluster, &["spec", "project"], project.clone());
+        }
+        Ok(())
+    });
+    changed.await
+}
+
+/// Returns the fields to change with their new values. A field that is named but absent from the body is cleared, as in Argo CD.
+fn select_changes(updated_fields: &[&str], body: &Value) -> Result<Map<String, Value>, ArgoError> {
+    let given = |field: &str| body.get(field).filter(|value| !value.is_null()).cloned();
+    let mut changes = Map::new();
+    if updated_fields.is_empty() {
+        changes.extend(FIELDS.iter().chain(&["server"]).filter_map(|field| Some(((*field).to_owned(), given(field)?))));
+    }
+    for field in updated_fields.iter().flat_map(|fields| fields.split(',')).map(str::trim) {
+        if !FIELDS.contains(&field) {
+            let hint = closest(field, FIELDS).map(|similar| format!("; did you mean `{similar}`?")).unwrap_or_default();
+            return Err(ArgoError::invalid(format!(
+                "updatedFields: a cluster has no field `{}`{hint}",
+                shorten(field)
+            )));
+        }
+        let empty = || if MAPS.iter().any(|(map, _)| *map == field) { json!({}) } else { json!("") };
+        changes.insert(field.to_owned(), given(field).unwrap_or_else(empty));
+    }
+    let is_string_map = |value: &Value| value.as_object().is_some_and(|map| map.values().all(Value::is_string));
+    match MAPS.iter().find(|(field, _)| changes.get(*field).is_some_and(|value| !is_string_map(value))) {
+        Some((field, _)) => Err(ArgoError::invalid(format!("the body field `{field}` must be a map of strings"))),
+        None => Ok(changes),
+    }
+}
+
+/// Refuses the changes that the caller would rely on and that Windlass cannot make.
+fn refuse_unsupported(current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
+    let text = |field: &str| changes.get(field).and_then(Value::as_str).unwrap_or_default().trim_end_matches('/');
+    let own = |path: &[&str]| json::text(current, path).trim_end_matches('/');
+    let problem = if changes.get("namespaces").is_some_and(|namespaces| !is_unset(namespaces)) {
+        "the field namespaces is not supported. Limit namespaces in the AppProject or in the agent's RBAC"
+    } else if !["", own(&["name"]), own(&["annotations", CLUSTER_ALIAS_ANNOTATION])].contains(&text("name")) {
+        "a cluster cannot be renamed, because its agent's certificate contains the name. Add it again under the new name"
+    } else if !["", own(&["server"])].contains(&text("server")) {
+        "the field server differs from the cluster's URL. Change URLs with `windlass cluster set --server-url`"
+    } else {
+        return Ok(());
+    };
+    Err(ArgoError::invalid(format!("cannot update cluster {}: {problem}", own(&["name"]))))
+}
+
+/// Applies the changes to the cluster's Secret, if it has one. The Cluster follows that Secret and would otherwise lose them again.
+async fn update_secret(gate: &Gate<'_>, current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
+    let state = gate.api.context.replica.state();
+    let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", json::text(current, &["name"])));
+    let Some(secret) = cluster.and_then(|cluster| cluster_secrets::secret_of(&state, cluster)) else { return Ok(()) };
+    let mut patch = json!({});
+    for (field, own_key) in MAPS {
+        let Some(wanted) = changes.get(field).and_then(Value::as_object) else { continue };
+        let old_keys = current.get(field).and_then(Value::as_object).into_iter().flat_map(Map::keys);
+        for key in old_keys.chain(wanted.keys()).filter(|key| *key != own_key) {
+            json::set(&mut patch, &["metadata", field, key], wanted.get(key).cloned().unwrap_or_default());
+        }
+    }
+    if let Some(project) = changes.get("project").filter(|project| current.get("project") != Some(*project)) {
+        json::set(&mut patch, &["stringData", "project"], project.clone());
+    }
+    gate.merge(&object(Kind::Secret, CONTROL_NAMESPACE, &secret.name.name), &patch).await.map(drop)
+}

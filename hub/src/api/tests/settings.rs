@@ -1,0 +1,182 @@
+//! A write changes only the object that it names, and reports every setting and parameter that has no effect.
+
+use http::header;
+use serde_json::{Value, json};
+use windlass_protocol::percent;
+
+use super::fixture::{APPLICATIONS, Answer, CLUSTERS, Hub, application};
+
+const CONTROL: &str = "/api/v1/namespaces/argocd";
+
+async fn rest(hub: &Hub, request: &str, body: Value) -> Answer {
+    let (method, path) = request.split_once(' ').unwrap();
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    hub.ask(method, &format!("/api/v1/{path}"), "application/json", body).await
+}
+
+fn warnings(answer: &Answer) -> Vec<&str> {
+    answer.headers.get_all(header::WARNING).iter().map(|warning| warning.to_str().unwrap()).collect()
+}
+
+#[track_caller]
+fn assert_warns(answer: &Answer, fragment: &str) {
+    let warnings = warnings(answer);
+    assert!(answer.code < 300, "{}", answer.body);
+    assert_eq!(warnings.iter().filter(|warning| warning.contains(fragment)).count(), 1, "{warnings:?}");
+}
+
+fn cluster(name: &str, labels: &Value) -> Value {
+    json!({"metadata": {"name": name, "labels": labels}, "spec": {"project": "default"}})
+}
+
+#[tokio::test]
+async fn write_credentials_never_touch_read_credentials() {
+    let hub = Hub::start().await;
+    let url = "https://git.example/shop";
+    for (root, field) in [("repocreds", "url"), ("repositories", "repo")] {
+        let credentials = |user: &str| json!({field: url, "username": user, "password": "p"});
+        assert_eq!(rest(&hub, &format!("POST {root}"), credentials("reader")).await.code, 200);
+        let one = format!("write-{root}/{}", percent::encode(url));
+        for request in [
+            format!("POST write-{root}?upsert=true"),
+            format!("PUT {one}"),
+            format!("DELETE {one}"),
+            format!("GET write-{root}"),
+        ] {
+            assert_eq!(rest(&hub, &request, credentials("writer")).await.code, 501, "{request}");
+        }
+        assert_eq!(rest(&hub, &format!("GET {root}"), Value::Null).await.body["items"][0]["username"], "reader");
+    }
+}
+
+#[tokio::test]
+async fn a_repository_is_selected_by_url_and_project() {
+    let hub = Hub::start().await;
+    let url = "https://git.example/shop";
+    let one = format!("repositories/{}", percent::encode(url));
+    let entry = |project: &str, user: &str| json!({"repo": url, "project": project, "username": user});
+    for project in ["", "a", "b"] {
+        assert_eq!(rest(&hub, "POST repositories", entry(project, "old")).await.code, 200);
+    }
+    for project in ["", "a", "b"] {
+        assert_eq!(rest(&hub, &format!("PUT {one}"), entry(project, &format!("new-{project}"))).await.code, 200);
+    }
+    assert_eq!(rest(&hub, &format!("PUT {one}"), entry("c", "other")).await.code, 404);
+    assert_eq!(rest(&hub, &format!("DELETE {one}"), Value::Null).await.code, 200);
+    assert_eq!(rest(&hub, &format!("DELETE {one}"), Value::Null).await.code, 400, "two projects have it");
+    let left = rest(&hub, "GET repositories", Value::Null).await.body;
+    let mut left: Vec<_> =
+        left["items"].as_array().unwrap().iter().map(|it| format!("{} {}", it["project"], it["username"])).collect();
+    left.sort();
+    assert_eq!(left, [r#""a" "new-a""#, r#""b" "new-b""#]);
+}
+
+#[tokio::test]
+async fn a_cluster_update_changes_only_the_named_fields() {
+    let hub = Hub::start().await;
+    hub.make(CLUSTERS, &cluster("east", &json!({"ring": "1"}))).await;
+    let put =
+        async |query: &str, body: Value| rest(&hub, &format!("PUT clusters/east?id.type=name{query}"), body).await;
+    let state = |answer: Answer| json!([answer.body["labels"], answer.body["annotations"], answer.body["project"]]);
+    let body = json!({"labels": {}, "annotations": {"a": "b"}, "project": "", "name": "west"});
+    assert_eq!(state(put("&updatedFields=annotations", body).await), json!([{"ring": "1"}, {"a": "b"}, "default"]));
+    for (query, body) in [
+        ("&updatedFields=label", json!({"labels": {}})),
+        ("&updateFields=annotations", json!({"labels": {}})),
+        ("&updatedFields=labels&updatedFields=namespaces", json!({"namespaces": ["shop"]})),
+        ("", json!({"labels": {}, "name": "west"})),
+        ("&name=west", json!({"labels": {}})),
+    ] {
+        assert_eq!(put(query, body).await.code, 400, "{query}");
+    }
+    let unchanged = put("", rest(&hub, "GET clusters/east?id.type=name", Value::Null).await.body).await;
+    assert_eq!((warnings(&unchanged).len(), &unchanged.body["labels"]), (0, &json!({"ring": "1"})));
+    assert_warns(&put("", json!({"shard": 2})).await, "shard");
+    let cleared = put("&updatedFields=labels&updatedFields=project", json!({})).await;
+    assert_eq!(state(cleared), json!([{}, {"a": "b"}, ""]));
+}
+
+#[tokio::test]
+async fn a_cluster_and_its_secret_stay_linked() {
+    let hub = Hub::start().await;
+    let labels = json!({"argocd.argoproj.io/secret-type": "cluster", "ring": "1"});
+    let uid = hub.make(CLUSTERS, &cluster("east", &labels)).await["metadata"]["uid"].clone();
+    let mut secret =
+        json!({"metadata": {"name": "s", "labels": labels}, "stringData": {"name": "east", "server": "https://east"}});
+    let (manifest, path) = (secret.to_string(), format!("{CONTROL}/secrets/s"));
+    secret["metadata"]["annotations"] = json!({"windlass.io/cluster": uid});
+    hub.make(&format!("{CONTROL}/secrets"), &secret).await;
+    let replaced = hub.ask("PUT", &path, "application/json", manifest).await;
+    assert_eq!(replaced.body["metadata"]["annotations"]["windlass.io/cluster"], uid);
+
+    let updated = rest(&hub, "PUT clusters/east?id.type=name", json!({"labels": {"zone": "a"}})).await;
+    assert_eq!(warnings(&updated), [""; 0]);
+    let expected = json!({"argocd.argoproj.io/secret-type": "cluster", "zone": "a"});
+    assert_eq!((&updated.body["labels"], &hub.get(&path).await.body["metadata"]["labels"]), (&expected, &expected));
+    let direct = hub.merge(&format!("{CLUSTERS}/east"), &json!({"metadata": {"labels": {"zone": "b"}}})).await;
+    assert_warns(&direct, "come from the Secret argocd/s");
+}
+
+#[tokio::test]
+async fn a_write_to_an_application_of_another_project_is_refused() {
+    let hub = Hub::start().await;
+    let created = hub.make(APPLICATIONS, &application("web")).await;
+    let resource = "kind=Service&resourceName=web&project=other";
+    for (request, body) in [
+        ("POST applications/web/sync".to_owned(), json!({"project": "other"})),
+        ("POST applications/web/rollback".to_owned(), json!({"project": "other", "id": 0})),
+        ("PATCH applications/web".to_owned(), json!({"project": "other", "patchType": "merge", "patch": "{}"})),
+        ("PUT applications/web?project=other&validate=false".to_owned(), application("web")),
+        ("POST applications?project=other&validate=false&upsert=true".to_owned(), application("web")),
+        (format!("DELETE applications/web/resource?{resource}"), Value::Null),
+        (format!("POST applications/web/resource?{resource}"), json!("{}")),
+        (format!("POST applications/web/resource/actions?{resource}"), json!("restart")),
+        ("POST applications/web/resource/actions/v2".to_owned(), json!({"project": "other", "action": "restart"})),
+    ] {
+        assert_eq!(rest(&hub, &request, body).await.code, 403, "{request}");
+    }
+    for (request, code) in [
+        ("PUT applications/web?appNamespace=default&validate=false", 404),
+        ("DELETE applications/web?propagationPolicy=orphan", 400),
+        ("DELETE applications/web?dryRun=true", 400),
+    ] {
+        let body = if request.starts_with("PUT") { application("web") } else { Value::Null };
+        assert_eq!(rest(&hub, request, body).await.code, code, "{request}");
+    }
+    let dry = hub.delete(&format!("{APPLICATIONS}/web/managedresources?{resource}&dryRun=All"), &Value::Null).await;
+    assert!(dry.code == 400 && dry.failure().contains("dryRun"), "{}", dry.body);
+    assert_eq!(hub.get(&format!("{APPLICATIONS}/web")).await.body["metadata"], created["metadata"]);
+    assert_eq!(rest(&hub, "POST applications/web/sync", json!({"project": "default"})).await.code, 200);
+}
+
+#[tokio::test]
+async fn settings_without_effect_are_reported_on_write_and_afterwards() {
+    let hub = Hub::start().await;
+    let mut web = application("web");
+    web["spec"]["syncPolicy"] = json!({"syncOptions": ["CreateNamspace=true"]});
+    let created = rest(&hub, "POST applications?validate=false&colour=red", web).await;
+    assert_warns(&created, "did you mean `CreateNamespace=true`?");
+    assert_warns(&created, "query parameter `colour`");
+    let listed = hub.get(APPLICATIONS).await.body;
+    assert_eq!(listed["items"][0]["status"]["conditions"][0]["type"], "UnsupportedWarning");
+    let sync = rest(&hub, "POST applications/web/sync", json!({"syncOptions": ["Prune=no"]})).await;
+    assert_warns(&sync, "Prune=no");
+
+    let keys: serde_json::Map<_, _> = (0..30).map(|index| (format!("ui.key{index}"), json!("hunter2"))).collect();
+    let settings = json!({"metadata": {"name": "argocd-cm"}, "data": keys});
+    assert_warns(
+        &hub.post(&format!("{CONTROL}/configmaps?fieldValidation=Ignore"), &settings).await,
+        "11 more warnings",
+    );
+    let repository =
+        json!({"repo": "https://git.example/shop", "gcpServiceAccountKey": "hunter2", "forceHttpBasicAuth": false});
+    let registered = rest(&hub, "POST repositories", repository).await;
+    assert_warns(&registered, "not supported");
+
+    let stored = rest(&hub, "GET settings/warnings", Value::Null).await.body;
+    assert_eq!(stored["items"].as_array().unwrap().len(), 31, "{stored}");
+    assert!(stored.to_string().contains("gcpServiceAccountKey") && !stored.to_string().contains("hunter2"));
+    let request = http::Request::get("/api/v1/settings/warnings").header(header::AUTHORIZATION, "Bearer guest-token");
+    let guest = super::fixture::read(hub.send(request.body(axum::body::Body::empty()).unwrap()).await).await;
+    assert_eq!(guest.body["items"], json!([]));
+}

@@ -1,0 +1,92 @@
+//! `argocd.argoproj.io/skip-reconcile` on a Cluster: nothing is deployed there until the annotation is removed.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey,
+    command::{Part, Write},
+};
+use windlass_protocol::resource::{Kind, SKIP_RECONCILE_ANNOTATION};
+use windlass_tests::{GitRepo, GitServer, WAIT_DEADLINE, Workdir, scenario, wait_until};
+
+use crate::embedded::{Agent, Fleet};
+
+/// Commits a ConfigMap. Its misspelled annotation must produce a warning and nothing else.
+fn commit(repository: &GitRepo, content: &str) -> Result<String> {
+    let metadata = json!({"name": "web", "annotations": {"argocd.argoproj.io/syncwave": "1"}});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"content": content}});
+    repository.write("web.yaml", &map.to_string())?;
+    repository.commit_and_push(content)
+}
+
+/// Returns an Application that deploys to the namespace of its own name.
+fn application(name: &str, cluster: &str, repository: &GitRepo) -> Value {
+    json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name},
+        "spec": {
+            "project": "default", "source": {"repoURL": repository.url(), "path": ".", "targetRevision": "main"},
+            "destination": {"name": cluster, "namespace": name},
+            "syncPolicy": {"automated": {"selfHeal": true}, "syncOptions": ["CreateNamespace=true"]},
+        },
+    })
+}
+
+async fn set_paused(fleet: &Fleet, is_paused: bool) -> Result<()> {
+    let key = ObjectKey::new(Kind::Cluster, "", "east");
+    let mut cluster = fleet.node.replica.state().object(&key).context("the Cluster")?.value();
+    cluster["metadata"]["annotations"] = json!({SKIP_RECONCILE_ANNOTATION: is_paused.to_string()});
+    fleet.write(Write::Replace { key, part: Part::Main, body: cluster.to_string(), sealed: None }).await
+}
+
+fn content(agent: &Agent, namespace: &str) -> Value {
+    agent.config_map(namespace, "web").map(|map| map["data"]["content"].clone()).unwrap_or_default()
+}
+
+async fn deployed(agent: &Agent, namespace: &str, expected: &str) -> Result<()> {
+    let check = async || Ok((content(agent, namespace) == expected).then_some(()));
+    wait_until(WAIT_DEADLINE, format!("{expected} in {namespace}"), check).await
+}
+
+async fn status_contains(fleet: &Fleet, name: &str, fragment: &str) -> Result<Value> {
+    let check = |application: &Value| {
+        ensure!(application["status"].to_string().contains(fragment), "no {fragment}");
+        Ok(())
+    };
+    fleet.until(name, check).await
+}
+
+#[test]
+fn a_paused_cluster_is_not_deployed_to_until_it_is_resumed() -> Result<()> {
+    scenario(async {
+        let fleet = Fleet::start(Duration::from_millis(200)).await?;
+        let repositories = Workdir::new("repositories")?;
+        let git = GitServer::start(repositories.path()).await?;
+        let repository = git.create("web")?;
+        let first = commit(&repository, "one")?;
+        let east = fleet.join(1, "east", "https://east.example.com").await?;
+        let west = fleet.join(2, "west", "https://west.example.com").await?;
+        fleet.create(Kind::Application, &application("old", "east", &repository)).await?;
+        fleet.create(Kind::Application, &application("twin", "west", &repository)).await?;
+        status_contains(&fleet, "old", "\"Succeeded\"").await?;
+        status_contains(&fleet, "old", "did you mean `argocd.argoproj.io/sync-wave`?").await?;
+
+        set_paused(&fleet, true).await?;
+        fleet.create(Kind::Application, &application("new", "east", &repository)).await?;
+        status_contains(&fleet, "new", &first).await?;
+        // The twin on the other cluster shows that the commit has been planned and delivered.
+        commit(&repository, "two")?;
+        deployed(&west, "twin", "two").await?;
+        fleet.change("old", |application| application["operation"] = json!({"sync": {}})).await?;
+        let old = status_contains(&fleet, "old", "cluster east is paused").await?;
+        ensure!(old["status"]["sync"]["revision"] == first.as_str(), "{}", old["status"]);
+        ensure!(content(&east, "old") == "one" && content(&east, "new").is_null(), "deployed to a paused cluster");
+
+        set_paused(&fleet, false).await?;
+        deployed(&east, "old", "two").await?;
+        deployed(&east, "new", "two").await?;
+        fleet.stop().await;
+        Ok(())
+    })
+}
