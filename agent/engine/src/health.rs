@@ -141,9 +141,13 @@ fn is_observed(object: &Value) -> bool {
     is_newest(object, seen).unwrap_or_else(|| number(object, &["metadata", "generation"]) == 0)
 }
 
-/// Whether an `observedGeneration`, of a status or of a condition, is that of the newest spec; `None` where none is given. Some
-/// controllers write it as text.
+/// Whether an `observedGeneration`, of a status or of a condition, is that of the newest spec; `None` where none is given.
 fn is_newest(object: &Value, observed: Option<&Value>) -> Option<bool> {
-    let seen = observed.and_then(|seen| seen.as_i64().or_else(|| seen.as_str()?.parse().ok()))?;
+    let seen = observed.and_then(generation_number)?;
     Some(number(object, &["metadata", "generation"]) <= seen)
+}
+
+/// Returns a generation as a number. Some controllers write it as a string.
+fn generation_number(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }

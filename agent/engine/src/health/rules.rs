@@ -2,25 +2,42 @@
 //!
 //! ```text
 //! cert-manager.io Certificate          the kinds, with * in groups and names; several such lines may share a block
-//!   current conditions only            optional: conditions of an older generation are not seen
-//!   Issuing=True -> Progressing        from the top, the first line whose tests all hold
+//!   Issuing=True -> Progressing        from the top, the first line whose tests all pass
 //!   Ready=False|Unknown -> Degraded    without a message of its own it takes the controller's
 //!   .status.size>{.spec.size} -> Progressing Shrinking to {.spec.size}
+//!   each condition                     the indented lines are tried on one condition after the other
+//!     Failed=True @.severity=Error -> Degraded
+//!   each .status.pools[]               the same for list elements; a condition is looked up in the element
+//!     Ready=False -> Degraded
 //! ```
 //!
-//! | test | holds when |
+//! Use `each` when several tests must pass for the same element, or when the first matching element decides.
+//!
+//! | test | passes when |
 //! |---|---|
 //! | `Ready`, `Ready=True`, `Ready!=True`, `Ready(Reason)=False` | a condition has this type, status and reason |
-//! | `.status.pools[]:Ready=False` | a condition in one of these places |
-//! | `.spec.paused`, `.status.phase=Up\|Running`, `.a!=b`, `.a<{.b}` | a field is there, or compares; `[]` is any element, `#` counts them |
+//! | `.status.pools[]:Ready=False` | one of these places has such a condition |
 //! | `.status.pools[]:!Ready` | one of these places has no such condition |
-//! | `stale`, `unseen` | `status.observedGeneration` is behind; or is missing |
-//! | `!TEST` | it does not hold |
+//! | `.status.pools`, `.status.pools?` | a field is not empty; a field is set, even if it is empty |
+//! | `.status.phase=Up\|Running`, `.a!=b`, `.a<{.b}` | a field compares; a missing field equals zero and the empty string |
+//! | `.a=={.b}` | two fields are equal; a missing field does not equal zero |
+//! | `.status.ready=n/n` | a field is a complete ratio, such as `3/3` |
+//! | `#.status.pools[]>1`, `@.name=a` | the number of elements compares; a field of the current element of `each` compares |
+//! | `stale` | `status.observedGeneration` is set and differs from the generation |
+//! | `unseen` | `status.observedGeneration` is missing or differs from the generation |
+//! | `outdated` | the `observedGeneration` of a condition differs from the generation |
+//! | `!TEST` | the test fails |
 //!
-//! An object for which no line holds is Progressing: its controller has not said anything yet.
+//! An object that matches no line is Progressing, because its controller has not reported yet.
+//!
+//! For every kind that Argo CD has a health check for, the rule must return the same state. `tests/engine/health/differential.rs`
+//! checks this and lists the deliberate differences.
 
+#[cfg(test)]
+mod cases;
 mod line;
 mod place;
+mod step;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -35,7 +52,7 @@ use windlass_protocol::{
     status::{Health, HealthStatus},
 };
 
-use self::line::{Line, Sight};
+use self::{line::Line, step::Step};
 
 /// Health by the table; `None` for kinds that are not in it.
 pub(super) fn assess(object: &Value) -> Option<Health> {
@@ -65,8 +82,7 @@ struct Table {
 /// The lines of one block.
 #[derive(Debug, Default)]
 struct Rule {
-    sight: Sight,
-    lines: Vec<Line>,
+    steps: Vec<Step>,
 }
 
 /// A line that cannot be read.
@@ -111,10 +127,13 @@ impl Table {
             return Ok(());
         }
         let rule = self.rules.last_mut().ok_or("the kinds are missing")?;
-        if line.trim() == "current conditions only" {
-            rule.sight = Sight::Current;
+        if line.starts_with(NESTED) {
+            let Some(Step::Each(_, lines)) = rule.steps.last_mut() else {
+                return Err("an indented line must follow `each`");
+            };
+            lines.push(Line::parse(line)?);
         } else {
-            rule.lines.push(Line::parse(line)?);
+            rule.steps.push(Step::parse(line)?);
         }
         Ok(())
     }
@@ -129,7 +148,7 @@ impl Table {
 
 impl Rule {
     fn assess(&self, object: &Value) -> Health {
-        let found = self.lines.iter().find_map(|line| line.assess(object, self.sight));
+        let found = self.steps.iter().find_map(|step| step.assess(object));
         let mut health = found.unwrap_or_else(|| Health::new(HealthStatus::Progressing, ""));
         if health.message.is_empty() && health.status == HealthStatus::Progressing {
             let status = object.get("status");
@@ -142,6 +161,8 @@ impl Rule {
     }
 }
 
+/// The indentation of the lines below `each`.
+const NESTED: &str = "    ";
 /// Where controllers write how far they are.
 const PHASES: [&str; 3] = ["phase", "state", "status"];
 /// The group of Pods and Services, which has no name.

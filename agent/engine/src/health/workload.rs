@@ -11,6 +11,7 @@ use super::{
     condition, condition_is, degraded, healthy, is_observed, list, number, optional_number, progressing, rules,
     suspended, unknown,
 };
+use crate::hook::{self, Role};
 
 pub(super) fn deployment(object: &Value) -> Health {
     if json::at(object, &["spec", "paused"]) == Some(&Value::Bool(true)) {
@@ -129,12 +130,13 @@ pub(super) fn replica_set(object: &Value) -> Health {
 
 pub(super) fn job(object: &Value) -> Health {
     let message = |kind: &str| condition(object, kind).map_or("", |it| text(it, &["message"])).to_owned();
-    if condition_is(object, "Failed", "True") {
+    // Argo CD ignores the status of this condition.
+    if condition(object, "Failed").is_some() {
         degraded(message("Failed"))
-    } else if condition_is(object, "Complete", "True") {
-        healthy(message("Complete"))
     } else if condition_is(object, "Suspended", "True") {
         suspended(message("Suspended"))
+    } else if condition_is(object, "Complete", "True") {
+        healthy(message("Complete"))
     } else {
         progressing("")
     }
@@ -147,6 +149,8 @@ pub(super) fn cron_job(object: &Value) -> Health {
     let is_active = list(object, "active").next().is_some();
     if json::at(object, &["spec", "suspend"]) == Some(&Value::Bool(true)) {
         healthy("CronJob is suspended")
+    } else if object.get("status").is_none_or(Value::is_null) {
+        progressing("Waiting for the status of the CronJob")
     } else if scheduled.is_empty() {
         healthy("CronJob has not run yet")
     } else if succeeded.is_empty() {
@@ -164,6 +168,7 @@ pub(super) fn cron_job(object: &Value) -> Health {
 /// `autoscaling/v1` has no place for conditions: the API server puts them into an annotation.
 pub(super) fn autoscaler(object: &Value) -> Health {
     let annotated = manifest::annotation(object, "autoscaling.alpha.kubernetes.io/conditions");
+    let annotated = annotated.filter(|_| manifest::group_version(object).1 == "v1");
     let Some(conditions) = annotated.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
         return rules::assess(object).unwrap_or_default();
     };
@@ -173,8 +178,10 @@ pub(super) fn autoscaler(object: &Value) -> Health {
 }
 
 pub(super) fn pod(object: &Value) -> Health {
-    let always = matches!(text(object, &["spec", "restartPolicy"]), "Always" | "")
-        || manifest::annotation(object, IGNORE_RESTART_POLICY_ANNOTATION) == Some("true");
+    // A hook has not finished while it runs, whatever its annotations are.
+    let is_long_running = manifest::annotation(object, IGNORE_RESTART_POLICY_ANNOTATION) == Some("true")
+        && matches!(hook::role(object), Role::Resource);
+    let always = is_long_running || matches!(text(object, &["spec", "restartPolicy"]), "Always" | "");
     let containers = || list(object, "containerStatuses");
     if always {
         let failing = containers().filter_map(|it| json::at(it, &["state", "waiting"])).filter(|waiting| {

@@ -146,6 +146,7 @@ fn control(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Arc<Value
         ("apps", "StatefulSet") => workloads::stateful_set(cluster, key, object),
         ("apps", "DaemonSet") => workloads::daemon_set(cluster, key, object),
         ("batch", "Job") => workloads::job(cluster, key, object),
+        ("batch", "CronJob") if object.get("status").is_none() => cluster.store.put_status(key, json!({})),
         ("", "Namespace") => cluster.store.put_status(key, json!({"phase": "Active"})),
         ("", "PersistentVolumeClaim") => provision(cluster, key, object, json!({"phase": "Bound"})),
         ("", "Service") if text(object, &["spec", "type"]) == "LoadBalancer" => {

@@ -1,22 +1,37 @@
 //! One fixture a case: `tests/data/health/<kind>-<case>.json` holds a live object and the verdict expected of it.
 
+mod argocd;
 mod corpus;
+mod deliberate;
+mod differential;
+mod mutation;
+mod scripts;
+#[path = "../../../../tests/harness/skip.rs"]
+mod skip;
 
-use std::fs;
+use std::{fs, path::PathBuf};
 
 use serde_json::Value;
 use windlass_engine::{NoExtension, health};
 use windlass_protocol::json;
 
-#[test]
-fn fixtures_have_the_expected_health() {
+/// Returns each fixture with its path.
+fn fixtures() -> Vec<(PathBuf, Value)> {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/health");
     let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     assert!(files.len() >= 40, "fixtures are missing");
-    for file in files {
+    let read = |file: PathBuf| {
         let text = fs::read_to_string(&file).unwrap();
-        let case: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        let case = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        (file, case)
+    };
+    files.into_iter().map(read).collect()
+}
+
+#[test]
+fn fixtures_have_the_expected_health() {
+    for (file, case) in fixtures() {
         let live = case.get("live").expect("the case has a live object");
         let found = health::assess(live, &NoExtension).map(|(health, _)| (health.status.to_string(), health.message));
         let expected = case.get("health").filter(|it| !it.is_null()).map(|expected| {

@@ -10,7 +10,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    super::is_newest,
+    super::generation_number,
     place::{Amount, Found, Place},
     template::Template,
 };
@@ -31,10 +31,12 @@ struct Test {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Subject {
-    /// The controller says that it has not seen the newest spec yet.
+    /// The status describes another generation.
     Stale,
-    /// It does not say that it has.
+    /// The status does not confirm the current generation.
     Unseen,
+    /// A condition describes another generation.
+    Outdated,
     Condition(Condition),
     Field(Place, Claim),
 }
@@ -55,7 +57,13 @@ struct Condition {
 enum Claim {
     /// There is something: no empty text, list or map.
     Exists,
+    /// The field is present and not null. Argo CD's checks distinguish an empty value from a missing one.
+    IsSet,
+    /// A string such as `3/3`.
+    IsCompleteRatio,
     Among(Words),
+    /// Equality under which a missing field is not zero.
+    Same(Template),
     Compares(&'static [Ordering], Template),
 }
 
@@ -66,13 +74,14 @@ struct Words {
     words: Vec<&'static str>,
 }
 
-/// Which conditions are seen.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Sight {
-    #[default]
-    All,
-    /// Only those that speak of the newest generation.
-    Current,
+/// The values that the tests of a line read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scope<'a> {
+    pub(super) object: &'a Value,
+    /// The current element of `each`, or else the object.
+    pub(super) element: &'a Value,
+    /// The conditions that a test without a place searches.
+    pub(super) conditions: &'a [Value],
 }
 
 impl Line {
@@ -92,11 +101,12 @@ impl Line {
     }
 
     /// The state, if all tests hold.
-    pub(super) fn assess(&self, object: &Value, sight: Sight) -> Option<Health> {
+    pub(super) fn assess(&self, scope: Scope<'_>) -> Option<Health> {
+        let object = scope.object;
         // What the message speaks of: the conditions and list elements that were found.
         let mut elements: Vec<&Value> = Vec::new();
         for test in &self.tests {
-            let found = test.subject.find(object, sight);
+            let found = test.subject.find(scope);
             if found.is_empty() != test.is_negated {
                 return None;
             }
@@ -113,6 +123,11 @@ impl Line {
 
     /// The controller's own words: of what was found, else of the status, else the field that decided.
     fn words(&self, object: &Value, elements: &[&Value]) -> String {
+        let is_about_generation =
+            |test: &Test| matches!(test.subject, Subject::Stale | Subject::Unseen | Subject::Outdated);
+        if self.tests.iter().any(|test| !test.is_negated && is_about_generation(test)) {
+            return "The newest change is not observed yet".to_owned();
+        }
         let mut all: Vec<String> = Vec::new();
         for words in elements.iter().map(|element| said(element).unwrap_or_else(|| named(element))) {
             if !words.is_empty() && !all.contains(&words) {
@@ -122,19 +137,22 @@ impl Line {
         if !all.is_empty() {
             return all.join("; ");
         }
-        if self.tests.iter().any(|test| matches!(test.subject, Subject::Stale | Subject::Unseen)) {
-            return "The newest change is not observed yet".to_owned();
-        }
         let fields = self.tests.iter().filter(|test| !test.is_negated);
+        // A test of the kind only selects the line, so it explains nothing.
         let field = fields
             .filter_map(|test| if let Subject::Field(place, _) = &test.subject { Some(place) } else { None })
-            .next();
+            .find(|place| place.name() != "kind");
         let Some(field) = field else { return String::new() };
         object.get("status").and_then(said).unwrap_or_else(|| {
             let value = field.amount(object, object).to_string();
             if value.is_empty() { String::new() } else { format!("{}: {value}", field.name()) }
         })
     }
+}
+
+/// Returns the `conditions` of a status or of a list element.
+pub(super) fn conditions_of(holder: &Value) -> &[Value] {
+    holder.get("conditions").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
 /// What a condition, a status or an element of a list says for people.
@@ -162,38 +180,44 @@ impl Subject {
         match token {
             "stale" => return Ok(Self::Stale),
             "unseen" => return Ok(Self::Unseen),
+            "outdated" => return Ok(Self::Outdated),
             _ => {}
         }
         let end = operator_at(token);
         let (subject, claim) = token.split_at(end);
-        if !subject.starts_with(['.', '#']) {
+        if !subject.starts_with(['.', '#', '@']) {
             return Condition::parse(None, subject, claim).map(Self::Condition);
         }
         if let Some((holder, types)) = subject.split_once(':') {
             let holder = Place::parse(holder).ok_or(PLACE)?;
             return Condition::parse(Some(holder), types, claim).map(Self::Condition);
         }
+        if let (Some(subject), "") = (subject.strip_suffix('?'), claim) {
+            return Ok(Self::Field(Place::parse(subject).ok_or(PLACE)?, Claim::IsSet));
+        }
         Ok(Self::Field(Place::parse(subject).ok_or(PLACE)?, Claim::parse(claim)?))
     }
 
     /// The elements for which it holds; the object itself for what is in no list.
-    fn find<'a>(&self, object: &'a Value, sight: Sight) -> Vec<&'a Value> {
-        let is_newest = || is_newest(object, json::at(object, &["status", "observedGeneration"]));
-        match self {
-            Self::Stale if is_newest() == Some(false) => vec![object],
-            Self::Unseen if is_newest() != Some(true) => vec![object],
-            Self::Stale | Self::Unseen => Vec::new(),
-            Self::Condition(condition) => condition.find(object, sight),
+    fn find<'a>(&self, scope: Scope<'a>) -> Vec<&'a Value> {
+        let Scope { object, element, conditions } = scope;
+        let generation = || json::at(object, &["metadata", "generation"]).and_then(generation_number);
+        let observed = |holder: &Value| holder.get("observedGeneration").and_then(generation_number);
+        let differs = |holder: &Value| observed(holder).zip(generation()).is_some_and(|(seen, newest)| seen != newest);
+        let passes = match self {
+            Self::Stale => object.get("status").is_some_and(differs),
+            Self::Unseen => object.get("status").and_then(observed) != generation(),
+            Self::Outdated => conditions.iter().any(differs),
+            Self::Condition(condition) => return condition.find(scope),
             Self::Field(place, claim) if place.is_count() => {
-                if claim.holds_for(&place.amount(object, object), object, object) { vec![object] } else { Vec::new() }
+                claim.holds_for(&place.amount(object, element), object, element)
             }
-            Self::Field(place, claim) => place
-                .find(object, object)
-                .iter()
-                .filter(|found| claim.holds(found, object))
-                .map(|found| found.element)
-                .collect(),
-        }
+            Self::Field(place, claim) => {
+                let found = place.find(object, element).into_iter().filter(|found| claim.holds(found, object));
+                return found.map(|found| found.element).collect();
+            }
+        };
+        if passes { vec![object] } else { Vec::new() }
     }
 }
 
@@ -216,20 +240,19 @@ impl Condition {
         Ok(Self { holder, is_missing, types, reasons, statuses })
     }
 
-    fn find<'a>(&self, object: &'a Value, sight: Sight) -> Vec<&'a Value> {
-        let holders: Vec<&Value> = match &self.holder {
-            None => object.get("status").into_iter().collect(),
-            Some(place) => place.find(object, object).iter().filter_map(|found| found.value).collect(),
-        };
-        let conditions = |holder: &'a Value| {
-            let all = holder.get("conditions").and_then(Value::as_array).into_iter().flatten();
-            all.filter(|it| sight == Sight::All || is_newest(object, it.get("observedGeneration")) != Some(false))
-                .filter(|it| self.fits(it))
+    fn find<'a>(&self, scope: Scope<'a>) -> Vec<&'a Value> {
+        let holders: Vec<(&Value, &[Value])> = match &self.holder {
+            None => vec![(scope.element, scope.conditions)],
+            Some(place) => {
+                let holders = place.find(scope.object, scope.element).into_iter().filter_map(|found| found.value);
+                holders.map(|holder| (holder, conditions_of(holder))).collect()
+            }
         };
         if self.is_missing {
-            return holders.into_iter().filter(|holder| conditions(holder).next().is_none()).collect();
+            let lacking = holders.into_iter().filter(|(_, conditions)| !conditions.iter().any(|it| self.fits(it)));
+            return lacking.map(|(holder, _)| holder).collect();
         }
-        holders.into_iter().flat_map(conditions).collect()
+        holders.into_iter().flat_map(|(_, conditions)| conditions).filter(|it| self.fits(it)).collect()
     }
 
     fn fits(&self, condition: &Value) -> bool {
@@ -247,6 +270,8 @@ impl Claim {
         }
         let operand = operand.trim_matches('"');
         Ok(match operator {
+            "==" => Self::Same(Template::parse(operand).ok_or(BRACES)?),
+            "=" if operand == "n/n" => Self::IsCompleteRatio,
             "=" | "!=" if !operand.contains('{') => {
                 Self::Among(Words { is_excluding: operator == "!=", ..Words::parse(operand) })
             }
@@ -256,7 +281,7 @@ impl Claim {
                     "!=" => &[Ordering::Less, Ordering::Greater],
                     "<" => &[Ordering::Less],
                     ">" => &[Ordering::Greater],
-                    _ => return Err("an operator is one of = != < >"),
+                    _ => return Err("an operator is one of = == != < >"),
                 };
                 Self::Compares(accepted, Template::parse(operand).ok_or(BRACES)?)
             }
@@ -266,7 +291,8 @@ impl Claim {
     fn holds(&self, found: &Found<'_>, object: &Value) -> bool {
         match self {
             Self::Exists => found.value.is_some_and(|value| !is_empty(value)),
-            Self::Among(_) | Self::Compares(..) => {
+            Self::IsSet => found.value.is_some(),
+            Self::IsCompleteRatio | Self::Among(_) | Self::Same(_) | Self::Compares(..) => {
                 self.holds_for(&found.value.map_or(Amount::Nothing, Amount::of), object, found.element)
             }
         }
@@ -274,7 +300,12 @@ impl Claim {
 
     fn holds_for(&self, amount: &Amount<'_>, object: &Value, element: &Value) -> bool {
         match self {
-            Self::Exists => *amount != Amount::Nothing,
+            Self::Exists | Self::IsSet => *amount != Amount::Nothing,
+            Self::IsCompleteRatio => {
+                let ratio = amount.to_string();
+                ratio.split_once('/').is_some_and(|(part, whole)| part == whole && whole.parse::<u64>().is_ok())
+            }
+            Self::Same(template) => *amount == template.amount(object, element),
             Self::Among(words) => words.contain(&amount.to_string()),
             Self::Compares(accepted, template) => {
                 match amount.compare(&template.amount(object, element)) {

@@ -4,20 +4,33 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
-/// Where to look. `[]` goes through all elements of a list or map, `[-1]` takes the last one, `[name]` a key with dots.
+/// A path into an object.
+///
+/// `[]` selects all elements of a list or map, `[=text]` those that equal a string, `[0]` the first, `[-1]` the last, and `[name]` a
+/// key with dots. `.a|.b` falls back to `.b` if `.a` is empty. `.a+.b` selects both, so their amount is the sum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// Begins at the list element that a test looks at (`{name}`), not at the object (`{.metadata.name}`).
+    /// Begins at the list element that a test looks at (`{name}`, `@.name`), not at the object (`{.metadata.name}`).
     is_relative: bool,
     /// `#`: the number of values counts, not what they are.
     is_count: bool,
     segments: Vec<Segment>,
+    next: Option<(Join, Box<Self>)>,
+}
+
+/// The operator between two places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Join {
+    Fallback,
+    Sum,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Segment {
     Key(&'static str),
     All,
+    Equal(&'static str),
+    First,
     Last,
 }
 
@@ -40,7 +53,15 @@ pub(super) enum Amount<'a> {
 impl Place {
     /// `None` when a bracket is not closed or a name is empty.
     pub(super) fn parse(text: &'static str) -> Option<Self> {
+        let (text, next) = match text.split_at(text.find(['|', '+']).unwrap_or(text.len())) {
+            (text, "") => (text, None),
+            (text, rest) => {
+                let join = if rest.starts_with('|') { Join::Fallback } else { Join::Sum };
+                (text, Some((join, Box::new(Self::parse(rest.get(1..)?)?))))
+            }
+        };
         let (is_count, text) = text.strip_prefix('#').map_or((false, text), |rest| (true, rest));
+        let text = text.strip_prefix("@.").unwrap_or(text);
         let (is_relative, mut rest) = text.strip_prefix('.').map_or((true, text), |rest| (false, rest));
         let mut segments = Vec::new();
         while !rest.is_empty() {
@@ -49,7 +70,8 @@ impl Place {
                 segments.push(match name {
                     "" => Segment::All,
                     "-1" => Segment::Last,
-                    name => Segment::Key(name),
+                    "0" => Segment::First,
+                    name => name.strip_prefix('=').map_or(Segment::Key(name), Segment::Equal),
                 });
                 rest = behind.strip_prefix('.').unwrap_or(behind);
             } else {
@@ -62,7 +84,7 @@ impl Place {
                 rest = behind.strip_prefix('.').unwrap_or(behind);
             }
         }
-        (!segments.is_empty()).then_some(Self { is_relative, is_count, segments })
+        (!segments.is_empty()).then_some(Self { is_relative, is_count, segments, next })
     }
 
     pub(super) const fn is_relative(&self) -> bool {
@@ -85,6 +107,12 @@ impl Place {
         let mut found = Vec::new();
         let start = if self.is_relative { element } else { object };
         walk(&self.segments, start, start, &mut found);
+        let is_empty = |found: &Found<'_>| found.value.is_none_or(|value| value == "");
+        match &self.next {
+            Some((Join::Sum, next)) => found.extend(next.find(object, element)),
+            Some((Join::Fallback, next)) if found.iter().all(is_empty) => return next.find(object, element),
+            Some((Join::Fallback, _)) | None => {}
+        }
         found
     }
 
@@ -114,10 +142,19 @@ fn walk<'a>(segments: &[Segment], value: &'a Value, element: &'a Value, found: &
         },
         (Segment::All, Value::Array(list)) => list.iter().for_each(|inner| walk(rest, inner, inner, found)),
         (Segment::All, Value::Object(map)) => map.values().for_each(|inner| walk(rest, inner, inner, found)),
+        (Segment::Equal(text), _) => {
+            let mut all = Vec::new();
+            walk(&[Segment::All], value, element, &mut all);
+            let equal = all.iter().filter_map(|it| it.value).filter(|inner| inner.as_str() == Some(*text));
+            equal.for_each(|inner| walk(rest, inner, inner, found));
+        }
+        (Segment::First, Value::Array(list)) => {
+            list.first().into_iter().for_each(|inner| walk(rest, inner, inner, found))
+        }
         (Segment::Last, Value::Array(list)) => {
             list.last().into_iter().for_each(|inner| walk(rest, inner, inner, found))
         }
-        (Segment::All | Segment::Last, _) => {}
+        (Segment::All | Segment::First | Segment::Last, _) => {}
     }
 }
 

@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, iter, ptr};
 
 use serde_json::json;
-use windlass_protocol::yaml;
 
 use super::*;
 
@@ -13,35 +12,26 @@ fn every_line_of_the_files_is_read() {
     assert!(TABLE.0.rules.len() > 100);
 }
 
-/// A kind, and below it one object a line: the state that it has to have, then its fields. `Ready=False Expired` stands for a
-/// condition of that type, status and reason.
-const CASES: [&str; 4] = [
-    include_str!("cases/delivery.txt"),
-    include_str!("cases/cloud.txt"),
-    include_str!("cases/data.txt"),
-    include_str!("cases/platform.txt"),
-];
+#[test]
+fn every_example_has_its_expected_state() {
+    let mut wrong = Vec::new();
+    for (object, expected) in cases::all() {
+        let found = crate::health::assess(&object, &crate::NoExtension).map(|(health, _)| health);
+        if found.as_ref().map(|health| health.status.as_str()) != Some(expected) {
+            wrong.push(format!("{object}: {found:?}, expected {expected}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
 
 #[test]
 fn every_rule_tells_two_states_apart() {
     let table = &TABLE.0;
     let mut tried = vec![BTreeSet::new(); table.rules.len()];
-    for file in CASES {
-        let mut rule = 0;
-        for line in file.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let text = line.trim_start();
-            let (first, rest) = text.split_once(' ').unwrap_or((text, ""));
-            if !line.starts_with(' ') {
-                let found = table.find(if first == CORE { "" } else { first }, rest);
-                let found = found.and_then(|found| table.rules.iter().position(|other| ptr::eq(other, found)));
-                rule = found.unwrap_or_else(|| panic!("no rule for {line}"));
-                continue;
-            }
-            let mut object = yaml::value(&format!("{{{rest}}}")).unwrap_or_else(|error| panic!("{line}: {error}"));
-            write_out_conditions(&mut object);
-            let health = table.rules[rule].assess(&object);
-            assert_eq!(health.status.as_str(), first, "{line}: {}", health.message);
-            tried[rule].insert(health.status);
+    for (object, expected) in cases::all() {
+        let found = table.find(manifest::group_version(&object).0, manifest::kind(&object));
+        if let Some(rule) = found.and_then(|found| table.rules.iter().position(|other| ptr::eq(other, found))) {
+            tried[rule].insert(expected);
         }
     }
     let lines = FILES.iter().flat_map(|file| file.lines()).filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -50,29 +40,7 @@ fn every_rule_tells_two_states_apart() {
         lines.windows(2).filter(|pair| pair[0].starts_with(' ') && !pair[1].starts_with(' ')).map(|pair| pair[1]);
     for ((name, rule), states) in names.zip(&table.rules).zip(tried) {
         // A rule of one line may have one answer to everything.
-        assert!(states.len() >= rule.lines.len().min(2), "{name}: two states are to be tried, not {states:?}");
-    }
-}
-
-fn write_out_conditions(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            for (name, field) in fields {
-                if let (true, Some(conditions)) = (name == "conditions", field.as_array_mut()) {
-                    for condition in conditions {
-                        let Some((kind, said)) = condition.as_str().and_then(|text| text.split_once('=')) else {
-                            continue;
-                        };
-                        let (status, reason) = said.split_once(' ').unwrap_or((said, ""));
-                        *condition = json!({"type": kind, "status": status, "reason": reason});
-                    }
-                } else {
-                    write_out_conditions(field);
-                }
-            }
-        }
-        Value::Array(items) => items.iter_mut().for_each(write_out_conditions),
-        _ => {}
+        assert!(states.len() >= rule.steps.len().min(2), "{name}: two states are to be tried, not {states:?}");
     }
 }
 
@@ -170,8 +138,48 @@ fn what_speaks_of_an_older_generation_is_told_apart() {
         "ready",
     );
     check("  unseen -> Progressing\n  Ready=True -> Healthy", &object(Value::Null), HealthStatus::Progressing, behind);
-    let lines = "  current conditions only\n  Ready=True -> Healthy\n  -> Unknown old";
-    check(lines, &object(json!(3)), HealthStatus::Unknown, "old");
+    check("  stale -> Progressing\n  -> Healthy", &object(json!(4)), HealthStatus::Progressing, behind);
+    check("  Ready outdated -> Progressing\n  -> Healthy", &object(json!(3)), HealthStatus::Progressing, behind);
+}
+
+#[test]
+fn each_lets_the_first_matching_condition_decide() {
+    let kiln =
+        |kinds: [&str; 2]| json!({"status": {"conditions": kinds.map(|kind| json!({"type": kind, "status": "True"}))}});
+    let lines = "  each condition\n    Leaking=True -> Degraded\n    Ready=True -> Healthy\n  -> Unknown";
+    check(lines, &kiln(["Ready", "Leaking"]), HealthStatus::Healthy, "Ready: True");
+    check(lines, &kiln(["Leaking", "Ready"]), HealthStatus::Degraded, "Leaking: True");
+    check(lines, &kiln(["Lit", "Warm"]), HealthStatus::Unknown, "");
+}
+
+#[test]
+fn each_applies_all_tests_to_the_same_element() {
+    let object = json!({"status": {"shelves": [
+        {"name": "top", "full": true, "conditions": [{"type": "Level", "status": "True"}]},
+        {"name": "low", "full": false, "conditions": [{"type": "Level", "status": "False"}]}]}});
+    let lines = "  each .status.shelves[]\n    @.full=true Level=False -> Degraded\n  -> Healthy";
+    check(lines, &object, HealthStatus::Healthy, "");
+    let lines = "  each .status.shelves[]\n    @.full=false Level=False -> Suspended {name} is tilted";
+    check(lines, &object, HealthStatus::Suspended, "low is tilted");
+}
+
+#[test]
+fn a_missing_field_differs_from_an_empty_one() {
+    let object = json!({"spec": {"pots": 0}, "status": {"cones": [], "note": null}});
+    let lines = "  .status.cones -> Degraded\n  .status.note? -> Degraded\n  .status.cones? -> Healthy";
+    check(lines, &object, HealthStatus::Healthy, "");
+    let lines = "  .status.fired=={.spec.pots} -> Degraded\n  .status.fired={.spec.pots} -> Healthy";
+    check(lines, &object, HealthStatus::Healthy, "");
+}
+
+#[test]
+fn places_fall_back_add_up_and_filter() {
+    let object = json!({"status": {"old": "", "new": "b", "hot": 2, "cold": 3, "done": "2/2", "left": "1/2",
+        "pots": {"a": "Fired", "b": "Wet", "c": "Fired"}, "queue": ["first", "last"]}});
+    let lines =
+        "  -> Healthy {.status.old|.status.new} {.status.hot+.status.cold} {#.status.pots[=Fired]} {.status.queue[0]}";
+    check(lines, &object, HealthStatus::Healthy, "b 5 2 first");
+    check("  .status.left=n/n -> Degraded\n  .status.done=n/n -> Healthy", &object, HealthStatus::Healthy, "done: 2/2");
 }
 
 #[test]
@@ -189,7 +197,7 @@ fn an_exact_name_comes_before_a_pattern() {
 
 #[test]
 fn mistakes_are_named_and_left_out() {
-    let text = "  -> Healthy\nexample.com\nexample.com Kiln\n  Ready\n  Ready -> Fine\n  Ready(Hot=True -> Healthy\n  .a[ -> Healthy\n  .a={b -> Healthy\n  -> Healthy\nexample.com Kiln\n  -> Missing";
+    let text = "  -> Healthy\nexample.com\nexample.com Kiln\n  Ready\n  Ready -> Fine\n  Ready(Hot=True -> Healthy\n  .a[ -> Healthy\n  .a={b -> Healthy\n  -> Healthy\n    -> Unknown\n  each pot\nexample.com Kiln\n  -> Missing";
     let (table, mistakes) = Table::read(&[text]);
     let lines: Vec<&str> = mistakes.iter().map(|mistake| mistake.line.trim()).collect();
     let expected = [
@@ -200,6 +208,8 @@ fn mistakes_are_named_and_left_out() {
         "Ready(Hot=True -> Healthy",
         ".a[ -> Healthy",
         ".a={b -> Healthy",
+        "-> Unknown",
+        "each pot",
         "example.com Kiln",
     ];
     assert_eq!(lines, expected);

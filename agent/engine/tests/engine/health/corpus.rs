@@ -1,36 +1,46 @@
-//! Argo CD's own cases, read from `../shared/conformance/health` beside the checkout: what each kind's objects mean.
-
-#[path = "../../../../../tests/harness/skip.rs"]
-mod skip;
+//! Argo CD's own samples, read from `../shared/conformance/health` next to the checkout.
 
 use std::fs;
 
+use serde_json::Value;
 use windlass_engine::{NoExtension, health};
-use windlass_protocol::yaml;
+use windlass_protocol::{json, yaml};
 
-/// The share of cases that has to come out right.
-const SHARE_MIN: f64 = 0.97;
+use super::skip;
+
+/// An object and the state that Argo CD's tests expect for it.
+pub(super) struct Sample {
+    file: String,
+    pub(super) object: Value,
+    expected: String,
+}
+
+/// Returns the samples, or none if the directory is missing.
+pub(super) fn read() -> Vec<Sample> {
+    let Some(root) = skip::shared("conformance/health") else { return Vec::new() };
+    let index = fs::read_to_string(root.join("index.tsv")).unwrap();
+    let samples = index.lines().skip(1).map(|line| {
+        let mut columns = line.split('\t').map(str::to_owned);
+        let (file, expected) = (columns.next().unwrap(), columns.next().unwrap());
+        let text = fs::read(root.join(&file)).unwrap();
+        let mut object = yaml::values(&text, &yaml::Options::default()).unwrap().swap_remove(0).value;
+        // The expectations are those of the scripts alone. Argo CD itself reports Progressing for any object that is being deleted.
+        if expected != "Progressing" {
+            json::remove(&mut object, &["metadata", "deletionTimestamp"]);
+        }
+        Sample { file, object, expected }
+    });
+    samples.collect()
+}
 
 #[test]
-fn most_objects_have_the_state_that_argo_cd_gives_them() {
-    let Some(root) = skip::shared("conformance/health") else { return };
-    let index = fs::read_to_string(root.join("index.tsv")).unwrap();
-    let (mut right, mut all) = (0_u32, 0_u32);
-    for line in index.lines().skip(1) {
-        let mut columns = line.split('\t');
-        let (file, expected) = (columns.next().unwrap(), columns.next().unwrap());
-        let text = fs::read(root.join(file)).unwrap();
-        let documents = yaml::values(&text, &yaml::Options::default()).unwrap();
-        let object = &documents.first().unwrap().value;
-        let found = health::assess(object, &NoExtension).map(|(health, _)| health).unwrap_or_default();
-        all += 1;
-        if found.status.as_str() == expected {
-            right += 1;
-        } else {
-            println!("{file}: {found:?}, expected {expected} {}", columns.next().unwrap_or_default());
+fn every_sample_has_the_state_that_argo_cd_expects() {
+    let mut wrong = Vec::new();
+    for Sample { file, object, expected } in read() {
+        let found = health::assess(&object, &NoExtension).map(|(health, _)| health).unwrap_or_default();
+        if found.status.as_str() != expected {
+            wrong.push(format!("{file}: {found:?}, expected {expected}"));
         }
     }
-    let share = f64::from(right) / f64::from(all);
-    println!("{right} of {all} objects have the state that Argo CD gives them: {:.1} %", share * 100.0);
-    assert!(share >= SHARE_MIN);
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -1,0 +1,59 @@
+//! One step of a rule: a single line, or lines that are tried on each element of a list.
+
+use std::slice;
+
+use serde_json::Value;
+use windlass_protocol::status::Health;
+
+use super::{
+    line::{Line, Scope, conditions_of},
+    place::Place,
+};
+
+/// A step of a rule.
+#[derive(Debug)]
+pub(super) enum Step {
+    Line(Line),
+    /// The first element that matches one of the lines decides.
+    Each(Elements, Vec<Line>),
+}
+
+/// The list that `each` iterates over.
+#[derive(Debug)]
+pub(super) enum Elements {
+    /// `status.conditions`. Tests see only the current condition.
+    Conditions,
+    /// The values at a place. Tests see the `conditions` of the current element.
+    At(Place),
+}
+
+impl Step {
+    /// Parses `each condition`, `each PLACE` or a line.
+    pub(super) fn parse(line: &'static str) -> Result<Self, &'static str> {
+        let elements = match line.trim().strip_prefix("each ") {
+            None => return Line::parse(line).map(Self::Line),
+            Some("condition") => Elements::Conditions,
+            Some(place) => {
+                let place = Place::parse(place).filter(|place| !place.is_relative());
+                Elements::At(place.ok_or("`each` must be followed by `condition` or a place")?)
+            }
+        };
+        Ok(Self::Each(elements, Vec::new()))
+    }
+
+    /// Returns the health if this step decides it.
+    pub(super) fn assess(&self, object: &Value) -> Option<Health> {
+        let own = object.get("status").map(conditions_of).unwrap_or_default();
+        let first = |lines: &[Line], scope: Scope<'_>| lines.iter().find_map(|line| line.assess(scope));
+        match self {
+            Self::Line(line) => line.assess(Scope { object, element: object, conditions: own }),
+            Self::Each(Elements::Conditions, lines) => own
+                .iter()
+                .find_map(|element| first(lines, Scope { object, element, conditions: slice::from_ref(element) })),
+            Self::Each(Elements::At(place), lines) => {
+                let mut elements = place.find(object, object).into_iter().filter_map(|found| found.value);
+                elements.find_map(|element| first(lines, Scope { object, element, conditions: conditions_of(element) }))
+            }
+        }
+    }
+}
