@@ -34,6 +34,15 @@ pub const SKIP_RECONCILE_ANNOTATION: &str = "argocd.argoproj.io/skip-reconcile";
 /// Annotation of an Application, or of an object that it deployed: when a person agreed to the deletions that ask for it.
 pub const DELETION_APPROVED_ANNOTATION: &str = "argocd.argoproj.io/deletion-approved";
 
+/// Annotation of an Application, or of one of its resources, that permits SOPS ciphertext and argocd-vault-plugin placeholders.
+pub const ALLOW_UNRESOLVED_SECRETS_ANNOTATION: &str = "windlass.io/allow-unresolved-secrets";
+
+/// Returns whether an Application or a resource has [`ALLOW_UNRESOLVED_SECRETS_ANNOTATION`] set to `true`.
+#[must_use]
+pub fn allows_unresolved_secrets(object: &Value) -> bool {
+    crate::json::text(object, &["metadata", "annotations", ALLOW_UNRESOLVED_SECRETS_ANNOTATION]) == "true"
+}
+
 /// Name of the entry in `status.operationState.operation.info` that numbers operations a person asked for.
 pub const OPERATION_INFO: &str = "windlass.io/operation";
 

@@ -36,7 +36,16 @@ impl Fleet {
 
     /// As [`Self::start`], with options for the agents.
     pub(crate) async fn start_with<const N: usize>(names: [&str; N], options: AgentOptions) -> Result<Self> {
-        let (planes, hub) = tokio::join!(ControlPlane::start_all(names), Hub::start());
+        Self::start_around(Hub::start(), names, options).await
+    }
+
+    /// As [`Self::start_with`], with a hub that the caller starts.
+    pub(crate) async fn start_around<const N: usize>(
+        hub: impl Future<Output = Result<Hub>>,
+        names: [&str; N],
+        options: AgentOptions,
+    ) -> Result<Self> {
+        let (planes, hub) = tokio::join!(ControlPlane::start_all(names), Box::pin(hub));
         let (planes, hub) = (planes?, hub?);
         let repositories = Workdir::new("repositories")?;
         let access = Access::Basic { user: USER.to_owned(), password: PASSWORD.to_owned() };

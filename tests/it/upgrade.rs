@@ -1,5 +1,7 @@
 //! Upgrades from the newest release: its hubs are replaced one by one under load, and its agents work with the new hub.
 
+mod rendering;
+
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};

@@ -27,6 +27,7 @@ mod proofs;
 mod quarantine;
 mod receipts;
 mod releases;
+mod rerendering;
 mod returns;
 mod rollouts;
 mod sets;
@@ -236,6 +237,7 @@ impl Transaction {
             }
             Command::Proceed { plan, part } => self.proceed(plan, *part).map(done),
             Command::Tried { tried } => self.tried(tried).map(done),
+            Command::Rerendered { results } => self.record_rerendered(results).map(done),
             Command::Compared { compared } => self.note_compared(compared).map(done),
             Command::Join { joined } => self.join(joined).map(done),
             Command::Silence { changes } => self.silence(changes).map(done),
@@ -299,6 +301,7 @@ impl Transaction {
             | Command::Activate { .. }
             | Command::Proceed { .. }
             | Command::Tried { .. }
+            | Command::Rerendered { .. }
             | Command::Compared { .. }
             | Command::Join { .. }
             | Command::Silence { .. }
@@ -370,7 +373,9 @@ impl Transaction {
             let ours = crate::STATE_VERSION;
             return Err(Rejection::Precondition(format!("state version {version} is newer than this build's {ours}")));
         }
-        self.state.meta.version = self.state.meta.version.max(version);
+        let previous = self.state.meta.version;
+        self.state.meta.version = previous.max(version);
+        self.mark_targets_outdated(previous);
         Ok(())
     }
 }

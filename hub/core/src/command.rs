@@ -349,6 +349,11 @@ pub enum Command {
         /// At most [`ENVELOPE_OBJECTS_MAX`].
         compared: Vec<Compared>,
     },
+    /// The results of rendering Applications again after the state version has risen.
+    Rerendered {
+        /// At most [`ENVELOPE_OBJECTS_MAX`].
+        results: Vec<crate::state::Rerendered>,
+    },
 }
 
 impl Command {
@@ -398,6 +403,7 @@ impl Command {
             | Self::Compared { .. }
             | Self::Join { .. }
             | Self::Audit { .. } => 6,
+            Self::Rerendered { .. } => 7,
         }
     }
 }

@@ -77,6 +77,8 @@ pub enum Feature {
     MovedClusters,
     /// A Rollout says in a label which projects it is about.
     RolloutProjects,
+    /// Manifests that only an upgrade has changed are not released automatically.
+    HeldRenderings,
 }
 
 impl Feature {
@@ -122,6 +124,7 @@ impl Feature {
             | Self::MovesBetweenSets
             | Self::MovedClusters
             | Self::RolloutProjects => 6,
+            Self::HeldRenderings => 7,
         }
     }
 }

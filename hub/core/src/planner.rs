@@ -13,6 +13,7 @@ mod operations;
 pub mod owners;
 mod plans;
 mod repeats;
+mod rerendering;
 pub mod sets;
 mod silence;
 mod tried;
@@ -20,12 +21,14 @@ mod tried;
 pub(crate) use self::operations::syncs_itself;
 pub use self::{
     applications::{
-        Applications, Observed, Prepared, ToRender, build_options, left_alone, news, parameters, with_sources,
+        Applications, Observed, Prepared, ToRender, allows_unresolved_secrets, build_options, left_alone, news,
+        parameters, with_sources,
     },
     comparisons::{Comparison, comparisons},
     operations::{Asked, asked, asked_of, asks_refresh, asks_to_go_back, may_ask, operation, termination},
     plans::{PlanLimits, Plans, begin, groups, proceed},
     repeats::Repetition,
+    rerendering::OutdatedTarget,
     silence::Listener,
     tried::{Found, looked_at, tried},
 };

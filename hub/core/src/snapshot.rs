@@ -18,9 +18,9 @@ use crate::{
     command::Planned,
     state::{
         AssignmentRecord, CheckedRecord, ClusterRecord, GatesRecord, GroupKey, Hashes, HeldKeys, HubRecord,
-        HubTokenRecord, Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, ReplacedRecord,
-        RequestRecord, RolloutRecord, SetRecord, SilenceRecord, State, TokenRecord, TriedRecord, TrustRecord,
-        WithdrawnRecord,
+        HubTokenRecord, Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, RenderingRecord,
+        ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, SilenceRecord, State, TokenRecord, TriedRecord,
+        TrustRecord, WithdrawnRecord,
     },
 };
 
@@ -63,6 +63,7 @@ enum Record {
     HeldKeys(u64, HeldKeys),
     Checked((NamespacedName, NamespacedName), CheckedRecord),
     Audit(Link),
+    Rendering(NamespacedName, RenderingRecord),
 }
 
 /// A snapshot cannot be read.
@@ -172,6 +173,9 @@ fn put_standings<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E
     for (candidate, record) in &state.quarantined {
         put(&Record::Quarantined(candidate.clone(), (**record).clone()))?;
     }
+    for (name, record) in &state.renderings {
+        put(&Record::Rendering(name.clone(), (**record).clone()))?;
+    }
     for (node, ahead) in &state.clocks {
         put(&Record::Clock(*node, **ahead))?;
     }
@@ -263,6 +267,7 @@ impl Reader {
             Record::Plan(uid, record) => state.plans.insert_mut(uid, Arc::new(record)),
             Record::Staged(part, changes) => state.staged.insert_mut(part, Arc::new(changes)),
             Record::Tried(name, record) => state.tried.insert_mut(name, Arc::new(record)),
+            Record::Rendering(name, record) => state.renderings.insert_mut(name, Arc::new(record)),
             Record::Replaced(name, record) => state.replaced.insert_mut(name, Arc::new(record)),
             Record::Silent(uid, record) => state.silent.insert_mut(uid, Arc::new(record)),
             Record::Quarantined(candidate, record) => state.quarantined.insert_mut(candidate, Arc::new(record)),
@@ -333,6 +338,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Set(..)
         | Record::Plan(..)
         | Record::Tried(..)
+        | Record::Rendering(..)
         | Record::Replaced(..)
         | Record::Silent(..)
         | Record::Clock(..)

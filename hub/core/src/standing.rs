@@ -17,6 +17,15 @@ use crate::{
     status,
 };
 
+fn rendering_changed(application: &NamespacedName, revision: &str) -> Condition {
+    let message = format!(
+        "since the upgrade, Windlass renders commit {revision} differently, to match Argo CD. The new manifests are not deployed \
+         automatically: review them with `windlass app diff {application}`, then run `windlass app sync {application}` or commit a \
+         change to them"
+    );
+    Condition::new(conditions::RENDERING_CHANGED, message)
+}
+
 /// What the state holds of one Application.
 #[derive(Clone, Copy, Debug)]
 pub struct Standing<'a> {
@@ -38,6 +47,8 @@ pub struct Standing<'a> {
     waiting: Option<(&'a State, &'a NamespacedName)>,
     /// The state and the Application's name, for conditions that are looked up only when the status is read.
     stored: Option<(&'a State, &'a NamespacedName)>,
+    /// Whether the target is not released because only an upgrade changed it.
+    is_rerendered: bool,
 }
 
 impl State {
@@ -59,6 +70,7 @@ impl State {
                 .flatten()
                 .map(|(application, _)| (self, application)),
             stored: self.objects.get_key_value(&owner).map(|(key, _)| (self, &key.name)),
+            is_rerendered: self.has_held_target(application),
             assignment,
             quarantine: quarantine.filter(|record| record.uid == uid),
             may_retry: quarantine.is_some_and(|record| self.may_retry(application, record)),
@@ -171,9 +183,12 @@ impl<'a> Standing<'a> {
         if let (Some((state, application)), Some(target)) =
             (self.waiting, self.assignment.and_then(|record| record.target.as_ref()))
         {
-            let why = state.why_waiting(application);
-            let message = format!("commit {} {why}", target.revision);
-            conditions.push(Condition::new(conditions::ROLLOUT_PENDING, message));
+            conditions.push(if self.is_rerendered {
+                rendering_changed(application, &target.revision)
+            } else {
+                let message = format!("commit {} {}", target.revision, state.why_waiting(application));
+                Condition::new(conditions::ROLLOUT_PENDING, message)
+            });
         }
         if let Some((state, application)) = self.stored {
             conditions.extend(agent_upgrade::conditions(state, application, self.cluster));

@@ -16,6 +16,7 @@ mod known;
 mod owners;
 mod plans;
 mod quarantine;
+mod rerendering;
 mod sets;
 mod silence;
 mod sources;
@@ -50,6 +51,7 @@ pub use self::{
     owners::Owner,
     plans::{Members, PlanRecord},
     quarantine::QuarantineRecord,
+    rerendering::{RenderingRecord, Rerendered},
     sets::{SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
     silence::SilenceRecord,
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
@@ -345,6 +347,8 @@ pub struct State {
     pub(crate) silent: Map<String, SilenceRecord>,
     /// By owner, an Application or an ApplicationSet, and candidate.
     pub(crate) quarantined: Map<(ObjectKey, Digest), QuarantineRecord>,
+    /// By Application; only while its target is outdated or held.
+    pub(crate) renderings: Map<NamespacedName, RenderingRecord>,
     /// By Rollout; only those that follow a policy.
     pub(crate) gates: Map<NamespacedName, GatesRecord>,
     /// Applications whose target waits for a Rollout of this owner.

@@ -16,9 +16,11 @@ use windlass_protocol::{
     json,
     jsonnet::Evaluator,
     manifest::{self, ResourceKey, Scope},
+    message::tracking_name,
     resource::{
         AppProjectSpec, ApplicationSetSpec, ApplicationSource, ApplicationSpec, CONTROL_NAMESPACE, ClusterSpec,
-        Destination, GitItem, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, SETTINGS_CONFIG_MAP, parse,
+        Destination, GitItem, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, SETTINGS_CONFIG_MAP, allows_unresolved_secrets,
+        parse,
     },
 };
 use windlass_render::{
@@ -54,6 +56,7 @@ pub(crate) struct Application<'r> {
     pub(crate) name: NamespacedName,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) finalizers: bool,
+    pub(crate) allows_unresolved_secrets: bool,
     pub(crate) spec: ApplicationSpec,
     pub(crate) sources: Vec<Source>,
 }
@@ -189,6 +192,7 @@ impl<'r> Application<'r> {
             let source = ApplicationSource { path: path.clone(), ..source.clone() };
             let environment = BuildEnvironment {
                 app_name: self.name.name.clone(),
+                tracking_name: tracking_name(&self.name),
                 app_namespace: self.spec.destination.namespace.clone(),
                 project_name: self.spec.project_name().to_owned(),
                 kustomize_build_options: build_options.to_owned(),
@@ -196,6 +200,8 @@ impl<'r> Application<'r> {
                 chance: Chance::Fresh(Circumstances { now_millis: 0, seed: [0; 32] }),
                 references,
                 jsonnet,
+                is_listed_source: !self.spec.sources.is_empty(),
+                allows_unresolved_secrets: self.allows_unresolved_secrets,
                 ..BuildEnvironment::default()
             };
             let limits = windlass_render::Limits::default();
@@ -225,6 +231,7 @@ fn written(document: Document<'_>) -> Option<Application<'_>> {
         name: NamespacedName::new(namespace, document.name()),
         labels: labels.collect(),
         finalizers: finalizers.is_some_and(|list| !list.is_empty()),
+        allows_unresolved_secrets: allows_unresolved_secrets(document.value),
         spec,
         sources: Vec::new(),
     })
@@ -278,6 +285,9 @@ fn application(set: Document<'_>, made: Generated) -> Option<Application<'_>> {
         name: NamespacedName::new(made.namespace, made.name),
         labels: made.labels,
         finalizers: !made.finalizers.is_empty(),
+        allows_unresolved_secrets: allows_unresolved_secrets(
+            &serde_json::json!({"metadata": {"annotations": made.annotations}}),
+        ),
         spec: parse("spec", &made.spec).ok()?.value,
         sources: Vec::new(),
     })

@@ -72,7 +72,7 @@ pub(crate) fn check(
     notifications::check(repository, fleet, findings);
     monitoring::check(repository, findings);
     policy::check(repository, moment, findings);
-    secrets::check(repository, findings);
+    secrets::check(repository, fleet, findings);
 }
 
 /// A few names for a sentence: "a, b and 3 more".

@@ -22,9 +22,9 @@ pub(crate) fn flags(
     if is_helm_enabled {
         // Argo CD says behind all options what the source asks for, else what the cluster is.
         let (version, versions) = overrides.map(|overrides| (&overrides.kube_version, &overrides.api_versions)).unzip();
-        let version = version.filter(|version| !version.is_empty()).unwrap_or(&environment.kube_version);
+        let version = environment.chart_kube_version(version.map_or("", String::as_str));
         if !version.is_empty() {
-            helm.kube_version.clone_from(version);
+            helm.kube_version = version;
         }
         let versions = versions.filter(|versions| !versions.is_empty()).map(Vec::as_slice);
         helm.api_versions.extend_from_slice(versions.unwrap_or(&environment.api_versions));
@@ -116,7 +116,7 @@ mod tests {
             Some(KustomizeHelm { kube_version: version.to_owned(), api_versions, chance: Chance::None })
         };
         let options = "--enable-helm --helm-kube-version 1.20 --helm-api-versions=a/v1";
-        assert_eq!(read(options, "", "v1.34.2").0.helm, helm("v1.34.2", &["a/v1", "b/v1"]));
+        assert_eq!(read(options, "", "v1.34.2").0.helm, helm("1.34.2", &["a/v1", "b/v1"]));
         // Of a simulated cluster nothing is known.
         assert_eq!(read("", options, "").0.helm, helm("1.20", &["a/v1", "b/v1"]));
     }

@@ -1,8 +1,14 @@
 //! Which tool a source is for, and the files in the repository that override a source.
 
-use windlass_protocol::{resource::ApplicationSource, yaml};
+use serde_json::Value;
+use windlass_protocol::{
+    resource::{ApplicationSource, DirectorySource, KustomizeSource},
+    yaml,
+};
 
 use crate::{
+    corrections::Correction,
+    environment::BuildEnvironment,
     error::{Problem, ProblemKind},
     kustomize::file::FILE_NAMES,
     path,
@@ -60,15 +66,65 @@ pub(crate) fn source_type(
         }
         (None, _) => {}
     }
-    if reader.file(&path::join(root, "Chart.yaml")?)?.is_some() {
-        return Ok(SourceType::Helm);
-    }
-    for name in FILE_NAMES {
+    let mut markers: Vec<_> = FILE_NAMES.iter().map(|name| (*name, SourceType::Kustomize)).collect();
+    let chart_position = if reader.corrections.has(Correction::KustomizationBeforeChart) { markers.len() } else { 0 };
+    markers.insert(chart_position, ("Chart.yaml", SourceType::Helm));
+    for (name, source_type) in markers {
         if reader.file(&path::join(root, name)?)?.is_some() {
-            return Ok(SourceType::Kustomize);
+            return Ok(source_type);
         }
     }
     Ok(SourceType::Directory)
+}
+
+/// Returns the source without the tool blocks that Argo CD considers empty, such as the `directory: {recurse: false}` of its web form.
+///
+/// Argo CD 3.4 removes them from `spec.source` only. In `spec.sources` an empty block still selects the tool.
+pub(crate) fn normalized(source: &ApplicationSource, environment: &BuildEnvironment) -> ApplicationSource {
+    let mut source = source.clone();
+    if environment.corrections.has(Correction::EmptyToolBlocks) && !environment.is_listed_source {
+        source.directory.take_if(|directory| is_empty_directory(directory));
+        source.helm.take_if(|helm| is_empty_helm(&helm.0));
+        source.kustomize.take_if(|kustomize| is_empty_kustomize(kustomize));
+    }
+    source
+}
+
+fn is_empty_directory(directory: &DirectorySource) -> bool {
+    let DirectorySource { recurse, include, exclude, jsonnet, disable_extension_filter } = directory;
+    let is_empty_jsonnet = |value: &Value| value.as_object().is_some_and(|fields| fields.values().all(is_zero));
+    !recurse
+        && include.is_empty()
+        && exclude.is_empty()
+        && jsonnet.as_ref().is_none_or(|jsonnet| is_empty_jsonnet(&jsonnet.0))
+        && disable_extension_filter.as_ref().is_none_or(|disabled| is_zero(&disabled.0))
+}
+
+fn is_empty_helm(helm: &Value) -> bool {
+    helm.as_object().is_some_and(|fields| fields.values().all(is_zero))
+}
+
+/// Flags that only modify labels and annotations do not count.
+fn is_empty_kustomize(kustomize: &KustomizeSource) -> bool {
+    let without_modifiers = KustomizeSource {
+        label_without_selector: false,
+        label_include_templates: false,
+        common_annotations_envsubst: false,
+        force_common_labels: false,
+        force_common_annotations: false,
+        ..kustomize.clone()
+    };
+    without_modifiers == KustomizeSource::default()
+}
+
+/// Returns whether Go reads a field as its zero value. An empty object, such as `valuesObject: {}`, is not one.
+fn is_zero(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Bool(true) | Value::Number(_) | Value::Object(_) => false,
+    }
 }
 
 /// The source with `.argocd-source.yaml` and then `.argocd-source-<app>.yaml` of its directory merged over it. Where

@@ -9,6 +9,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    corrections::{Correction, Corrections},
     encoding::{self, Content},
     environment::BuildEnvironment,
     error::{Problem, ProblemKind, RenderError},
@@ -178,12 +179,25 @@ fn names_kind(content: &[u8]) -> bool {
 }
 
 fn documents(reader: &mut Reader<'_>, file: &str, content: &[u8], manifests: &mut Vec<Value>) -> Result<(), Problem> {
-    for document in parse(file, content)? {
+    // Argo CD reads a file line by line, and ends the last line like every other.
+    let lacks_line_break = reader.corrections.has(Correction::FinalLineBreak) && !content.ends_with(b"\n");
+    let ended = lacks_line_break.then(|| [content, b"\n"].concat());
+    for document in parse(file, ended.as_deref().unwrap_or(content))? {
         let warnings = document.warnings.iter().map(|warning| format!("{file}:{}: {}", warning.line, warning.message));
         reader.warnings.extend(warnings);
-        flatten(document.value, file, document.line, manifests)?;
+        if !is_dropped_list(&document.value, reader.corrections) {
+            flatten(document.value, file, document.line, manifests)?;
+        }
     }
     Ok(())
+}
+
+/// Returns whether a document is a list with `items: null`, which a template prints when it loops over nothing.
+pub(crate) fn is_dropped_list(value: &Value, corrections: Corrections) -> bool {
+    corrections.has(Correction::NullLists)
+        && value.get("items").is_some_and(Value::is_null)
+        && value.get("kind").is_some()
+        && ["spec", "status"].iter().all(|field| value.get(field).is_none())
 }
 
 fn parse(file: &str, content: &[u8]) -> Result<Vec<ValueDocument>, Problem> {

@@ -5,13 +5,18 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 use windlass_protocol::{json, jsonnet::Evaluator, resource::ApplicationSource};
 
-use crate::helm::Chance;
+use crate::{
+    corrections::{Correction, Corrections},
+    helm::Chance,
+};
 
 /// What is known about the Application being rendered, and what the hub allows.
 #[derive(Debug, Clone, Default)]
 pub struct BuildEnvironment {
-    /// `ARGOCD_APP_NAME`; it also names `.argocd-source-<app>.yaml`.
+    /// The name of the Application, which is the default name of its Helm release.
     pub app_name: String,
+    /// The name in tracking annotations: `NAMESPACE_NAME` outside the control namespace. Empty means `app_name`.
+    pub tracking_name: String,
     /// `ARGOCD_APP_NAMESPACE`: the destination's namespace.
     pub app_namespace: String,
     /// `ARGOCD_APP_PROJECT_NAME`
@@ -32,6 +37,12 @@ pub struct BuildEnvironment {
     pub references: BTreeMap<String, Option<String>>,
     /// Without one, files of Jsonnet are refused.
     pub jsonnet: Option<&'static dyn Evaluator>,
+    /// The corrections that apply; a hub takes them from the version of its state.
+    pub corrections: Corrections,
+    /// Whether the source is an entry of `spec.sources`. Argo CD keeps the empty tool blocks of those.
+    pub is_listed_source: bool,
+    /// Whether the Application has the annotation that permits ciphertext and placeholders.
+    pub allows_unresolved_secrets: bool,
 }
 
 impl BuildEnvironment {
@@ -51,6 +62,23 @@ impl BuildEnvironment {
         });
         self.api_versions = served.collect();
         self
+    }
+
+    /// Returns `ARGOCD_APP_NAME`, which also names `.argocd-source-<app>.yaml`.
+    pub(crate) fn instance_name(&self) -> &str {
+        let is_qualified = !self.tracking_name.is_empty() && self.corrections.has(Correction::QualifiedAppName);
+        if is_qualified { &self.tracking_name } else { &self.app_name }
+    }
+
+    /// Returns the Kubernetes version that charts see: the source's own, else the cluster's.
+    ///
+    /// Argo CD keeps only the numbers, so that a constraint such as `>=1.30.0` accepts `v1.31.4-eks-2d5f260`.
+    pub(crate) fn chart_kube_version(&self, own: &str) -> String {
+        let version = if own.is_empty() { self.kube_version.as_str() } else { own };
+        let digits = version.trim_start().trim_start_matches('v');
+        let numbers = digits.split(|next: char| !next.is_ascii_digit() && next != '.').next().unwrap_or_default();
+        let is_plain = numbers.contains('.') && self.corrections.has(Correction::PlainKubeVersion);
+        if is_plain { numbers.trim_end_matches('.') } else { version }.to_owned()
     }
 
     /// Expands `$NAME` and `${NAME}` as Go's `os.Expand` does; `$$` is a dollar, unknown names are empty.
@@ -75,7 +103,7 @@ impl BuildEnvironment {
     fn variable(&self, name: &str, source: &ApplicationSource) -> String {
         let short = |length: usize| self.revision.chars().take(length).collect::<String>();
         match name {
-            "ARGOCD_APP_NAME" => self.app_name.clone(),
+            "ARGOCD_APP_NAME" => self.instance_name().to_owned(),
             "ARGOCD_APP_NAMESPACE" => self.app_namespace.clone(),
             "ARGOCD_APP_PROJECT_NAME" => self.project_name.clone(),
             "ARGOCD_APP_REVISION" => self.revision.clone(),

@@ -108,6 +108,8 @@ pub enum ProblemKind {
     Remote,
     /// Something Windlass does not do, with what to do instead.
     Unsupported,
+    /// Ciphertext, a placeholder or a file that only a plugin could resolve.
+    UnresolvedSecret,
     /// The tree could not be read.
     Io,
 }

@@ -50,9 +50,11 @@ use self::{
     values::Null,
 };
 use crate::{
+    corrections::Corrections,
     error::{Problem, ProblemKind, RenderError},
     limits::Limits,
     reader::Reader,
+    secrets::Input,
     tree::Tree,
 };
 
@@ -158,7 +160,7 @@ pub fn helm_template(
     options: &HelmOptions,
     limits: &Limits,
 ) -> Result<Vec<ChartDocument>, RenderError> {
-    let given = together(values, read).map_err(failed)?;
+    let given = together(values, read, Corrections::default()).map_err(failed)?;
     let chart = match chart {
         ChartAt::Directory(tree, root) => Chart::in_directory(&mut Reader::new(tree, limits), root)?,
         ChartAt::Archive(archive) => Chart::packed(archive).map_err(failed)?,
@@ -173,7 +175,14 @@ pub(crate) fn inflate(
     files: NamedFiles,
     options: &HelmOptions,
 ) -> Result<Vec<u8>, Problem> {
-    let given = together(&HelmValues { files, ..HelmValues::default() }, &|name| Err(format!("no file {name}")));
+    for (name, content) in &files {
+        reader.encrypted.record_helm_values(&Input::File(name.clone()), content);
+    }
+    let given = together(
+        &HelmValues { files, ..HelmValues::default() },
+        &|name| Err(format!("no file {name}")),
+        reader.corrections,
+    );
     let (given, chart) = (given.map_err(failed)?, Chart::in_directory(reader, root)?);
     documents_within(reader, chart, &given, options).map(|documents| helm_text(&documents))
 }
@@ -250,10 +259,11 @@ fn failed(message: impl Into<String>) -> Problem {
 }
 
 /// Everything that is given, in one table.
-fn together(given: &HelmValues, read: &ReadFile<'_>) -> Result<Map, String> {
+fn together(given: &HelmValues, read: &ReadFile<'_>, corrections: Corrections) -> Result<Map, String> {
     let mut all = values::empty();
     for (name, content) in &given.files {
-        let file = values::read(content).map_err(|error| format!("failed to parse {name}: {error}"))?;
+        let file =
+            values::read_file(content, corrections).map_err(|error| format!("failed to parse {name}: {error}"))?;
         all = values::merged(&all, &file);
     }
     for argument in &given.json {

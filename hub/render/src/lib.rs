@@ -8,6 +8,7 @@
 //! - [`kustomize_build`] is `kustomize build` alone, and [`helm_template`] `helm template`, byte for byte.
 
 mod build_options;
+mod corrections;
 mod dependencies;
 mod detect;
 mod directory;
@@ -24,11 +25,13 @@ mod path;
 mod reader;
 mod remote;
 mod request;
+mod secrets;
 mod tree;
 
 pub use windlass_template::go::Circumstances;
 
 pub use crate::{
+    corrections::Corrections,
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,
     directory::holds_manifests,
@@ -43,5 +46,6 @@ pub use crate::{
     mounted::Mounted,
     remote::{GitDirectory, is_web_address},
     request::{Rendered, Request, render, render_all},
+    secrets::find_unresolved_secret,
     tree::{Entry, EntryKind, MemoryTree, Remote, Tree, TreeError},
 };

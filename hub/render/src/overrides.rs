@@ -9,6 +9,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    corrections::Correction,
     environment::BuildEnvironment,
     error::Problem,
     kustomize::{
@@ -22,6 +23,8 @@ use crate::{
 
 /// Keeps the value of the kustomization.
 const KEEP: &str = "*";
+/// Characters that make a component a pattern.
+const WILD: [char; 3] = ['*', '?', '['];
 
 /// Applies the overrides in the order in which Argo CD runs the commands.
 pub(crate) fn apply(
@@ -55,7 +58,15 @@ pub(crate) fn apply(
         kustomization.namespace.clone_from(&overrides.namespace);
     }
     kustomization.patches.extend(overrides.patches.iter().map(patch));
+    let takes_literally =
+        overrides.ignore_missing_components && environment.corrections.has(Correction::LiteralComponents);
     for pattern in &overrides.components {
+        if takes_literally && (pattern.contains(WILD) || GitDirectory::parse(pattern).is_some()) {
+            reader.warnings.push(format!(
+                "kustomize.components: '{pattern}' is skipped: with ignoreMissingComponents, a component must be a path in the repository"
+            ));
+            continue;
+        }
         for component in matching(pattern, reader, root)? {
             let is_passed_over = overrides.ignore_missing_components && !is_component(&component, reader, root)?;
             if !is_passed_over && !kustomization.components.contains(&component) {
@@ -68,8 +79,6 @@ pub(crate) fn apply(
 
 /// The directories that fit a pattern, as `kustomize edit add component` finds them; anything else stands for itself.
 fn matching(pattern: &str, reader: &mut Reader<'_>, root: &str) -> Result<Vec<String>, Problem> {
-    const WILD: [char; 3] = ['*', '?', '['];
-
     if !pattern.contains(WILD) || GitDirectory::parse(pattern).is_some() {
         return Ok(vec![pattern.to_owned()]);
     }

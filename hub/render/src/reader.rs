@@ -12,9 +12,11 @@ use std::{
 use windlass_protocol::yaml::{self, Dialect, DuplicateKeys, Node};
 
 use crate::{
+    corrections::Corrections,
     error::{Problem, ProblemKind},
     limits::Limits,
     path,
+    secrets::EncryptedInputs,
     tree::{Entry, Tree, TreeError},
 };
 
@@ -22,6 +24,8 @@ use crate::{
 pub(crate) struct Reader<'t> {
     tree: &'t dyn Tree,
     pub(crate) limits: &'t Limits,
+    /// All of them, unless an Application is rendered at an earlier state version.
+    pub(crate) corrections: Corrections,
     /// Every path that was asked for, absent ones too: they matter as much.
     read: BTreeSet<String>,
     pub(crate) warnings: Vec<String>,
@@ -29,6 +33,8 @@ pub(crate) struct Reader<'t> {
     pub(crate) unreadable: Vec<String>,
     /// Charts were rendered: they see what the cluster is, and draw by chance.
     pub(crate) has_charts: bool,
+    /// Ciphertext in the Helm values and generator inputs that were read.
+    pub(crate) encrypted: EncryptedInputs,
     bytes: u64,
     steps: usize,
     entries: usize,
@@ -45,10 +51,12 @@ impl<'t> Reader<'t> {
         Self {
             tree,
             limits,
+            corrections: Corrections::default(),
             read: BTreeSet::new(),
             warnings: Vec::new(),
             unreadable: Vec::new(),
             has_charts: false,
+            encrypted: EncryptedInputs::default(),
             bytes: 0,
             steps: 0,
             entries: 0,

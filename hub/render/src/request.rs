@@ -16,6 +16,7 @@ use crate::{
     limits::Limits,
     overrides, path,
     reader::Reader,
+    secrets,
     tree::Tree,
 };
 
@@ -67,17 +68,25 @@ pub struct Rendered {
 /// Whatever keeps the source from being rendered, as far as it can be found at once.
 pub fn render(request: &Request<'_>) -> Result<Rendered, RenderError> {
     let mut reader = Reader::new(request.tree, request.limits);
+    reader.corrections = request.environment.corrections;
     let root = path::join("", request.source.path.trim_matches('/'))
         .map_err(|problem| problem.in_field("spec.source.path"))?;
     check_root(&mut reader, &root)?;
-    let source = detect::overridden(&mut reader, &root, request.source, &request.environment.app_name)?;
+    let environment = request.environment;
+    let source = detect::normalized(request.source, environment);
+    let source = detect::overridden(&mut reader, &root, &source, environment.instance_name())?;
     let source_type = detect::source_type(&mut reader, &root, &source)?;
     let manifests = match source_type {
-        SourceType::Directory => directory::render(&mut reader, &root, &source, request.environment)?,
-        SourceType::Kustomize => kustomize(&mut reader, &root, &source, request.environment)?,
-        SourceType::Helm => helm::source::render(&mut reader, &root, &source, request.environment)?,
+        SourceType::Directory => directory::render(&mut reader, &root, &source, environment),
+        SourceType::Kustomize => kustomize(&mut reader, &root, &source, environment),
+        SourceType::Helm => helm::source::render(&mut reader, &root, &source, environment),
         SourceType::Plugin => return Err(Problem::unsupported(NO_PLUGINS).in_field("spec.source.plugin").into()),
     };
+    let checks_secrets = !environment.allows_unresolved_secrets;
+    let manifests = manifests.map_err(|error| if checks_secrets { reader.encrypted.explain(error) } else { error })?;
+    if checks_secrets {
+        secrets::check(&manifests, &reader.encrypted, &mut reader.warnings)?;
+    }
     manifests.iter().try_for_each(check_name)?;
     check_limits(&manifests, request.limits)?;
     let read = reader.object_ids()?;

@@ -1,5 +1,10 @@
 //! Rendering of Application sources, from the outside.
 
+#[path = "render/corrections.rs"]
+mod corrections;
+#[path = "render/secrets.rs"]
+mod secrets;
+
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -50,9 +55,12 @@ fn environment() -> BuildEnvironment {
 }
 
 fn run(files: &[(&str, &str)], value: Value) -> Result<Rendered, RenderError> {
+    run_in(files, value, &environment())
+}
+
+fn run_in(files: &[(&str, &str)], value: Value, environment: &BuildEnvironment) -> Result<Rendered, RenderError> {
     let tree = MemoryTree::new(files.iter().map(|(path, content)| (*path, content.as_bytes())));
-    let (source, environment, limits) = (source(value), environment(), Limits::default());
-    render(&Request { tree: &tree, source: &source, environment: &environment, limits: &limits })
+    render(&Request { tree: &tree, source: &source(value), environment, limits: &Limits::default() })
 }
 
 /// A folder in which `a.yaml` is a symbolic link to `a.txt`, `b.yaml` one to nothing, `c.yaml` one to a folder, and `d.yaml` leaves.
@@ -392,7 +400,7 @@ fn other_source_types_are_refused_clearly() {
     assert_eq!(kind, ProblemKind::Unsupported);
     let (_, text) = problem(&[("Chart.yaml", "")], json!({"repoURL": "r", "chart": "web", "plugin": {}}));
     assert!(text.contains("never run") && text.contains("OCI artifact"), "{text}");
-    let both = json!({"repoURL": "r", "path": "app", "directory": {}, "kustomize": {}});
+    let both = json!({"repoURL": "r", "path": "app", "directory": {"recurse": true}, "kustomize": {"namePrefix": "a"}});
     let (kind, text) = problem(&[("app/a.yaml", CONFIG_MAP)], both);
     assert_eq!((kind, text.contains("multiple application sources")), (ProblemKind::Field, true));
     let (kind, text) = problem(&[("app/x.jsonnet", "{}")], json!({"repoURL": "r", "path": "app"}));

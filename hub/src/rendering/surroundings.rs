@@ -5,8 +5,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use serde_json::Value;
 use windlass_hub_core::{ObjectKey, State, planner::ToRender};
 use windlass_interpreter::Jsonnet;
-use windlass_protocol::{ids::Digest, json, resource::Kind, time::Millis};
-use windlass_render::{BuildEnvironment, Chance, Circumstances};
+use windlass_protocol::{ids::Digest, json, message::tracking_name, resource::Kind, time::Millis};
+use windlass_render::{BuildEnvironment, Chance, Circumstances, Corrections};
 
 use crate::{providers::Now, sealing::Sealer};
 
@@ -40,11 +40,15 @@ impl Surroundings {
         };
         BuildEnvironment {
             app_name: name.name.clone(),
+            tracking_name: tracking_name(name),
             app_namespace: application.namespace().to_owned(),
             project_name: application.project.clone(),
             kustomize_build_options: application.build_options.to_string(),
             chance,
             jsonnet: Some(&Jsonnet::BOUNDED),
+            corrections: Corrections::at(application.state_version),
+            is_listed_source: application.has_listed_sources,
+            allows_unresolved_secrets: application.allows_unresolved_secrets,
             ..BuildEnvironment::default()
         }
         .on_cluster(&facts)

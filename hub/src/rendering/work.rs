@@ -133,6 +133,11 @@ impl Work {
                 text.extend_from_slice(word.as_bytes());
                 text.push(0);
             }
+            let BuildEnvironment { tracking_name, corrections, is_listed_source, allows_unresolved_secrets, .. } =
+                &part.environment;
+            text.extend(
+                format!("{tracking_name} {corrections:?} {is_listed_source} {allows_unresolved_secrets}").bytes(),
+            );
         }
         Digest::of(&text)
     }

@@ -14,6 +14,8 @@ pub const EXCLUDED_RESOURCE_WARNING: &str = "ExcludedResourceWarning";
 pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
 /// Ours: the target was taken back, and is not tried again.
 pub const QUARANTINED: &str = "Quarantined";
+/// Ours: an upgrade of Windlass changed the rendered manifests, and they wait for a manual sync or a commit.
+pub const RENDERING_CHANGED: &str = "RenderingChanged";
 /// An object is there more than once.
 pub const REPEATED_RESOURCE_WARNING: &str = "RepeatedResourceWarning";
 /// Ours: the target waits for its step.

@@ -38,9 +38,13 @@ pub(crate) struct Join {
 impl Hub {
     /// Initialises and serves.
     pub(crate) async fn start() -> Result<Self> {
-        Self::start_with(|config, _| {
-            let program = Binaries::locate()?.path("windlass-hub")?;
-            let init = Command::new(program).args(["init", "--config"]).arg(config).output().context("run the hub")?;
+        Self::start_program(Binaries::locate()?.path("windlass-hub")?).await
+    }
+
+    /// As [`Self::start`], with another build of the hub.
+    pub(crate) async fn start_program(program: PathBuf) -> Result<Self> {
+        Self::serve(&program, |config, _| {
+            let init = Command::new(&program).args(["init", "--config"]).arg(config).output().context("run the hub")?;
             ensure!(init.status.success(), "windlass-hub init: {}", String::from_utf8_lossy(&init.stderr));
             Ok(())
         })
@@ -50,7 +54,10 @@ impl Hub {
     /// Serves what `prepare` puts into the data folder; it gets the configuration file and that folder. The kubeconfig there
     /// may name another address.
     pub(crate) async fn start_with(prepare: impl FnOnce(&Path, &Path) -> Result<()>) -> Result<Self> {
-        let program = Binaries::locate()?.path("windlass-hub")?;
+        Self::serve(&Binaries::locate()?.path("windlass-hub")?, prepare).await
+    }
+
+    async fn serve(program: &Path, prepare: impl FnOnce(&Path, &Path) -> Result<()>) -> Result<Self> {
         let dir = Workdir::new("hub")?;
         let address = format!("127.0.0.1:{}", free_port()?);
         let data = dir.join("data");
@@ -62,7 +69,7 @@ impl Hub {
         let config = dir.write("hub.toml", config)?;
         prepare(&config, &data)?;
 
-        let mut serve = Command::new(&program);
+        let mut serve = Command::new(program);
         serve
             .args(["serve", "--config"])
             .arg(&config)

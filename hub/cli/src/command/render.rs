@@ -76,7 +76,11 @@ async fn kustomization(options: &Render) -> Result<Built> {
         };
         kustomize_build(tree, &start, &flags, &limits)
     };
-    with_remotes(tree, build).await
+    let mut built = with_remotes(tree, build).await?;
+    // Only a warning: like that of `kustomize build`, this output may be piped into the tool that resolves them.
+    let unresolved = built.manifests.iter().filter_map(windlass_render::find_unresolved_secret);
+    built.warnings.extend(unresolved.map(|problem| problem.to_string()));
+    Ok(built)
 }
 
 /// What keeps something from being rendered, each problem on its line.

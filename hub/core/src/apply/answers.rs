@@ -56,6 +56,7 @@ impl State {
             | Command::Activate { .. }
             | Command::Proceed { .. }
             | Command::Tried { .. }
+            | Command::Rerendered { .. }
             | Command::Silence { .. }
             | Command::Clock { .. }
             | Command::Begin { .. }

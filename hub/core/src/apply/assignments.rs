@@ -123,6 +123,7 @@ impl Transaction {
             self.state.tried.remove_mut(application);
             let before = draft.before.as_ref().and_then(|before| before.target.as_ref());
             self.hand_on_quarantine(application, before, &draft.record);
+            self.update_rendering(application, &draft.record);
         }
         if draft.before.as_deref() != Some(&draft.record) {
             self.put_assignment(application, draft.record);
@@ -202,6 +203,7 @@ impl Transaction {
     pub(super) fn forget_application(&mut self, application: &NamespacedName, uid: &str) {
         self.state.tried.remove_mut(application);
         self.state.replaced.remove_mut(application);
+        self.state.renderings.remove_mut(application);
         self.forget_quarantine(&ObjectKey::application(application), false);
         if self.state.assignment(application).is_some_and(|record| record.uid == uid) {
             self.end_assignment(application, Cascade::Orphan);

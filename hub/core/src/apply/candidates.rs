@@ -43,6 +43,8 @@ impl Transaction {
 
     /// A target waits for its Rollout.
     pub(super) fn await_rollout(&mut self, application: &NamespacedName, owner: Owner) {
+        // Only a commit or a user's decision about a Rollout leads here.
+        self.lift_rendering_hold(application);
         self.state.candidates.insert_mut(application.clone(), Arc::new(owner));
     }
 
@@ -199,7 +201,10 @@ impl Transaction {
             let target = record.target.as_ref().map(|target| target.digest);
             let owner = ObjectKey::application(&member.application);
             let is_held = target.is_some_and(|target| self.state.quarantine(&owner, &target).is_some());
-            if !is_held && target != record.released.as_ref().map(|released| released.digest) {
+            // It has received this Rollout's change, and only an upgrade has changed its target since.
+            let is_rerendered =
+                record.rollout.as_ref() == Some(name) && self.state.has_held_target(&member.application);
+            if !is_held && !is_rerendered && target != record.released.as_ref().map(|released| released.digest) {
                 self.await_again(&member.application, &rollout);
             }
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use windlass_protocol::{
     ids::NamespacedName,
+    message::BundleRef,
     resource::{RolloutCause, RolloutMember, RolloutStep},
     status::{Condition, conditions},
     time::Millis,
@@ -167,7 +168,8 @@ impl Transaction {
         let known = self.state.assignment(&change.application);
         let known = known.filter(|record| record.cluster == *cluster && record.uid == change.uid);
         let same = known.and_then(|record| record.target.as_ref()).is_some_and(|bundle| bundle.digest == target.digest);
-        (!same && self.is_current(planned)).then(|| RolloutMember {
+        let is_held = self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
+        (!same && !is_held && self.is_current(planned)).then(|| RolloutMember {
             application: change.application.clone(),
             cluster: cluster.clone(),
             digest: target.digest,
@@ -208,7 +210,11 @@ impl Transaction {
     ) -> Result<Option<MemberState>, Rejection> {
         let Some(mut draft) = self.draft(change)? else { return Ok(Some(MemberState::Superseded)) };
         let mut state = None;
-        if let Some(owner) = self.gated_by(&change.application, &draft.record.cluster).filter(|_| draft.is_new) {
+        let is_held =
+            |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
+        if draft.is_new && change.target.as_ref().is_some_and(is_held) {
+            state = Some(MemberState::Superseded);
+        } else if let Some(owner) = self.gated_by(&change.application, &draft.record.cluster).filter(|_| draft.is_new) {
             self.await_rollout(&change.application, owner);
             self.note_successor(&change.application, &draft.record);
             // A policy came between its plan and this.

@@ -52,6 +52,7 @@ impl Transaction {
             return;
         }
         let was_held = !is_back && self.state.quarantined.remove_mut(&(owner, target.digest));
+        let was_held = (!is_back && self.lift_rendering_hold(application)) || was_held;
         // Of what waits for its step, a sync by hand is the release.
         let frozen_by = self.frozen_by(application);
         let was_waiting = self.state.candidates.remove_mut(application) || frozen_by.is_some();
@@ -110,7 +111,7 @@ impl Transaction {
         let is_released = record.released.as_ref().is_some_and(|released| released.digest == target.digest);
         let is_held = self.state.quarantine(&ObjectKey::application(application), &target.digest).is_some();
         let is_waiting = self.state.candidates.contains_key(application) || self.frozen_by(application).is_some();
-        if !is_released && !is_held && !is_waiting {
+        if !is_released && !is_held && !is_waiting && !self.state.has_held_target(application) {
             let mut record = (*record).clone();
             self.release_bundle(application, &mut record, target, None);
             self.put_assignment(application, record);

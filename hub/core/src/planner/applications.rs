@@ -12,8 +12,9 @@ use windlass_protocol::{
     manifest,
     message::{AssignmentPolicy, Automated, BundleRef, RetryPolicy, tracking_name},
     resource::{
-        AppProjectSpec, ApplicationSource, ApplicationSpec, CLUSTER_ALIAS_ANNOTATION, CONTROL_NAMESPACE, ClusterSpec,
-        Destination, Kind, RetryStrategy, SETTINGS_CONFIG_MAP, SyncOperation, parse,
+        self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSource, ApplicationSpec,
+        CLUSTER_ALIAS_ANNOTATION, CONTROL_NAMESPACE, ClusterSpec, Destination, Kind, RetryStrategy,
+        SETTINGS_CONFIG_MAP, SyncOperation, parse,
     },
     status::{Condition, conditions},
     time::Millis,
@@ -70,6 +71,12 @@ pub struct ToRender {
     pub build_options: Arc<str>,
     /// What the project says of repositories and signatures.
     pub rules: Arc<SourceRules>,
+    /// The state version, which selects the rendering corrections.
+    pub state_version: u32,
+    /// Whether the sources are written as `spec.sources`.
+    pub has_listed_sources: bool,
+    /// Whether the Application has the annotation that permits ciphertext and placeholders.
+    pub allows_unresolved_secrets: bool,
     change: TargetChange,
     /// Set when the hub's own API is part of the destination.
     in_cluster: Option<InCluster>,
@@ -201,7 +208,17 @@ impl Applications {
         let in_cluster = shares.then(|| InCluster { no_agent, parameters: source_parameters(&sources, children) });
         let Some(rules) = self.rules.get(project_name).cloned() else { return blocked(change, problems) };
         let (project, build_options) = (project_name.to_owned(), Arc::clone(&self.build_options));
-        let mut render = ToRender { sources, project, build_options, rules, change, in_cluster };
+        let mut render = ToRender {
+            sources,
+            project,
+            build_options,
+            rules,
+            state_version: self.version,
+            has_listed_sources: !spec.sources.is_empty(),
+            allows_unresolved_secrets: resource::allows_unresolved_secrets(&value),
+            change,
+            in_cluster,
+        };
         if self.by_hub.contains(name) {
             // Once the hub syncs it, it goes on: somebody has to prune the last child.
             render.by_hub();
@@ -265,6 +282,10 @@ impl ToRender {
         self.change.cluster.as_deref()
     }
 
+    pub(super) const fn change(&self) -> &TargetChange {
+        &self.change
+    }
+
     fn by_hub(&mut self) {
         if let Some(in_cluster) = &self.in_cluster {
             self.change.cluster = Some(app_of_apps::CLUSTER.to_owned());
@@ -306,6 +327,13 @@ impl ToRender {
         }
         change
     }
+}
+
+/// Returns whether an Application has the annotation that permits ciphertext and placeholders. It affects rendering although it is not
+/// part of the spec.
+#[must_use]
+pub fn allows_unresolved_secrets(record: &ObjectRecord) -> bool {
+    record.body.contains(ALLOW_UNRESOLVED_SECRETS_ANNOTATION) && resource::allows_unresolved_secrets(&record.value())
 }
 
 /// `kustomize.buildOptions` of the ConfigMap `argocd-cm`.

@@ -123,6 +123,9 @@ impl<'a> RollingView<'a> {
             let rollout = self.running.iter().find(|(_, _, rollout)| rollout.has(name));
             let message = match (standing.left_commit(), &self.problem, rollout) {
                 (Some(commit), ..) => format!("It went back from commit {commit}"),
+                _ if self.state.has_held_target(name) => {
+                    "An upgrade of Windlass changed its manifests: it waits for a manual sync or a commit".to_owned()
+                }
                 (None, Some(problem), _) => format!("Its changes are held: {problem}"),
                 (None, None, _) if !has_step => "No step takes it: nobody syncs it but people".to_owned(),
                 (None, None, Some((rollout, ..))) => format!("It waits for its step in rollout {rollout}"),

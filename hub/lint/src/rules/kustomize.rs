@@ -314,19 +314,20 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
         repository.file(path).or_else(|| repository.files.iter().find(inside))
     });
     let field = problem.field.as_deref().map(|field| format!("{field}: ")).unwrap_or_default();
-    let (severity, says) = match problem.kind {
-        ProblemKind::Unsupported => (Severity::Warning, "the hub does not deploy this"),
-        _ => (Severity::Error, "this does not build"),
+    let (rule, severity, says) = match problem.kind {
+        ProblemKind::Unsupported => (&FAILS, Severity::Warning, "the hub does not deploy this"),
+        ProblemKind::UnresolvedSecret => (&super::secrets::UNRESOLVED, Severity::Error, "the hub does not deploy this"),
+        _ => (&FAILS, Severity::Error, "this does not build"),
     };
     let message = format!("{says}: {field}{}", problem.message);
     let finding = match blamed {
         Some(file) => {
             let line = problem.line.unwrap_or(1);
-            Finding::new(&FAILS, file, Place { line, column: 1, end_line: line, end_column: 1 }, message)
+            Finding::new(rule, file, Place { line, column: 1, end_line: line, end_column: 1 }, message)
         }
         None => {
             let place = application.at_source(source, &["path"]).place();
-            Finding::new(&FAILS, application.document.file, place, format!("{}: {message}", application.title()))
+            Finding::new(rule, application.document.file, place, format!("{}: {message}", application.title()))
         }
     };
     let help: BTreeMap<&str, &str> = [

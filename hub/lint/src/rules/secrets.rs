@@ -1,10 +1,14 @@
 //! Secrets in Git.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
-use windlass_protocol::{json, manifest};
+use windlass_protocol::{json, manifest, resource::ApplicationSource};
+use windlass_render::{BuildEnvironment, Limits, MemoryTree, ProblemKind, Request, find_unresolved_secret, render};
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
+    fleet::{Application, Fleet},
     repository::{Document, Repository, is_kustomization, join, parent},
 };
 
@@ -24,12 +28,19 @@ static SHAPE: Rule = Rule::new(
     Severity::Error,
     "The values of a Secret stand in a map. Without a blank after the colon, YAML reads key and value as one text, and the sync fails.",
 );
-pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE, &SHAPE];
+pub(super) static UNRESOLVED: Rule = Rule::new(
+    "secrets/unresolved",
+    Severity::Error,
+    "Windlass runs neither SOPS, helm-secrets nor argocd-vault-plugin. It refuses the Application (ComparisonError) rather than deploy \
+     ciphertext, a placeholder or a chart's default in place of a secret.",
+);
+pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE, &SHAPE, &UNRESOLVED];
 
-const HELP: &str =
-    "commit it encrypted (SealedSecret, SOPS) or as a reference (ExternalSecret), and change what has been committed";
+const HELP: &str = "commit it encrypted (SealedSecret, SopsSecret) or as a reference (ExternalSecret), and change what has been committed";
 
-pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
+pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
+    unrendered_resources(repository, fleet, findings);
+    fleet.applications.iter().for_each(|application| unrendered_charts(application, findings));
     for secret in repository.of_kind("", "Secret") {
         if let Some((field, message)) = manifest::misshapen_values(secret.value) {
             findings.push(Finding::new(&SHAPE, secret.file, secret.at(&[field]).place(), message));
@@ -43,6 +54,55 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
     }
     for file in repository.files.iter().filter(|file| is_kustomization(&file.path)) {
         file.documents().for_each(|document| generators(repository, document, findings));
+    }
+}
+
+/// Checks the resources that no Application of this repository renders. Their Application may permit them, so this only warns.
+fn unrendered_resources(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
+    let mut rendered: BTreeSet<&str> = BTreeSet::new();
+    for source in fleet.applications.iter().flat_map(|application| &application.sources) {
+        match &source.outcome {
+            Ok(outcome) => rendered.extend(outcome.read.keys().map(String::as_str)),
+            Err(_) => rendered.extend([source.path.as_str()]),
+        }
+    }
+    for document in repository.documents().filter(|document| document.value.get("apiVersion").is_some()) {
+        let path = document.file.path.as_str();
+        let is_rendered = rendered.contains(path) || rendered.contains(parent(path));
+        if !is_rendered && let Some(problem) = find_unresolved_secret(document.value) {
+            let finding = Finding::new(&UNRESOLVED, document.file, document.at(&["kind"]).place(), problem.message);
+            findings.push(finding.severity(Severity::Warning));
+        }
+    }
+}
+
+/// Checks the Helm options of sources that are in other repositories, by rendering them with an empty chart.
+fn unrendered_charts(application: &Application<'_>, findings: &mut Findings) {
+    for (field, source) in application.written_sources() {
+        let is_rendered = application.sources.iter().any(|rendered| rendered.field == field);
+        let Some(mut helm) = source.helm.clone().filter(|_| !is_rendered && !application.allows_unresolved_secrets)
+        else {
+            continue;
+        };
+        json::set(&mut helm.0, &["ignoreMissingValueFiles"], true.into());
+        let source = ApplicationSource { helm: Some(helm), ..ApplicationSource::default() };
+        let references = application.spec.sources.iter().map(|other| (other.reference.clone(), Some(String::new())));
+        let environment = BuildEnvironment {
+            app_name: "lint".to_owned(),
+            references: references.collect(),
+            ..BuildEnvironment::default()
+        };
+        let tree = MemoryTree::new([("Chart.yaml", "{apiVersion: v2, name: empty, version: 1.0.0}")]);
+        let outcome =
+            render(&Request { tree: &tree, source: &source, environment: &environment, limits: &Limits::default() });
+        let problems = outcome.err().into_iter().flat_map(|error| error.problems);
+        for problem in problems.filter(|problem| problem.kind == ProblemKind::UnresolvedSecret) {
+            let place = application.at_source_field(&field, &["helm"]).place();
+            let message = format!("{}: {}", application.title(), problem.message);
+            // The real chart may pass inline ciphertext on to a SopsSecret; a file's scheme is refused for every chart.
+            let severity = if problem.field.is_some() { Severity::Error } else { Severity::Warning };
+            findings.push(Finding::new(&UNRESOLVED, application.document.file, place, message).severity(severity));
+        }
     }
 }
 

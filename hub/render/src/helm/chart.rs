@@ -11,9 +11,11 @@ use super::{
     values,
 };
 use crate::{
+    corrections::Corrections,
     error::{Problem, ProblemKind},
     path,
     reader::Reader,
+    secrets::{EncryptedInputs, Input},
     tree::EntryKind,
 };
 
@@ -46,6 +48,8 @@ pub(super) struct Chart {
     pub(super) files: Vec<File>,
     /// The defaults. Nobody changes them in place: aliases share them.
     pub(super) values: Map,
+    /// The file that the defaults were read from.
+    values_file: Option<Arc<[u8]>>,
     pub(super) schema: Option<Arc<[u8]>>,
     pub(super) dependencies: Vec<Self>,
 }
@@ -61,24 +65,43 @@ impl Chart {
             .map_err(|message| Problem::new(ProblemKind::Syntax, message).in_file(&format!("{root}/.helmignore")))?;
         let mut files = Vec::new();
         gather(reader, root, "", &ignore, &mut files)?;
-        let chart = Self::at_level(files, LEVELS_MAX, &mut ArchiveLimits::default());
-        chart.map_err(|message| Problem::new(ProblemKind::Syntax, message))
+        let chart = Self::at_level(files, LEVELS_MAX, &mut ArchiveLimits::default(), reader.corrections);
+        let chart = chart.map_err(|message| Problem::new(ProblemKind::Syntax, message))?;
+        chart.record_ciphertext(root, &mut reader.encrypted);
+        Ok(chart)
+    }
+
+    /// Records the ciphertext in the defaults of this chart, which is in `directory`, and of its subcharts.
+    fn record_ciphertext(&self, directory: &str, encrypted: &mut EncryptedInputs) {
+        let inside = |name: &str| if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
+        if let Some(content) = &self.values_file {
+            encrypted.record_helm_values(&Input::File(inside("values.yaml")), content);
+        }
+        for subchart in &self.dependencies {
+            subchart.record_ciphertext(&inside(&format!("charts/{}", subchart.metadata.name)), encrypted);
+        }
     }
 
     /// A packed chart.
     pub(super) fn packed(archive: &[u8]) -> Result<Self, String> {
         let mut limits = ArchiveLimits::default();
-        Self::at_level(unpack(archive, &mut limits)?, LEVELS_MAX, &mut limits)
+        Self::at_level(unpack(archive, &mut limits)?, LEVELS_MAX, &mut limits, Corrections::default())
     }
 
     /// `limits` are those of all archives inside.
-    fn at_level(files: Vec<File>, levels: usize, limits: &mut ArchiveLimits) -> Result<Self, String> {
+    fn at_level(
+        files: Vec<File>,
+        levels: usize,
+        limits: &mut ArchiveLimits,
+        corrections: Corrections,
+    ) -> Result<Self, String> {
         let below = levels.checked_sub(1).ok_or("charts are nested too deeply")?;
         let mut chart = Self {
             metadata: Metadata::default(),
             templates: Vec::new(),
             files: Vec::new(),
             values: values::empty(),
+            values_file: None,
             schema: None,
             dependencies: Vec::new(),
         };
@@ -89,14 +112,14 @@ impl Chart {
         }
         let mut subcharts: BTreeMap<String, Vec<File>> = BTreeMap::new();
         for file in files {
-            chart.take(file, &mut subcharts)?;
+            chart.take(file, &mut subcharts, corrections)?;
         }
         chart.metadata.check()?;
         for (name, files) in subcharts {
             if name.starts_with(['_', '.']) {
                 continue;
             }
-            let subchart = Self::below(&name, files, below, limits);
+            let subchart = Self::below(&name, files, below, limits, corrections);
             let subchart = subchart
                 .map_err(|error| format!("error unpacking subchart {name} in {}: {error}", chart.metadata.name))?;
             chart.dependencies.push(subchart);
@@ -105,23 +128,36 @@ impl Chart {
     }
 
     /// What stands in `charts/`: a packed chart, or a directory.
-    fn below(name: &str, files: Vec<File>, levels: usize, limits: &mut ArchiveLimits) -> Result<Self, String> {
+    fn below(
+        name: &str,
+        files: Vec<File>,
+        levels: usize,
+        limits: &mut ArchiveLimits,
+        corrections: Corrections,
+    ) -> Result<Self, String> {
         if let Some(file) = files.first().filter(|_| name.ends_with(".tgz")) {
-            return Self::at_level(unpack(&file.data, limits)?, levels, limits);
+            return Self::at_level(unpack(&file.data, limits)?, levels, limits, corrections);
         }
         let inner = |file: File| {
             let (_, name) = file.name.split_once('/')?;
             Some(File { name: name.to_owned(), data: file.data })
         };
-        Self::at_level(files.into_iter().filter_map(inner).collect(), levels, limits)
+        Self::at_level(files.into_iter().filter_map(inner).collect(), levels, limits, corrections)
     }
 
-    fn take(&mut self, file: File, subcharts: &mut BTreeMap<String, Vec<File>>) -> Result<(), String> {
+    fn take(
+        &mut self,
+        file: File,
+        subcharts: &mut BTreeMap<String, Vec<File>>,
+        corrections: Corrections,
+    ) -> Result<(), String> {
         let is_old = self.metadata.api_version == "v1";
         match &*file.name {
             "Chart.yaml" | "Chart.lock" => {}
             "values.yaml" => {
-                self.values = values::read(&file.data).map_err(|error| format!("cannot load values.yaml: {error}"))?;
+                self.values = values::read_file(&file.data, corrections)
+                    .map_err(|error| format!("cannot load values.yaml: {error}"))?;
+                self.values_file = Some(file.data);
             }
             "values.schema.json" => self.schema = Some(file.data),
             "requirements.yaml" => {

@@ -126,6 +126,42 @@ pub(super) fn documents(printed: &BTreeMap<String, Vec<u8>>) -> Result<Vec<Chart
     Ok(documents.into_iter().map(|(_, document)| document).collect())
 }
 
+/// Reads the documents again as they appear in the output of `helm template`, which is what Argo CD parses.
+///
+/// Helm prints a line break after each document, and trims the last one that is not a hook. Argo CD removes the last line
+/// break of the whole output, and ends an incomplete line. Each of these can change a block scalar at the end of a document.
+pub(super) fn reparse_as_printed(documents: &mut [ChartDocument]) -> Result<(), Problem> {
+    let last_manifest = documents.iter().rposition(|document| !document.is_hook());
+    let last_hook = documents.iter().rposition(ChartDocument::is_hook);
+    for (index, document) in documents.iter_mut().enumerate() {
+        let text = match document.text.as_slice() {
+            text if Some(index) == last_manifest => text.trim_ascii_end(),
+            text if Some(index) == last_hook => text.strip_suffix(b"\n").unwrap_or(text),
+            text => text,
+        };
+        if !may_depend_on_ending(&document.text, text) {
+            continue;
+        }
+        let options = yaml::Options { duplicates: DuplicateKeys::LastWins, ..yaml::Options::default() };
+        let printed = yaml::values(&[text, b"\n"].concat(), &options);
+        let printed = printed.map_err(|error| Problem::from_yaml(&document.source, &error))?;
+        document.values = printed.into_iter().map(|parsed| parsed.value).filter(|value| !value.is_null()).collect();
+    }
+    Ok(())
+}
+
+/// Returns false if `printed` with a line break certainly parses like `written`. That spares most documents a second parse.
+fn may_depend_on_ending(written: &[u8], printed: &[u8]) -> bool {
+    if written.strip_suffix(b"\n") == Some(printed) {
+        return false;
+    }
+    if written == printed && written.ends_with(b"\n") {
+        // An additional empty line counts only after the header `|+`, `>+` or, with an indentation, `|2+`.
+        return written.windows(2).any(|pair| matches!(pair, [b'|' | b'>' | b'1'..=b'9', b'+']));
+    }
+    written.contains(&b'|') || written.contains(&b'>')
+}
+
 /// None for a hook of an event that Helm does not know.
 fn document(source: &str, text: &[u8]) -> Result<Option<(Place, ChartDocument)>, Problem> {
     let wrong = |message: String| Problem::new(ProblemKind::Syntax, format!("YAML parse error on {source}: {message}"));

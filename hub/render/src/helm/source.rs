@@ -1,34 +1,28 @@
 //! `spec.source.helm`: the arguments that Argo CD would give to `helm template`.
 
+mod value_files;
+
 use std::{collections::BTreeMap, sync::Arc, sync::LazyLock};
 
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
-use windlass_protocol::{
-    glob::{Dialect, Glob},
-    json::Json,
-    resource::ApplicationSource,
-    sources, yaml,
-};
+use windlass_protocol::{json::Json, resource::ApplicationSource, yaml};
 
-use super::{Chart, HelmOptions, HelmValues, NamedFiles, dependencies, documents_within, failed, together};
+use self::value_files::{FileResolver, absent, unsupported_scheme};
+use super::{Chart, HelmOptions, HelmValues, dependencies, documents_within, failed, manifest, together};
 use crate::{
+    corrections::{Correction, Corrections},
     dependencies::wanted,
     directory,
     environment::BuildEnvironment,
-    error::{Problem, ProblemKind, RenderError},
-    path,
+    error::{Problem, RenderError},
     reader::Reader,
-    remote::is_web_address,
-    tree::EntryKind,
+    secrets::Input,
 };
 
 /// Files by their paths.
 type Contents = BTreeMap<String, Arc<[u8]>>;
-
-/// What makes a name of a values file a pattern.
-const WILD: [char; 4] = ['*', '?', '[', '{'];
 
 /// The fields of Argo CD 3.
 #[derive(Debug, Default, Deserialize)]
@@ -107,12 +101,14 @@ pub(crate) fn render(
     };
     let (values, contents) = values(reader, root, source, &options, environment)?;
     let read = |name: &str| contents.get(name).map(|content| content.to_vec()).ok_or_else(|| format!("no file {name}"));
-    let given = together(&values, &read).map_err(failed)?;
+    let given = together(&values, &read, environment.corrections).map_err(failed)?;
     let named = |own: &str, other: &str| if own.is_empty() { other } else { own }.to_owned();
+    let corrections = environment.corrections;
+    let fallback_namespace = if corrections.has(Correction::DefaultReleaseNamespace) { "default" } else { "" };
     let options = HelmOptions {
         release: named(&options.release_name, &environment.app_name),
-        namespace: named(&options.namespace, &environment.app_namespace),
-        kube_version: named(&options.kube_version, &environment.kube_version),
+        namespace: named(&named(&options.namespace, &environment.app_namespace), fallback_namespace),
+        kube_version: environment.chart_kube_version(&options.kube_version),
         api_versions: match options.api_versions.is_empty() {
             true => environment.api_versions.to_vec(),
             false => options.api_versions,
@@ -133,10 +129,13 @@ pub(crate) fn render(
         let problems = wanted(reader, root, &missing)?.into_iter().map(Problem::dependency).collect();
         return Err(RenderError { problems });
     }
-    let documents = documents_within(reader, chart, &given, &options)?;
+    let mut documents = documents_within(reader, chart, &given, &options)?;
+    if corrections.has(Correction::FinalLineBreak) {
+        manifest::reparse_as_printed(&mut documents)?;
+    }
     let mut manifests = Vec::new();
     for document in documents {
-        for value in document.values {
+        for value in document.values.into_iter().filter(|value| !directory::is_dropped_list(value, corrections)) {
             directory::flatten(value, &document.source, 0, &mut manifests)?;
         }
     }
@@ -151,13 +150,19 @@ fn values(
     options: &Options,
     environment: &BuildEnvironment,
 ) -> Result<(HelmValues, Contents), Problem> {
-    let mut values =
-        HelmValues { files: value_files(reader, root, source, options, environment)?, ..HelmValues::default() };
+    let (resolver, corrections) = (FileResolver { root, source, environment }, environment.corrections);
+    let files = resolver.read(reader, &options.value_files, options.ignore_missing_value_files)?;
+    for (file, content) in &files {
+        reader.encrypted.record_helm_values(&Input::File(file.clone()), content);
+    }
+    let mut values = HelmValues { files, ..HelmValues::default() };
     let inline = match &options.values_object {
         Some(object) => yaml::to_yaml(&object.0),
         None => options.values.clone(),
     };
     if !inline.is_empty() {
+        let field = if options.values_object.is_some() { "helm.valuesObject" } else { "helm.values" };
+        reader.encrypted.record_helm_values(&Input::Inline(field.to_owned()), inline.as_bytes());
         values.files.push(("spec.source.helm.values".to_owned(), inline.into_bytes().into()));
     }
     // Of two parameters of one name the later one counts, and the order of names that of their effect.
@@ -165,124 +170,35 @@ fn values(
     for parameter in &options.parameters {
         let value = environment.expand(&parameter.value, source);
         let target = if parameter.force_string { &mut texts } else { &mut typed };
-        target.insert(&parameter.name, escaped(&value));
+        reader.encrypted.record_value(&Input::Inline("helm.parameters".to_owned()), &parameter.name, value.as_bytes());
+        target.insert(&parameter.name, escaped(&value, corrections));
     }
     let arguments =
         |given: BTreeMap<&String, String>| given.iter().map(|(name, value)| format!("{name}={value}")).collect();
     (values.typed, values.texts) = (arguments(typed), arguments(texts));
     let mut contents = BTreeMap::new();
     for parameter in &options.file_parameters {
-        let file = located(root, &parameter.path, source, environment)?;
+        if let Some(scheme) = resolver.url_scheme(reader, &parameter.path)? {
+            return Err(unsupported_scheme(&scheme, false).in_field("spec.source.helm.fileParameters"));
+        }
+        let file = resolver.locate(&parameter.path)?;
         let content = reader.file(&file)?.ok_or_else(|| absent(&file, "fileParameters"))?;
         crate::encoding::refuse_pointer(&file, &content)?;
-        values.contents.push(format!("{}={}", parameter.name, escaped(&file)));
+        reader.encrypted.record_value(&Input::File(file.clone()), &parameter.name, &content);
+        values.contents.push(format!("{}={}", parameter.name, escaped(&file, corrections)));
         contents.insert(file, content);
     }
     Ok((values, contents))
 }
 
-/// A value with its commas escaped, unless it is a list.
-fn escaped(value: &str) -> String {
-    static COMMA: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"([^\\]),").ok());
-    match &*COMMA {
-        Some(comma) if !(value.starts_with('{') && value.ends_with('}')) => {
-            comma.replace_all(value, r"$1\,").into_owned()
-        }
-        _ => value.to_owned(),
+/// Returns a value with its commas escaped, unless it is a list.
+fn escaped(value: &str, corrections: Corrections) -> String {
+    static SINGLE_COMMA: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"([^\\]),").ok());
+    if value.starts_with('{') && value.ends_with('}') {
+        return value.to_owned();
     }
-}
-
-/// The path of a file that a chart's source names: from the repository's root when it begins with a slash, from that of another source
-/// when with its `$ref`.
-fn located(
-    root: &str,
-    written: &str,
-    source: &ApplicationSource,
-    environment: &BuildEnvironment,
-) -> Result<String, Problem> {
-    if let Some((name, rest)) = sources::referred(written)
-        && let Some(other) = environment.references.get(name)
-    {
-        let inside = path::join("", environment.expand(rest, source).trim_start_matches('/'))?;
-        return path::join(other.as_deref().ok_or_else(|| Problem::remote(written))?, &inside);
+    if corrections.has(Correction::ParameterCommas) {
+        return value.split(r"\,").map(|part| part.replace(',', r"\,")).collect::<Vec<_>>().join(r"\,");
     }
-    let first = written.split('/').next().unwrap_or_default();
-    if first.starts_with('$') && !first.contains("ARGOCD_") && environment.expand(first, source).is_empty() {
-        // With `ignoreMissingValueFiles` the chart's defaults would be deployed.
-        let message = format!("{written}: no source has this `ref`; it is written $NAME/PATH");
-        return Err(Problem::new(ProblemKind::Syntax, message).in_field("spec.source.helm"));
-    }
-    let name = environment.expand(written, source);
-    match name.strip_prefix('/') {
-        Some(name) => path::join("", name),
-        None => path::join(root, &name),
-    }
-}
-
-fn absent(file: &str, field: &str) -> Problem {
-    let message = format!("open {file}: no such file or directory");
-    Problem::new(ProblemKind::NotFound, message).in_field(format!("spec.source.helm.{field}"))
-}
-
-fn value_files(
-    reader: &mut Reader<'_>,
-    root: &str,
-    source: &ApplicationSource,
-    options: &Options,
-    environment: &BuildEnvironment,
-) -> Result<NamedFiles, Problem> {
-    let field = |problem: Problem| problem.in_field("spec.source.helm.valueFiles");
-    let (mut files, mut explicit) = (Vec::new(), Vec::new());
-    for written in &options.value_files {
-        let name = &environment.expand(written, source);
-        let is_pattern = !is_web_address(name) && name.contains(WILD);
-        let file = if is_web_address(name) {
-            reader.remote(name)?
-        } else {
-            located(root, written, source, environment).map_err(field)?
-        };
-        if !is_pattern {
-            explicit.push(file.clone());
-        }
-        files.push((file, is_pattern));
-    }
-    let mut contents = Vec::new();
-    for (file, is_pattern) in files {
-        if is_pattern {
-            // A file that is named, too, counts where it is named.
-            let found = matching(reader, &file)?.into_iter().filter(|file| !explicit.contains(file));
-            for file in found.collect::<Vec<_>>() {
-                if let Some(content) = reader.file(&file)? {
-                    contents.push((file, content));
-                }
-            }
-            continue;
-        }
-        match reader.file(&file)? {
-            Some(content) => contents.push((file, content)),
-            None if options.ignore_missing_value_files => {}
-            None => return Err(absent(&file, "valueFiles")),
-        }
-    }
-    Ok(contents)
-}
-
-/// The files that fit a pattern, in the order of their names; `**` stands for any number of directories.
-fn matching(reader: &mut Reader<'_>, pattern: &str) -> Result<Vec<String>, Problem> {
-    let glob = Glob::new(pattern, Dialect::Url)
-        .map_err(|error| Problem::field(error.to_string()).in_field("spec.source.helm.valueFiles"))?;
-    let plain = pattern.split('/').take_while(|part| !part.contains(WILD)).collect::<Vec<_>>().join("/");
-    let (mut open, mut found) = (vec![plain], Vec::new());
-    while let Some(directory) = open.pop() {
-        for entry in reader.directory(&directory)?.unwrap_or_default() {
-            let file = path::join(&directory, &entry.name)?;
-            match entry.kind {
-                EntryKind::Directory => open.push(file),
-                EntryKind::File | EntryKind::Symlink if glob.matches(&file) => found.push(file),
-                _ => {}
-            }
-        }
-    }
-    found.sort();
-    Ok(found)
+    SINGLE_COMMA.as_ref().map_or_else(|| value.to_owned(), |comma| comma.replace_all(value, r"$1\,").into_owned())
 }

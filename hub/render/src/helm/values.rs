@@ -8,6 +8,7 @@ use windlass_protocol::yaml::{self, DuplicateKeys};
 use windlass_template::go::{Element, Entries, List, Map, Text, Value};
 
 use super::{chart::Chart, metadata::mismatch};
+use crate::corrections::{Correction, Corrections};
 
 /// The table that all charts see.
 const GLOBAL: &[u8] = b"global";
@@ -24,6 +25,18 @@ pub(super) enum Null {
 
 pub(super) fn empty() -> Map {
     Map::new(Entries::default(), Element::Any)
+}
+
+/// Reads a values file like [`read`]. Helm reads it line by line, so a block scalar at its end has a line break even if the file has none.
+pub(super) fn read_file(content: &[u8], corrections: Corrections) -> Result<Map, String> {
+    match yaml::text(content) {
+        Ok(text)
+            if corrections.has(Correction::FinalLineBreak) && !text.ends_with('\n') && text.contains(['|', '>']) =>
+        {
+            read(format!("{text}\n").as_bytes())
+        }
+        _ => read(content),
+    }
 }
 
 /// A values file: all its documents, later ones over earlier ones.

@@ -11,7 +11,10 @@ use super::{
     file::{Generator, GeneratorOptions},
     resource::{Behavior, Resource, set_metadata_map},
 };
-use crate::error::{Problem, ProblemKind};
+use crate::{
+    error::{Problem, ProblemKind},
+    secrets::Input,
+};
 
 /// What is generated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,7 +166,9 @@ fn load_data(
     };
     for path in &generator.envs {
         let (file, content) = build.load(root, path).map_err(|problem| problem.while_("env source files"))?;
+        let input = Input::File(file.clone());
         for (line, (key, value)) in env_lines(&file, &content)? {
+            build.reader.encrypted.record_value(&input, &key, value.as_bytes());
             add(key, value.into_bytes()).map_err(|problem| problem.in_file(&file).at_line(line))?;
         }
     }
@@ -171,12 +176,15 @@ fn load_data(
         // It may be the value of a Secret, and whoever sees the Application reads this.
         let refusal = || format!("invalid literal source: literal {number} of {} is not key=value", generator.name);
         let (key, value) = literal_pair(literal).ok_or_else(|| Problem::field(refusal()))?;
+        let input = Input::Inline(format!("literals of the generator '{}'", generator.name));
+        build.reader.encrypted.record_value(&input, &key, value.as_bytes());
         add(key, value.into_bytes())?;
     }
     for source in &generator.files {
         let (key, path) = file_pair(source)?;
         let (file, content) = build.load(root, path).map_err(|problem| problem.while_("file sources"))?;
         crate::encoding::refuse_pointer(&file, &content)?;
+        build.reader.encrypted.record_value(&Input::File(file), key, &content);
         add(key.to_owned(), content.to_vec())?;
     }
     Ok(data)

@@ -9,11 +9,13 @@ use tokio::time::Instant;
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     command::TargetChange,
-    planner::{self, Applications, Found, Prepared, ToRender},
+    planner::{self, Applications, Found, OutdatedTarget, Prepared, ToRender},
     rules,
+    state::Rerendered,
 };
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
+    message::BundleRef,
     resource::Kind,
     sources,
     status::{Condition, UNREAD, conditions},
@@ -46,6 +48,7 @@ struct Planned {
     seen: Option<Seen>,
     change: Option<(TargetChange, Found)>,
     lease: Option<BlobLease>,
+    rerendered: Option<Rerendered>,
 }
 
 impl Planner {
@@ -184,7 +187,8 @@ impl Planner {
                 };
                 rendering.push(job.run(name.clone(), Arc::clone(record), self.renderer.clone()));
             }
-            let Some(Planned { name, record, seen, change, lease }) = rendering.next().await else { break };
+            let Some(Planned { name, record, seen, change, lease, rerendered }) = rendering.next().await else { break };
+            proposals.add_rerendered(rerendered);
             if let Some((change, found)) = change {
                 let to = if change.target.is_some() { &mut proposals } else { &mut failures };
                 to.add(&record, change, &found, lease).await;
@@ -277,7 +281,8 @@ impl Planner {
         let deployed = self.replica.state().assignment(name).and_then(|known| known.target.clone());
         let last = deployed.map(|bundle| bundle.revision).unwrap_or_default();
         let (sources, repositories) = (self.sources.clone(), Arc::clone(repositories));
-        Job::Render(Box::new(RenderJob { render, sources, repositories, commits, last, errors, places }))
+        let outdated = OutdatedTarget::of(&self.replica.state(), &render);
+        Job::Render(Box::new(RenderJob { render, sources, repositories, commits, last, outdated, errors, places }))
     }
 }
 
@@ -309,6 +314,7 @@ struct RenderJob {
     commits: Vec<CommitId>,
     /// The revision whose manifests are deployed; empty where none are.
     last: String,
+    outdated: Option<OutdatedTarget>,
     /// Of sources that have an error besides their last good commit.
     errors: Vec<String>,
     places: Vec<Place>,
@@ -321,7 +327,7 @@ impl Job {
             Self::Pending => (None, None),
             Self::Render(job) => return job.run(name, record, &renderer).await,
         };
-        Planned { name, seen, record, change, lease: None }
+        Planned { name, seen, record, change, lease: None, rerendered: None }
     }
 }
 
@@ -339,18 +345,13 @@ impl RenderJob {
             Ok(opened) => opened,
             Err(error @ SourceError::Unverified { .. }) => {
                 let change = Some((self.render.finish(Err(vec![error.to_string()])), found));
-                return Planned {
-                    seen: Some(Seen::new(&record, self.places, None)),
-                    name,
-                    record,
-                    change,
-                    lease: None,
-                };
+                let seen = Some(Seen::new(&record, self.places, None));
+                return Planned { name, record, seen, change, lease: None, rerendered: None };
             }
             // Transient by nature: not remembered, so that the next pass tries again.
             Err(error) => {
-                let change = self.render.finish(Err(vec![unread(&error, None)]));
-                return Planned { name, record, seen: None, change: Some((change, Found::Unread)), lease: None };
+                let change = Some((self.render.finish(Err(vec![unread(&error, None)])), Found::Unread));
+                return Planned { name, record, seen: None, change, lease: None, rerendered: None };
             }
         };
         let (outcome, lease, read) = match renderer.render(&self.render, &opened, &self.repositories).await {
@@ -368,6 +369,10 @@ impl RenderJob {
                 (Err(problems), None, None)
             }
         };
+        let rerendered = match &outcome {
+            Ok(observed) => self.compare_versions(&observed.bundle, &opened, renderer).await,
+            Err(_) => None,
+        };
         // Signatures are looked at whatever a commit changes.
         let read = read.filter(|_| !self.render.rules.has_demands());
         let mut change = self.render.finish(outcome);
@@ -375,7 +380,26 @@ impl RenderJob {
             .conditions
             .extend(self.errors.into_iter().map(|error| Condition::new(conditions::COMPARISON_ERROR, error)));
         let seen = (found != Found::Unread).then(|| Seen::new(&record, self.places, read.as_deref()));
-        Planned { name, record, seen, change: Some((change, found)), lease }
+        Planned { name, record, seen, change: Some((change, found)), lease, rerendered }
+    }
+
+    /// Renders the same commits as the Windlass version that rendered the target, to tell whether the upgrade alone changed it.
+    async fn compare_versions(
+        &self,
+        rendered: &BundleRef,
+        opened: &[Opened],
+        renderer: &Renderer,
+    ) -> Option<Rerendered> {
+        let outdated = self.outdated.clone()?;
+        let mut earlier = None;
+        if let Some(state_version) = outdated.version_to_compare(rendered) {
+            let mut render = self.render.clone();
+            render.state_version = state_version;
+            // Boxed, since it is rare and would otherwise enlarge the future of every Application.
+            let rendering = Box::pin(renderer.render(&render, opened, &self.repositories)).await;
+            earlier = rendering.ok().map(|rendering| rendering.observed.bundle.digest);
+        }
+        Some(outdated.decide(rendered, earlier))
     }
 
     async fn damaged(&self, unreadable: &[Vec<String>]) -> Option<String> {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use windlass_hub_core::ObjectRecord;
+use windlass_hub_core::{ObjectRecord, planner::allows_unresolved_secrets};
 use windlass_protocol::ids::NamespacedName;
 use windlass_render::Tree;
 
@@ -27,6 +27,8 @@ const COMPARED_MIN: usize = 50;
 pub(super) struct Seen {
     uid: String,
     generation: u64,
+    /// An annotation, so that the generation does not cover it.
+    allows_unresolved_secrets: bool,
     /// What each source follows; nothing where its project or destination is in the way.
     sources: Vec<Place>,
     /// Hashes of the paths that were read, if that is all that it depends on. Two paths with one hash cost a rendering.
@@ -64,12 +66,15 @@ impl Seen {
             let referred = paths.clone().filter(|path| path.starts_with('$'));
             paths.chain(referred.map(|path| path.split_once('/').map_or("", |(_, inside)| inside))).map(hash).collect()
         });
-        Self { uid: record.uid.clone(), generation: record.generation, sources, read }
+        let allows_unresolved_secrets = allows_unresolved_secrets(record);
+        Self { uid: record.uid.clone(), generation: record.generation, allows_unresolved_secrets, sources, read }
     }
 
     /// Whether the Application is still the one that was planned.
     pub(super) fn is_of(&self, record: &ObjectRecord) -> bool {
-        self.uid == record.uid && self.generation == record.generation
+        self.uid == record.uid
+            && self.generation == record.generation
+            && self.allows_unresolved_secrets == allows_unresolved_secrets(record)
     }
 
     /// Whether it was planned for this of each source.

@@ -7,7 +7,7 @@ use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State,
     command::{ENVELOPE_OBJECTS_MAX, TargetChange},
     planner::{self, Found, PlanLimits, Plans},
-    state::TriedRecord,
+    state::{Rerendered, TriedRecord},
 };
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
@@ -34,6 +34,8 @@ pub(super) struct Proposals {
     targets: Vec<(NamespacedName, Option<Digest>, Digest)>,
     /// What became of commits that changed no target.
     tried: Vec<(NamespacedName, TriedRecord)>,
+    /// Results for Applications whose targets an earlier Windlass version rendered.
+    rerendered: Vec<Rerendered>,
 }
 
 impl Proposals {
@@ -41,7 +43,13 @@ impl Proposals {
         let plans = Plans::new(&state, RolloutCause::Commit, PlanLimits::default());
         let (replica, renderer) = (replica.clone(), renderer.clone());
         let (leases, staging, targets) = (Vec::new(), JoinSet::new(), Vec::new());
-        Self { replica, renderer, state, plans, leases, staging, failed: false, targets, tried: Vec::new() }
+        let (tried, rerendered) = (Vec::new(), Vec::new());
+        Self { replica, renderer, state, plans, leases, staging, failed: false, targets, tried, rerendered }
+    }
+
+    /// Adds the result for an Application with an outdated target. It is committed before any plan takes effect.
+    pub(super) fn add_rerendered(&mut self, result: Option<Rerendered>) {
+        self.rerendered.extend(result);
     }
 
     /// Takes what planning an Application gave; nothing comes of what the state holds already.
@@ -82,6 +90,12 @@ impl Proposals {
         if self.failed || !secure(&self.renderer, &self.leases).await {
             // What is staged and never activated is forgotten.
             return None;
+        }
+        for results in self.rerendered.chunks(ENVELOPE_OBJECTS_MAX) {
+            // Without it, a plan would release manifests that must be held.
+            if !propose(&self.replica, "plan", Command::Rerendered { results: results.to_vec() }).await {
+                return None;
+            }
         }
         for command in self.plans.finish() {
             if !propose(&self.replica, "plan", command).await || !carry_out(&self.replica).await {

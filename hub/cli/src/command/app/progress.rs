@@ -13,11 +13,12 @@ use crate::{
 };
 
 /// Conditions that say why an Application does not come to what is waited for.
-pub(super) const HOLDS: [&str; 6] = [
+pub(super) const HOLDS: [&str; 7] = [
     conditions::AGENT_UPGRADE_REQUIRED,
     conditions::COMPARISON_ERROR,
     conditions::DELETION_ERROR,
     conditions::QUARANTINED,
+    conditions::RENDERING_CHANGED,
     conditions::ROLLOUT_PENDING,
     conditions::SYNC_PENDING,
 ];

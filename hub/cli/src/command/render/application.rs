@@ -10,7 +10,12 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 use windlass_interpreter::Jsonnet;
-use windlass_protocol::{json, resource::ApplicationSource};
+use windlass_protocol::{
+    ids::NamespacedName,
+    json,
+    message::tracking_name,
+    resource::{ApplicationSource, CONTROL_NAMESPACE, allows_unresolved_secrets},
+};
 use windlass_render::{BuildEnvironment, Built, Chance, Limits, Mounted, Request, Tree};
 
 use super::{Disk, with_remotes};
@@ -103,14 +108,19 @@ pub(crate) fn one_source(app: &Value) -> Result<ApplicationSource> {
 /// What an Application tells its manifests about itself; its revision is that of the last sync.
 pub(crate) fn environment(app: &Value) -> BuildEnvironment {
     let text = |path: &[&str]| json::text(app, path).to_owned();
+    let namespace = Some(json::text(app, &["metadata", "namespace"])).filter(|it| !it.is_empty());
+    let namespace = namespace.unwrap_or(CONTROL_NAMESPACE);
     BuildEnvironment {
         app_name: text(&["metadata", "name"]),
+        tracking_name: tracking_name(&NamespacedName::new(namespace, text(&["metadata", "name"]))),
         app_namespace: text(&["spec", "destination", "namespace"]),
         project_name: view::project(app.get("spec").unwrap_or(&Value::Null)).to_owned(),
         revision: text(&["status", "sync", "revision"]),
         // Without it, charts that ask for something random say so.
         chance: circumstances().map_or(Chance::None, Chance::Fresh),
         jsonnet: Some(&Jsonnet::BOUNDED),
+        is_listed_source: app.get("spec").and_then(windlass_protocol::sources::listed).is_some(),
+        allows_unresolved_secrets: allows_unresolved_secrets(app),
         ..BuildEnvironment::default()
     }
 }

@@ -16,6 +16,7 @@ mod offers;
 mod projects;
 mod reach;
 mod repeats;
+mod rerendering;
 mod returns;
 mod rolling;
 mod sickness;

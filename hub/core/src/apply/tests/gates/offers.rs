@@ -71,7 +71,7 @@ impl Hub {
                 self.sync_one(&named(name).name).unwrap_or_else(|refused| panic!("{about}: {command}: {refused}"));
                 assert_ne!(place(self), before, "{about}: {command} does nothing");
             }
-            ["windlass", "app", "get" | "confirm-deletion", name] => {
+            ["windlass", "app", "get" | "diff" | "confirm-deletion", name] => {
                 assert!(self.state.object(&ObjectKey::application(&named(name))).is_some(), "{command}");
             }
             ["windlass", "proj", "windows", "list", name] => {

@@ -1,0 +1,5 @@
+apiVersion: v1
+kind: Secret
+metadata: {name: db}
+stringData:
+  password: <path:kv/data/db#password>
