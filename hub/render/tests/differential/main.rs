@@ -7,6 +7,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "a generator that indexes wrongly fails its own test")]
 
+mod argocd;
 mod kustomization;
 mod patches;
 mod random;
