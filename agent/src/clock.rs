@@ -1,11 +1,18 @@
-//! The agent's one clock: wall time at the start plus monotonic time since, so that it never goes back and can be shown.
+//! The agent's clocks: a monotonic one for timers, and the time of day for sync windows and reports.
+//!
+//! The monotonic clock starts at the system's time and never follows a correction. [`SharedTime`] converts it to the time of day.
+
+mod shared;
+mod source;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 use windlass_protocol::time::Millis;
 
-/// A running clock. Copies agree.
+pub(crate) use self::shared::{SessionTime, SharedTime};
+
+/// A monotonic clock. Copies agree.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     wall: Millis,

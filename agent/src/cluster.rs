@@ -90,7 +90,20 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
     /// Reports the objects of a type that carry the owner label, first all of them, then each change, until the guard
     /// is dropped. Survives every failure of the connection by itself; a full channel slows it down.
     fn watch(&self, resource: &ResourceType, changes: mpsc::Sender<Change>) -> WatchGuard;
+
+    /// Reports changes to the objects of a type that lack the owner label and that `filter` accepts, until the guard is dropped.
+    ///
+    /// It lists nothing: after each [`Change::UnlabelledStarted`] the caller has to read the objects that it needs.
+    fn watch_unlabelled(
+        &self,
+        resource: &ResourceType,
+        filter: ObjectFilter,
+        changes: mpsc::Sender<Change>,
+    ) -> WatchGuard;
 }
+
+/// Selects the objects that a watch reports. It is called for each event, so its result may change while the watch runs.
+pub type ObjectFilter = Arc<dyn Fn(&ResourceKey) -> bool + Send + Sync>;
 
 /// Lines of a log, each with its time (RFC 3339) before it, without line feeds.
 pub type LogLines = BoxStream<'static, Result<String, ClusterError>>;
@@ -231,6 +244,10 @@ pub enum Change {
     Gone { resource: ResourceType, key: ResourceKey, uid: String },
     /// The watch does not work now; it goes on trying.
     Interrupted { resource: ResourceType, error: ClusterError },
+    /// The watch of unlabelled objects reports every change from now on. It may have missed earlier ones.
+    UnlabelledStarted { resource: ResourceType },
+    /// The watch of unlabelled objects failed and will start again.
+    UnlabelledInterrupted { resource: ResourceType, error: ClusterError },
 }
 
 /// Ends a watch when dropped.
@@ -307,6 +324,12 @@ impl ClusterError {
     #[must_use]
     pub const fn is_not_found(&self) -> bool {
         self.code() == 404
+    }
+
+    /// Returns whether the agent has no credentials that the API server accepts.
+    #[must_use]
+    pub const fn is_unauthorized(&self) -> bool {
+        self.code() == 401
     }
 
     /// The server is away or busy: the same request may work later, without any change.

@@ -11,6 +11,7 @@ mod pulse;
 mod rivals;
 mod search;
 mod slot;
+mod time_of_day;
 mod watches;
 mod work;
 
@@ -27,7 +28,9 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use windlass_engine::{ActionId, Customizations, End, Environment, Outage, Outcome, ResumePoint, StatusView, outage};
+use windlass_engine::{
+    ActionId, Customizations, End, Environment, Outage, Outcome, ResumePoint, StatusView, outage, sync::TimeOfDay,
+};
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
@@ -41,13 +44,13 @@ use self::{
     interest::Interest,
     search::{Forgotten, Found},
     slot::{News, Slot},
-    watches::Watches,
+    watches::{WatchUpdate, Watches},
 };
 use crate::{
     ask::View,
     checkpoint::{BundleError, Checkpoint, Restored},
     checks::{self, Wanted},
-    clock::Clock,
+    clock::{Clock, SharedTime},
     cluster::{Change, ClusterError, ClusterPort, Discovery, Freshness},
     limits::Limits,
     reporter::Reporter,
@@ -87,6 +90,7 @@ pub(crate) struct Shared {
     pub(crate) unseen: watch::Sender<Option<String>>,
     /// The checks that the hub waits for.
     pub(crate) wanted: watch::Sender<Wanted>,
+    pub(crate) time: SharedTime,
     scripts: Mutex<Scripts>,
 }
 
@@ -98,6 +102,7 @@ impl Shared {
             repair: Notify::new(),
             unseen: watch::Sender::default(),
             wanted: watch::Sender::default(),
+            time: SharedTime::start(),
             scripts: Mutex::default(),
         }
     }
@@ -124,6 +129,8 @@ pub(crate) struct Executor {
     shared: Arc<Shared>,
     limits: Limits,
     clock: Clock,
+    /// The time of day that the assignments use.
+    time: TimeOfDay,
     environment: Arc<Environment>,
     rules: ClusterRules,
     discovery: Option<Arc<Discovery>>,
@@ -178,13 +185,15 @@ impl Executor {
         environment: Environment,
     ) -> (Self, mpsc::Receiver<Change>) {
         let (changes, receiver) = mpsc::channel(Limits::count(limits.event_queue));
+        let interest = Interest::default();
         let executor = Self {
-            watches: Watches::new(Arc::clone(&port), changes),
+            watches: Watches::new(Arc::clone(&port), changes, interest.clone()),
+            clock: shared.time.clock(),
+            time: TimeOfDay::default(),
             port,
             checkpoint,
             shared,
             limits,
-            clock: Clock::start(),
             environment: Arc::new(environment),
             rules: ClusterRules::default(),
             discovery: None,
@@ -196,7 +205,7 @@ impl Executor {
             is_searching: false,
             surplus: BTreeMap::new(),
             dirty: BTreeSet::new(),
-            interest: Interest::default(),
+            interest,
             wakes: BTreeSet::new(),
             tasks: JoinSet::new(),
         };
@@ -237,7 +246,11 @@ impl Executor {
         self.discover(Freshness::Fresh, None, Duration::ZERO);
         self.feel_pulse();
         let mut garbage = Instant::now() + GARBAGE_INTERVAL;
+        let mut time_changes = self.shared.time.subscribe();
         loop {
+            // Read first: a wait that ends between these two lines must still wake the loop.
+            let provisional_until = self.shared.time.provisional_until();
+            self.follow_time_of_day();
             self.note_lost();
             self.pump();
             let mut wake = if self.dirty.is_empty() { self.next_wake().min(garbage) } else { Instant::now() };
@@ -262,7 +275,8 @@ impl Executor {
                         self.handle_change(change);
                     }
                 }
-                () = sleep_until(wake) => {
+                Some(()) = time_changes.next() => {}
+                () = sleep_until(provisional_until.map_or(wake, |until| until.min(wake))) => {
                     if garbage <= Instant::now() {
                         garbage = Instant::now() + GARBAGE_INTERVAL;
                         self.collect_garbage();
@@ -288,7 +302,7 @@ impl Executor {
         let lost = self.watches.outage().and_then(|outage| outage.error(now)).map(str::to_owned);
         let unknown = self.cluster_error.as_ref().filter(|_| self.discovery.is_none()).map(ToString::to_string);
         self.shared.unseen.send_if_modified(|known| {
-            let unseen = lost.clone().or(unknown);
+            let unseen = self.watches.authentication_error().or(lost.as_deref()).map(str::to_owned).or(unknown);
             std::mem::replace(known, unseen) != *known
         });
         if lost.is_some() == self.lost.is_some() {
@@ -433,6 +447,7 @@ impl Executor {
         let now = self.clock.now();
         let resync = Millis::from_secs(self.limits.resync_seconds);
         let mut slot = Slot::new(assignment, resume, Arc::clone(&self.environment), now, resync);
+        slot.reconciler.handle_time_of_day(self.time);
         slot.tell(self.rules.of(&key.0, &key.1), self.clock.now());
         if let Some(discovery) = &self.discovery {
             slot.reconciler.handle_kinds(Arc::clone(discovery.kinds()));
@@ -578,7 +593,11 @@ impl Executor {
     }
 
     fn handle_change(&mut self, change: Change) {
-        let Some((resource, live)) = self.watches.handle(change, &mut self.tasks, self.clock.now()) else { return };
+        let (resource, live) = match self.watches.handle(change, &mut self.tasks, self.clock.now()) {
+            Some(WatchUpdate::Changed(resource, live)) => (resource, live),
+            Some(WatchUpdate::Restarted(resource)) => return self.refresh_unlabelled(&resource),
+            None => return,
+        };
         let news = News::new(&resource, &live);
         let mut concerned = self.interest.of(news.key());
         if let Some(name) = news.tracked_by() {

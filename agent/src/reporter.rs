@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_engine::{End, StatusView, sync::RETRYING};
 use windlass_protocol::{
     checks::CHECKS_CAPABILITY,
+    clock::ClockOffset,
     ids::{Digest, NamespacedName, ReceiptSeq},
     message::{
         AssignmentReceipt, CHUNK_BYTES, OperationReport, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY, Receipt,
@@ -41,12 +42,16 @@ pub(crate) struct Reporter {
     checks: BTreeMap<(NamespacedName, String), ReceiptSeq>,
     /// Receipts given up because the queue was full.
     dropped: u64,
+    /// The offset from monotonic time to the time of day.
+    clock_offset: ClockOffset,
 }
 
 #[derive(Debug)]
 struct Waiting {
     receipt: Receipt,
     detail: Option<(Digest, Vec<u8>)>,
+    /// The offset that was in force when the receipt was made.
+    clock_offset: ClockOffset,
 }
 
 /// What is known to have been told about one assignment.
@@ -103,7 +108,30 @@ impl Reporter {
             assignments: BTreeMap::new(),
             checks: BTreeMap::new(),
             dropped: 0,
+            clock_offset: ClockOffset::default(),
         }
+    }
+
+    /// Sets the offset from monotonic time to the time of day in which the assignments report from now on.
+    pub(crate) const fn set_clock_offset(&mut self, offset: ClockOffset) {
+        self.clock_offset = offset;
+    }
+
+    /// Returns [`Self::next_upload`] with the time of sending in each receipt, by the clock under which the receipt was made. A
+    /// difference from the hub's time then means a wrong clock, and not that the receipt has waited.
+    pub(crate) fn next_stamped_upload(&self, cursor: &mut Cursor, now: Millis) -> Option<Vec<ReceiptUpload>> {
+        let mut uploads = self.next_upload(cursor)?;
+        for upload in &mut uploads {
+            let ReceiptUpload::Receipts { receipts } = upload else { continue };
+            for (seq, receipt) in receipts {
+                if let (Receipt::V1(receipt) | Receipt::V2(receipt, _), Some(waiting)) =
+                    (receipt, self.waiting.get(seq))
+                {
+                    receipt.observed_at = waiting.clock_offset.apply(now);
+                }
+            }
+        }
+        Some(uploads)
     }
 
     /// The hub may remember less than it was told, as after a restore: everything is told again.
@@ -323,7 +351,7 @@ impl Reporter {
         self.next = self.next.saturating_add(1);
         let bytes = detail.as_ref().map_or(0, |(_, content)| content.len());
         self.detail_bytes = self.detail_bytes.saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
-        self.waiting.insert(seq, Waiting { receipt, detail });
+        self.waiting.insert(seq, Waiting { receipt, detail, clock_offset: self.clock_offset });
         seq
     }
 

@@ -3,12 +3,19 @@
 use crate::{
     ask,
     checks::{CHECKS_CAPABILITY, COMPLETE_RESULTS_CAPABILITY},
+    clock::TIME_CAPABILITY,
     message::{ENDED_CAPABILITY, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY},
 };
 
 /// Capabilities that this build offers; each gates messages that older peers do not know.
-pub const CAPABILITIES: &[&str] =
-    &[ask::CAPABILITY, ENDED_CAPABILITY, CHECKS_CAPABILITY, RELEASE_HEALTH_CAPABILITY, COMPLETE_RESULTS_CAPABILITY];
+pub const CAPABILITIES: &[&str] = &[
+    ask::CAPABILITY,
+    ENDED_CAPABILITY,
+    CHECKS_CAPABILITY,
+    RELEASE_HEALTH_CAPABILITY,
+    COMPLETE_RESULTS_CAPABILITY,
+    TIME_CAPABILITY,
+];
 
 /// The hello of this build.
 #[must_use]

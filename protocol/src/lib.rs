@@ -18,6 +18,7 @@ pub mod ask;
 pub mod audit;
 pub mod backup;
 pub mod checks;
+pub mod clock;
 pub mod codec;
 pub mod glob;
 pub mod handshake;

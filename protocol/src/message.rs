@@ -98,6 +98,9 @@ pub enum HubControl {
     /// A part, of at most [`CHUNK_BYTES`], of what the agent has to know beyond its assignments ([`crate::rules`]). Only for agents
     /// whose hello says which rules they have.
     Rules { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
+    /// The hub's time of day, sent after its hello and then periodically. Only for agents with
+    /// [`TIME_CAPABILITY`](crate::clock::TIME_CAPABILITY).
+    Time { now: Millis },
 }
 
 /// Whether an attempt may be repeated.

@@ -7,6 +7,7 @@
 //! ```text
 //! agent                                   hub
 //!   Hello(incarnation) ------------------>  admitted? Hello or Refused
+//!   <------------------------------ Time(now)            at once, then periodically
 //!   Have(epoch, generation) ------------->
 //!   <------------------------------ Rules(parts)         only when the agent has others
 //!   <------------------------- Desired(delta, parts)     one delta in flight; the next after the next Have

@@ -267,6 +267,7 @@ fn added(lines: &mut Lines) {
     let release = ReleaseHealth { health, worst_health: health, new_health, message: text("why") };
     let receipt = Receipt::of(receipt().assignment().cloned().expect("it is of an assignment"), Some(release));
     lines.add("receipts.v2", &ReceiptUpload::Receipts { receipts: vec![(ReceiptSeq(1), receipt)] });
+    lines.add("hub.time", &HubControl::Time { now: Millis(2_000) });
 }
 
 #[test]

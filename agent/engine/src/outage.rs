@@ -25,6 +25,12 @@ impl Outage {
         self.0 = None;
     }
 
+    /// Returns its error from its start on; `None` without an outage.
+    #[must_use]
+    pub fn reason(&self) -> Option<&str> {
+        self.0.as_ref().map(|(_, error)| &**error)
+    }
+
     /// When it is too long; `None` without an outage.
     #[must_use]
     pub fn due(&self) -> Option<Millis> {

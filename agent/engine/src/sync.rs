@@ -21,6 +21,7 @@
 //! | `run`, `outcome`, `hooks` | their order, what became of them, and how hooks are cleaned up |
 //! | `back` | what is kept for the way back of a rollout, and what that undoes |
 //! | `sickness` | what was sick before a release, and what the release answers for |
+//! | `time_of_day` | sync windows, and the times in reports |
 //! | `end` | tombstones |
 //! | `report` | status |
 //! | `pods`, `endpoints` | why workloads do not start, and whether anything answers behind Services |
@@ -44,6 +45,7 @@ mod run;
 mod shown;
 mod sickness;
 mod succession;
+mod time_of_day;
 mod trial;
 mod walk;
 mod world;
@@ -72,7 +74,7 @@ use self::{
     run::Operation,
     world::World,
 };
-pub use self::{managed::Managed, run::RETRYING};
+pub use self::{managed::Managed, run::RETRYING, time_of_day::TimeOfDay};
 use crate::{
     action::{Action, ActionId, LiveChange, Outcome, Work},
     diff::IgnoreRules,
@@ -83,8 +85,8 @@ use crate::{
     settings::Environment,
 };
 
-/// Reconciles one assignment. All times come from one monotonic clock of the shell (best: wall time at start plus elapsed time, so
-/// that reports can be shown to people).
+/// Reconciles one assignment. Every `now` comes from one monotonic clock of the shell; [`TimeOfDay`] converts it for sync windows
+/// and reports.
 pub struct Reconciler {
     environment: Arc<Environment>,
     assignment: Assignment,
@@ -126,6 +128,9 @@ pub struct Reconciler {
     behind: BTreeMap<ResourceKey, endpoints::Behind>,
     /// When the machine was polled last.
     seen_at: Millis,
+    time: TimeOfDay,
+    /// The monotonic time at which the newest operation began.
+    began_at: Option<Millis>,
     in_flight: BTreeMap<ActionId, Purpose>,
     next_action: u64,
     unavailable: Unavailable,
@@ -199,6 +204,8 @@ impl Reconciler {
             pods: BTreeMap::new(),
             behind: BTreeMap::new(),
             seen_at: Millis(0),
+            time: TimeOfDay::default(),
+            began_at: None,
             in_flight: BTreeMap::new(),
             next_action: 0,
             unavailable: Unavailable::default(),
@@ -412,7 +419,7 @@ impl Reconciler {
             if let Some(action) = self.poll_observe(now) {
                 return Some(action);
             }
-            if self.in_flight.len() >= self.environment.settings.concurrency {
+            if self.in_flight.len() >= self.environment.settings.concurrency || self.awaits_time_of_day() {
                 return None;
             }
             if now < self.unavailable.until {

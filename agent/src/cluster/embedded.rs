@@ -4,6 +4,7 @@
 //! the agent's back or to make it fail; watches see that as they would a real change.
 
 mod logs;
+mod unlabelled;
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +30,7 @@ use windlass_protocol::{
 
 use super::{
     Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, Freshness, LogLines, LogRequest,
-    ResourceType, Target, WatchGuard, Write, WriteOptions,
+    ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
 };
 use crate::clock::Clock;
 
@@ -257,6 +258,15 @@ impl ClusterPort for EmbeddedCluster {
     fn watch(&self, resource: &ResourceType, changes: mpsc::Sender<Change>) -> WatchGuard {
         let watch = Watch { cluster: self.clone(), resource: resource.clone(), changes, known: BTreeMap::new() };
         WatchGuard::new(tokio::spawn(watch.run()).abort_handle())
+    }
+
+    fn watch_unlabelled(
+        &self,
+        resource: &ResourceType,
+        filter: ObjectFilter,
+        changes: mpsc::Sender<Change>,
+    ) -> WatchGuard {
+        WatchGuard::new(tokio::spawn(unlabelled::watch(self.clone(), resource.clone(), filter, changes)).abort_handle())
     }
 }
 

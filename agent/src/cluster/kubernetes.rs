@@ -8,6 +8,7 @@ mod connection;
 mod discovery;
 mod logs;
 mod secret;
+mod unlabelled;
 mod watch;
 
 use std::{collections::BTreeSet, future::Future, sync::Arc, time::Duration};
@@ -33,7 +34,7 @@ pub use secret::SecretStore;
 
 use super::{
     Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, Freshness, LogLines, LogRequest,
-    ResourceType, Target, WatchGuard, Write, WriteOptions,
+    ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
 };
 use crate::limits::Limits;
 
@@ -330,6 +331,16 @@ impl ClusterPort for KubernetesCluster {
 
     fn watch(&self, resource: &ResourceType, changes: mpsc::Sender<Change>) -> WatchGuard {
         let task = watch::Watch::new(self.clone(), resource.clone(), changes);
+        WatchGuard::new(tokio::spawn(task.run()).abort_handle())
+    }
+
+    fn watch_unlabelled(
+        &self,
+        resource: &ResourceType,
+        filter: ObjectFilter,
+        changes: mpsc::Sender<Change>,
+    ) -> WatchGuard {
+        let task = unlabelled::UnlabelledWatch::new(self.clone(), resource.clone(), filter, changes);
         WatchGuard::new(tokio::spawn(task.run()).abort_handle())
     }
 }

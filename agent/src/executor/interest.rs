@@ -1,29 +1,48 @@
 //! Which assignments want to hear of which objects, so that a change is not offered to all of them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use windlass_engine::Outcome;
 use windlass_protocol::manifest::ResourceKey;
 
 use super::Key;
+use crate::cluster::ObjectFilter;
+
+type AssignmentsByObject = HashMap<ResourceKey, BTreeSet<Key>>;
 
 /// What the machines have asked for or were given. One that has lost its interest says so when it is offered a change.
-#[derive(Debug, Default)]
+///
+/// Clones share their content, so the watches of unlabelled objects see an object as soon as it is added.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Interest {
-    by_object: HashMap<ResourceKey, BTreeSet<Key>>,
+    by_object: Arc<Mutex<AssignmentsByObject>>,
 }
 
 impl Interest {
+    /// Returns a filter that accepts the objects in which any assignment is interested at the time of the call.
+    pub(super) fn filter(&self) -> ObjectFilter {
+        let interest = self.clone();
+        Arc::new(move |object| interest.lock().contains_key(object))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, AssignmentsByObject> {
+        self.by_object.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// An assignment wants to hear of these objects.
     pub(super) fn add<'a>(&mut self, key: &Key, objects: impl IntoIterator<Item = &'a ResourceKey>) {
+        let mut by_object = self.lock();
         for object in objects {
-            let known = self.by_object.get_mut(object);
+            let known = by_object.get_mut(object);
             if known.as_ref().is_some_and(|known| known.contains(key)) {
                 continue;
             }
             match known {
                 Some(known) => drop(known.insert(key.clone())),
-                None => drop(self.by_object.insert(object.clone(), BTreeSet::from([key.clone()]))),
+                None => drop(by_object.insert(object.clone(), BTreeSet::from([key.clone()]))),
             }
         }
     }
@@ -41,7 +60,7 @@ impl Interest {
 
     /// An assignment is no longer worked on.
     pub(super) fn remove(&mut self, key: &Key) {
-        self.by_object.retain(|_, known| {
+        self.lock().retain(|_, known| {
             known.remove(key);
             !known.is_empty()
         });
@@ -49,6 +68,6 @@ impl Interest {
 
     /// Who may want to hear of an object.
     pub(super) fn of(&self, object: &ResourceKey) -> BTreeSet<Key> {
-        self.by_object.get(object).cloned().unwrap_or_default()
+        self.lock().get(object).cloned().unwrap_or_default()
     }
 }

@@ -166,7 +166,7 @@ impl Performer {
         let found = match self.port.list(autoscaler, &target.namespace, "").await {
             Ok(found) => found,
             // Who may not read them knows of none.
-            Err(ClusterError::Refused { .. }) => return Ok(None),
+            Err(error @ ClusterError::Refused { .. }) if !error.is_unauthorized() => return Ok(None),
             Err(error) => return Err(error),
         };
         let (group, _) = manifest::group_version(object);

@@ -17,8 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Pulse {
     asked_at: Millis,
-    /// Why there was no answer.
-    silence: Option<ClusterError>,
+    error: Option<ClusterError>,
 }
 
 impl Executor {
@@ -28,20 +27,22 @@ impl Executor {
         self.tasks.spawn(async move {
             sleep(INTERVAL).await;
             let asked_at = clock.now();
-            let silence = match timeout(DEADLINE, port.facts()).await {
-                Ok(Err(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_)))) => Some(error),
-                // Who refuses answers.
-                Ok(_) => None,
+            let error = match timeout(DEADLINE, port.facts()).await {
+                Ok(facts) => facts.err(),
                 Err(_) => Some(ClusterError::Timeout(DEADLINE.as_secs())),
             };
-            Done::Pulse(Pulse { asked_at, silence })
+            Done::Pulse(Pulse { asked_at, error })
         });
     }
 
     pub(super) fn handle_pulse(&mut self, pulse: Pulse) {
-        match pulse.silence {
-            Some(error) => self.watches.silent(&error, pulse.asked_at),
-            None => self.watches.heard(),
+        match pulse.error {
+            Some(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => {
+                self.watches.silent(&error, pulse.asked_at);
+            }
+            Some(error) if error.is_unauthorized() => self.watches.rejected(&error, pulse.asked_at),
+            // Any other refusal comes from an API server that knows the agent.
+            Some(_) | None => self.watches.accepted(),
         }
         self.feel_pulse();
     }

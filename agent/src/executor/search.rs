@@ -1,6 +1,8 @@
 //! Tombstones of assignments of which this agent remembers nothing: its checkpoint was lost, and what they made is still there. It
 //! carries their name.
 
+mod unlabelled;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::sleep;
@@ -47,9 +49,12 @@ impl Executor {
             return;
         }
         self.is_searching = true;
-        let port = Arc::clone(&self.port);
+        let (port, checkpoint) = (Arc::clone(&self.port), self.checkpoint.clone());
         self.tasks.spawn(async move {
-            let found = find(&*port, &discovery, &forgotten).await;
+            let found = match find(&*port, &discovery, &forgotten).await {
+                Ok(labelled) => unlabelled::complete(&*port, &discovery, &checkpoint, &forgotten, labelled).await,
+                Err(error) => Err(error),
+            };
             if found.is_err() {
                 sleep(DISCOVERY_RETRY).await;
             }
@@ -106,6 +111,7 @@ async fn find(port: &dyn ClusterPort, discovery: &Discovery, forgotten: &[Forgot
         let objects = match port.list(resource, "", &selector).await {
             Ok(objects) => objects,
             Err(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => return Err(error),
+            Err(error) if error.is_unauthorized() => return Err(error),
             Err(error) => {
                 // What it may not read, it has not made either.
                 tracing::debug!(kind = resource.kind, %error, "not looked at");

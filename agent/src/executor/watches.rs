@@ -1,4 +1,9 @@
-//! Which types are watched, and the observations that wait until a watch has told everything.
+//! The watched types, and the observations that wait until no change can be missed.
+//!
+//! Invariant: every object that an assignment has observed is covered by a watch, whether or not it exists and whatever its labels
+//! are. Each type has two watches for that, one for the objects with the owner label and one for those without. Nothing is written
+//! to an object in order to watch it. An observation begins only after both have started. The second watch lists nothing, so after
+//! an interruption the objects without the label are read again ([`WatchUpdate::Restarted`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,10 +12,10 @@ use std::{
 
 use futures::future::BoxFuture;
 use tokio::{sync::mpsc, task::JoinSet};
-use windlass_engine::{LiveChange, Outage, Outcome};
+use windlass_engine::{GroupKind, LiveChange, Outage, Outcome};
 use windlass_protocol::time::Millis;
 
-use super::{Done, perform};
+use super::{Done, Executor, interest::Interest, perform};
 use crate::cluster::{Change, ClusterError, ClusterPort, ResourceType, WatchGuard};
 
 /// An observation that begins once its type is watched.
@@ -26,49 +31,116 @@ impl std::fmt::Debug for Pending {
     }
 }
 
+/// A report of a watch that concerns the assignments.
+#[derive(Debug)]
+pub(super) enum WatchUpdate {
+    /// An object has changed.
+    Changed(ResourceType, LiveChange),
+    /// Changes to objects of this type that lack the owner label may have been missed.
+    Restarted(ResourceType),
+}
+
 /// The watches of all assignments.
 #[derive(Debug)]
 pub(super) struct Watches {
     port: Arc<dyn ClusterPort>,
     changes: mpsc::Sender<Change>,
+    interest: Interest,
     open: BTreeMap<ResourceType, Watched>,
     outage: Outage,
     /// It takes connections, and does not answer.
     is_silent: bool,
+    /// Active while the agent cannot authenticate. Open watches keep delivering events then, so an event does not end it.
+    unauthorized: Outage,
 }
 
 #[derive(Debug)]
 struct Watched {
-    _guard: WatchGuard,
-    /// It has told everything once: what changes from now on will be told.
-    complete: bool,
-    interrupted: bool,
+    labelled: WatchState,
+    unlabelled: WatchState,
     pending: Vec<Pending>,
 }
 
+#[derive(Debug)]
+struct WatchState {
+    _guard: WatchGuard,
+    /// It has started at least once.
+    has_started: bool,
+    is_interrupted: bool,
+}
+
+impl WatchState {
+    const fn new(guard: WatchGuard) -> Self {
+        Self { _guard: guard, has_started: false, is_interrupted: false }
+    }
+
+    fn start(&mut self, resource: &ResourceType) {
+        self.has_started = true;
+        if std::mem::take(&mut self.is_interrupted) {
+            tracing::info!(kind = %resource.kind, "watch works again");
+        }
+    }
+
+    fn interrupt(&mut self, resource: &ResourceType, error: &ClusterError) {
+        if !std::mem::replace(&mut self.is_interrupted, true) {
+            tracing::warn!(kind = %resource.kind, %error, "watch interrupted");
+        }
+    }
+}
+
+impl Watched {
+    const fn has_started(&self) -> bool {
+        self.labelled.has_started && self.unlabelled.has_started
+    }
+
+    fn begin_pending(&mut self, tasks: &mut JoinSet<Done>) {
+        if self.has_started() {
+            for pending in self.pending.drain(..) {
+                tasks.spawn((pending.begin)());
+            }
+        }
+    }
+
+    fn fail_pending(&mut self, error: &ClusterError, tasks: &mut JoinSet<Done>) {
+        for pending in self.pending.drain(..) {
+            let done = (pending.fail)(Outcome::Failed(perform::failure(error)));
+            tasks.spawn(async move { done });
+        }
+    }
+}
+
 impl Watches {
-    pub(super) fn new(port: Arc<dyn ClusterPort>, changes: mpsc::Sender<Change>) -> Self {
-        Self { port, changes, open: BTreeMap::new(), outage: Outage::default(), is_silent: false }
+    pub(super) fn new(port: Arc<dyn ClusterPort>, changes: mpsc::Sender<Change>, interest: Interest) -> Self {
+        let (outage, unauthorized) = (Outage::default(), Outage::default());
+        Self { port, changes, interest, open: BTreeMap::new(), outage, is_silent: false, unauthorized }
     }
 
     /// Watches a type, and begins the observation as soon as nothing can be missed.
     pub(super) fn observe(&mut self, resource: &ResourceType, pending: Pending, tasks: &mut JoinSet<Done>) {
         let watched = self.open.entry(resource.clone()).or_insert_with(|| Watched {
-            _guard: self.port.watch(resource, self.changes.clone()),
-            complete: false,
-            interrupted: false,
+            labelled: WatchState::new(self.port.watch(resource, self.changes.clone())),
+            unlabelled: WatchState::new(self.port.watch_unlabelled(
+                resource,
+                self.interest.filter(),
+                self.changes.clone(),
+            )),
             pending: Vec::new(),
         });
-        if watched.complete {
-            tasks.spawn((pending.begin)());
-        } else {
-            watched.pending.push(pending);
-        }
+        watched.pending.push(pending);
+        watched.begin_pending(tasks);
     }
 
-    /// The outage, while the API server gives no answer or no watch reaches it.
+    /// The outage, while the API server gives no answer, rejects the agent's credentials, or no watch reaches it.
     pub(super) fn outage(&self) -> Option<&Outage> {
-        (self.is_silent || self.open.values().all(|watched| watched.interrupted)).then_some(&self.outage)
+        if self.unauthorized.reason().is_some() {
+            return Some(&self.unauthorized);
+        }
+        (self.is_silent || self.open.values().all(|watched| watched.labelled.is_interrupted)).then_some(&self.outage)
+    }
+
+    /// Returns why the agent cannot authenticate, if that is so.
+    pub(super) fn authentication_error(&self) -> Option<&str> {
+        self.unauthorized.reason()
     }
 
     /// The API server did not answer a question of that time.
@@ -77,8 +149,21 @@ impl Watches {
         self.outage.begin(&error.to_string(), asked_at);
     }
 
+    /// Records that a request at that time failed with 401.
+    pub(super) fn rejected(&mut self, error: &ClusterError, asked_at: Millis) {
+        self.heard();
+        let reason = format!("authentication failed: {error}. Check the credentials of the agent");
+        self.unauthorized.begin(&reason, asked_at);
+    }
+
+    /// Records that the API server has accepted a new request.
+    pub(super) fn accepted(&mut self) {
+        self.heard();
+        self.unauthorized.end();
+    }
+
     /// It answers.
-    pub(super) fn heard(&mut self) {
+    fn heard(&mut self) {
         if std::mem::take(&mut self.is_silent) {
             self.outage.end();
         }
@@ -89,47 +174,80 @@ impl Watches {
         self.open.retain(|resource, watched| needed.contains(resource) || !watched.pending.is_empty());
     }
 
-    /// Takes what a watch reports; gives the change of an object, if it is one.
-    pub(super) fn handle(
-        &mut self,
-        change: Change,
-        tasks: &mut JoinSet<Done>,
-        now: Millis,
-    ) -> Option<(ResourceType, LiveChange)> {
-        if !matches!(change, Change::Interrupted { .. }) {
+    /// Handles a report of a watch, and returns the update for the assignments if there is one.
+    pub(super) fn handle(&mut self, change: Change, tasks: &mut JoinSet<Done>, now: Millis) -> Option<WatchUpdate> {
+        if !matches!(change, Change::Interrupted { .. } | Change::UnlabelledInterrupted { .. }) {
             self.heard();
         }
         match change {
-            Change::Present { resource, object } => Some((resource, LiveChange::Present(object))),
-            Change::Gone { resource, key, uid } => Some((resource, LiveChange::Gone { key, uid })),
+            Change::Present { resource, object } => Some(WatchUpdate::Changed(resource, LiveChange::Present(object))),
+            Change::Gone { resource, key, uid } => Some(WatchUpdate::Changed(resource, LiveChange::Gone { key, uid })),
             Change::Complete { resource } => {
                 self.outage.end();
-                if let Some(watched) = self.open.get_mut(&resource) {
-                    if std::mem::take(&mut watched.interrupted) {
-                        tracing::info!(kind = %resource.kind, "watch works again");
-                    }
-                    watched.complete = true;
-                    for pending in watched.pending.drain(..) {
-                        tasks.spawn((pending.begin)());
-                    }
-                }
+                self.accepted();
+                let watched = self.open.get_mut(&resource)?;
+                watched.labelled.start(&resource);
+                watched.begin_pending(tasks);
                 None
+            }
+            Change::UnlabelledStarted { resource } => {
+                let watched = self.open.get_mut(&resource)?;
+                let is_restart = watched.has_started();
+                watched.unlabelled.start(&resource);
+                watched.begin_pending(tasks);
+                is_restart.then_some(WatchUpdate::Restarted(resource))
             }
             Change::Interrupted { resource, error } => {
                 if matches!(error, ClusterError::Unreachable(_) | ClusterError::Timeout(_)) {
                     self.outage.begin(&error.to_string(), now);
                 }
-                if let Some(watched) = self.open.get_mut(&resource) {
-                    if !std::mem::replace(&mut watched.interrupted, true) {
-                        tracing::warn!(kind = %resource.kind, %error, "watch interrupted");
-                    }
-                    for pending in watched.pending.drain(..) {
-                        let done = (pending.fail)(Outcome::Failed(perform::failure(&error)));
-                        tasks.spawn(async move { done });
-                    }
-                }
+                let watched = self.open.get_mut(&resource)?;
+                watched.labelled.interrupt(&resource, &error);
+                watched.fail_pending(&error, tasks);
+                None
+            }
+            Change::UnlabelledInterrupted { resource, error } => {
+                let watched = self.open.get_mut(&resource)?;
+                watched.unlabelled.interrupt(&resource, &error);
+                watched.fail_pending(&error, tasks);
                 None
             }
         }
+    }
+}
+
+impl Executor {
+    /// Makes the assignments read again the objects of a type whose changes may have been missed.
+    pub(super) fn refresh_unlabelled(&mut self, resource: &ResourceType) {
+        let kind = GroupKind::new(&*resource.group, &*resource.kind);
+        for (key, slot) in &mut self.slots {
+            if slot.observed().any(|observed| observed == resource) {
+                slot.reconciler.refresh_unlabelled(&kind);
+                self.dirty.insert(key.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_engine::outage::TRUSTED;
+    use windlass_protocol::manifest::ResourceKey;
+
+    use super::*;
+    use crate::cluster::EmbeddedCluster;
+
+    #[tokio::test]
+    async fn rejected_credentials_are_reported_although_open_watches_deliver_events() {
+        let mut watches = Watches::new(Arc::new(EmbeddedCluster::new(1)), mpsc::channel(1).0, Interest::default());
+        let error = ClusterError::Refused { code: 401, reason: String::new(), message: "Unauthorized".to_owned() };
+        watches.rejected(&error, Millis(0));
+        let key = ResourceKey::of(&serde_json::json!({}));
+        let event = Change::Gone { resource: ResourceType::default(), key, uid: String::new() };
+        watches.handle(event, &mut JoinSet::new(), Millis(1));
+        assert!(watches.authentication_error().unwrap().contains("Unauthorized"));
+        assert!(watches.outage().unwrap().error(TRUSTED).is_some(), "the Applications become Unknown");
+        watches.accepted();
+        assert_eq!((watches.authentication_error(), watches.outage().and_then(Outage::due)), (None, None));
     }
 }

@@ -209,3 +209,14 @@ fn a_hub_that_was_restored_is_told_again() {
     reporter.offer(&view(HealthStatus::Healthy), Millis(3));
     assert_eq!(sent(&reporter).len(), 1);
 }
+
+#[test]
+fn a_receipt_is_stamped_when_sent_by_the_clock_under_which_it_was_made() {
+    let mut reporter = reporter();
+    reporter.set_clock_offset(ClockOffset::between(Millis(0), Millis(50_000)));
+    reporter.offer(&view(HealthStatus::Healthy), Millis(1_000));
+    reporter.set_clock_offset(ClockOffset::default());
+    let uploads = reporter.next_stamped_upload(&mut Cursor::default(), Millis(9_000)).unwrap();
+    let Some(ReceiptUpload::Receipts { receipts }) = uploads.last() else { panic!("{uploads:?}") };
+    assert_eq!(receipts[0].1.assignment().unwrap().observed_at, Millis(59_000));
+}

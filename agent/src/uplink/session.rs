@@ -31,7 +31,7 @@ use super::{Ended, HELLO_DEADLINE, SOFTWARE, Uplink};
 use crate::{
     ask::Answers,
     checkpoint::{Checkpoint, CheckpointError, Position},
-    clock::{self, Clock},
+    clock::{Clock, SessionTime},
     executor::{Command, Shared},
     identity::IdentityRecord,
     reporter::Cursor,
@@ -67,6 +67,7 @@ struct Session<'a> {
     root_asked: bool,
     /// When to look at the certificate.
     renewal: Instant,
+    time: SessionTime,
 }
 
 /// The task that sends receipts; ends with the session.
@@ -111,6 +112,7 @@ pub(super) async fn run(
     hello.capabilities.push(rules_capability(&rules));
     let mut session = Session {
         machine: AgentSession::new(hello, record.incarnation(), epoch, generation),
+        time: SessionTime::new(&uplink.shared.time),
         uplink,
         record,
         hub,
@@ -209,9 +211,8 @@ impl Session<'_> {
                 () = sleep_until(self.renewal), if self.connected => {
                     self.renewal = Instant::now() + RENEWAL_CHECK;
                     // What had to be kept has been by now: else this session had ended.
-                    if asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some() {
-                        self.tell_facts().await?;
-                    }
+                    let has_recovered = asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
+                    self.update_facts(has_recovered).await?;
                     self.renew_when_due().await?;
                     if facts_known && asked.elapsed() >= FACTS_PERIOD {
                         // Kinds may have come.
@@ -233,6 +234,7 @@ impl Session<'_> {
                     let cursor = Cursor::new(|capability| agreed.knows(capability));
                     tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected");
                     self.connected = true;
+                    self.time.connected(&agreed);
                     if self.uplink.disk_error.is_some() {
                         // This session may end as the last one did.
                         self.tell_facts().await?;
@@ -275,6 +277,7 @@ impl Session<'_> {
                     self.tell_facts().await?;
                 }
                 AgentAction::Rules(document) => self.follow(document).await?,
+                AgentAction::Time(now) => self.follow_time(now).await?,
                 AgentAction::Committed(up_to) => self.committed(up_to).await?,
                 AgentAction::Busy => {
                     if let Some(uploads) = &self.uploads {
@@ -333,6 +336,16 @@ impl Session<'_> {
         Ok(())
     }
 
+    async fn follow_time(&mut self, now: Millis) -> anyhow::Result<()> {
+        self.time.record(now);
+        self.update_facts(false).await
+    }
+
+    /// Sends the facts again if the caller has changed one, or the skew of the system clock has changed.
+    async fn update_facts(&mut self, has_changed: bool) -> anyhow::Result<()> {
+        if has_changed || self.time.has_new_skew() { self.tell_facts().await } else { Ok(()) }
+    }
+
     /// What the hub may know of the cluster, and what this agent trusts: whether a root may be dropped depends on it.
     async fn tell_facts(&mut self) -> anyhow::Result<()> {
         let Some(mut facts) = self.uplink.facts.clone() else { return Ok(()) };
@@ -343,6 +356,7 @@ impl Session<'_> {
         if let Some(error) = &*self.uplink.shared.unseen.borrow() {
             json::set(&mut facts, &[API_SERVER_ERROR], error.as_str().into());
         }
+        self.time.add_skew(&mut facts);
         if let Some(error) = &self.uplink.disk_error {
             json::set(&mut facts, &[DISK_ERROR], error.as_str().into());
         }
@@ -362,7 +376,7 @@ impl Session<'_> {
         let due = Millis::from_secs(identity.describe().renew_at_unix());
         // The first root is the one that signs; certificates below another one will not be accepted for ever.
         let outdated = identity.root_among(&bundle) != bundle.pins()?.first().copied();
-        if self.renewal_asked || (clock::wall() < due && (!outdated || self.root_asked)) {
+        if self.renewal_asked || (self.uplink.shared.time.now() < due && (!outdated || self.root_asked)) {
             return Ok(());
         }
         self.renewal_asked = true;
@@ -386,7 +400,7 @@ impl Uploads {
         let task = tokio::spawn(async move {
             let mut cursor = beginning;
             loop {
-                let uploads = shared.reporter().next_upload(&mut cursor);
+                let uploads = shared.reporter().next_stamped_upload(&mut cursor, shared.time.clock().now());
                 if let Some(uploads) = uploads {
                     for upload in uploads {
                         if let Err(error) = sender.send(&upload).await {

@@ -187,6 +187,7 @@ impl Agent {
                 | AgentAction::Refresh { .. }
                 | AgentAction::Certificate(_)
                 | AgentAction::Rules(_)
+                | AgentAction::Time(_)
                 | AgentAction::Committed(_)
                 | AgentAction::Busy
                 | AgentAction::Leave(_) => {}

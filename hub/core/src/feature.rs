@@ -79,6 +79,8 @@ pub enum Feature {
     RolloutProjects,
     /// Manifests that only an upgrade has changed are not released automatically.
     HeldRenderings,
+    /// The start and end of an operation are shown in the hub's time.
+    StampedOperations,
 }
 
 impl Feature {
@@ -124,7 +126,7 @@ impl Feature {
             | Self::MovesBetweenSets
             | Self::MovedClusters
             | Self::RolloutProjects => 6,
-            Self::HeldRenderings => 7,
+            Self::HeldRenderings | Self::StampedOperations => 7,
         }
     }
 }

@@ -16,7 +16,7 @@ use windlass_protocol::{
 };
 
 use self::operation::Reported;
-pub use self::rolling::RollingView;
+pub use self::{operation::reported_start, rolling::RollingView};
 use crate::{
     command::TargetChange,
     feature::Feature,

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 use serde_json::{Value, json, value::RawValue};
+use windlass_hub_core::status::reported_start;
 use windlass_protocol::json;
 
 /// A detail ([`windlass_protocol::message::Detail`]) as it is read.
@@ -55,7 +56,7 @@ impl<'a> Detail<'a> {
             json::set(value, IMAGES, json!(images));
         }
         // What a new operation does comes with the next detail; until then nothing is known of it.
-        let shown = json::text(value, &["status", "operationState", "startedAt"]);
+        let shown = json::at(value, &["status", "operationState"]).map_or("", reported_start);
         let is_of_shown = self.sync_started_at.is_empty() || self.sync_started_at == shown;
         if self.sync_result.is_some() && is_of_shown && json::at(value, SYNC_RESULT).is_some() {
             json::set(value, RESULTS, Value::Null);

@@ -4,10 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_engine::{
     End, Environment, GroupKind, LiveChange, Outcome, Reconciler, ResumePoint, Work, hook::releasing, pair::untracking,
-    prepare::owner_label,
+    prepare::owner_label, sync::TimeOfDay,
 };
 use windlass_hub_core::{Change, ChangeType, ObjectKey, State, feature::Feature};
 use windlass_protocol::{
+    clock::ClockOffset,
     ids::{Digest, Incarnation},
     manifest::{OWNER_LABEL, ResourceKey},
     message::{Assignment, Cascade, Receipt},
@@ -28,6 +29,8 @@ const ACTIONS_PER_TURN: usize = 256;
 const DETAIL_EVERY: Millis = Millis::from_secs(1);
 /// Between two looks at what no event tells: a bundle that could not be read, a child that is not ready.
 const LOOK_EVERY: Millis = Millis::from_secs(1);
+/// A smaller change of the time of day is rounding, and no correction of the clock.
+const CORRECTION_MIN: Millis = Millis::from_secs(1);
 
 /// An Application at work.
 #[derive(Debug)]
@@ -48,6 +51,8 @@ pub(super) struct Slot {
     /// Why the end does not go on, as told.
     end_told: String,
     detail_at: Millis,
+    /// The offset from monotonic time to the hub's time of day.
+    clock_offset: ClockOffset,
 }
 
 impl Slot {
@@ -77,6 +82,7 @@ impl Slot {
             told: None,
             end_told: String::new(),
             detail_at: Millis(0),
+            clock_offset: ClockOffset::default(),
         }
     }
 
@@ -141,6 +147,11 @@ impl Slot {
 
     /// Looks at what is due.
     pub(super) fn wake(&mut self, port: &Port, state: &State, now: Millis) {
+        let offset = ClockOffset::between(now, port.replica.time_of_day());
+        if offset.distance(self.clock_offset) >= CORRECTION_MIN {
+            (self.clock_offset, self.dirty) = (offset, true);
+            self.reconciler.handle_time_of_day(TimeOfDay { offset, is_provisional: false });
+        }
         if self.look_at <= now {
             self.look_at = now.plus(LOOK_EVERY);
             self.dirty |= !self.failed.is_empty() || !self.unready.is_empty();
@@ -291,7 +302,7 @@ impl Slot {
         if detail != Some(digest) {
             self.report_at = Some(due.max(now.plus(DETAIL_EVERY)));
         }
-        let receipt = view.receipt(now, detail);
+        let receipt = view.receipt(self.clock_offset.apply(now), detail);
         self.told.as_ref().is_none_or(|told| receipt.is_news_after(told)).then_some((receipt, lease))
     }
 

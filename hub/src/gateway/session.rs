@@ -57,6 +57,8 @@ const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
 const BARRIER: Duration = Duration::from_secs(2);
 /// Between two looks at what the agent has to know beyond its assignments, for what only time changes.
 const RULES_EVERY: Duration = Duration::from_secs(3600);
+/// Between two messages with the hub's time: an agent follows a correction of the hub's clock within two of them.
+const TIME_EVERY: Duration = Duration::from_secs(30);
 /// Longest timer: beyond every certificate.
 const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -108,6 +110,7 @@ struct Session {
     /// Nothing else ends a connection whose certificate runs out; one that was renewed here counts with its successor.
     expiry: Instant,
     rules_at: Instant,
+    time_at: Instant,
     leave: Option<(Instant, GoAway)>,
     gone_by: Option<Instant>,
 }
@@ -146,6 +149,7 @@ pub(super) async fn serve(
         storing: JoinSet::new(),
         expiry: Instant::now() + left,
         rules_at: Instant::now() + RULES_EVERY,
+        time_at: Instant::now() + TIME_EVERY,
         leave: None,
         gone_by: None,
     };
@@ -235,7 +239,7 @@ impl Session {
 
     fn timer(&self) -> Instant {
         let leave = self.leave.map(|(at, _)| at);
-        [leave, self.gone_by].into_iter().flatten().fold(self.expiry.min(self.rules_at), Instant::min)
+        [leave, self.gone_by].into_iter().flatten().fold(self.expiry.min(self.rules_at).min(self.time_at), Instant::min)
     }
 
     fn time_passed(&mut self) -> anyhow::Result<()> {
@@ -245,6 +249,9 @@ impl Session {
         }
         if self.gone_by.is_some_and(|by| by <= now) {
             bail!("the agent was sent away and did not go");
+        }
+        if self.time_at <= now {
+            self.send_time();
         }
         if self.rules_at <= now {
             self.tell_rules(&self.gateway.replica.state());
@@ -282,6 +289,11 @@ impl Session {
         Ok(())
     }
 
+    fn send_time(&mut self) {
+        self.time_at = Instant::now() + TIME_EVERY;
+        self.machine.handle_time(self.gateway.replica.time_of_day());
+    }
+
     fn tell_trust(&mut self) {
         let (roots, hubs) = self.gateway.trusted(&self.gateway.replica.state());
         self.machine.handle_trust(&roots, &hubs);
@@ -302,6 +314,7 @@ impl Session {
                 self.registration.answers(Asker::new(self.connection.clone(), self.asks));
                 self.registration.admitted(self.incarnation);
                 self.machine.handle_admitted();
+                self.send_time();
                 self.tell_trust();
                 self.tell_rules(&self.gateway.replica.state());
                 // What changed since the session began.

@@ -135,7 +135,8 @@ pub struct AssignmentReceipt {
     pub operation: Option<OperationReport>,
     /// Address of the detail: [`Detail`](super::Detail) as JSON.
     pub detail: Option<Digest>,
-    /// The agent's clock, for display only.
+    /// When the receipt was sent, by the clock that gave the times of `operation`; zero if unknown. Older agents give the time at
+    /// which they made it.
     pub observed_at: Millis,
 }
 

@@ -59,6 +59,8 @@ pub enum AgentAction {
     },
     /// Make these rules durable and follow them, before anything else that comes after.
     Rules(RulesDocument),
+    /// The hub's time of day.
+    Time(Millis),
     /// Receipts up to this number need not be kept.
     Committed(ReceiptSeq),
     /// Receipts could not be committed; send them again later.
@@ -222,6 +224,10 @@ impl AgentSession {
                 Ok(())
             }
             HubControl::Rules { digest, offset, total, content } => self.handle_rules(digest, offset, total, content),
+            HubControl::Time { now } => {
+                self.actions.push_back(AgentAction::Time(now));
+                Ok(())
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use super::{SessionError, assembly::Assembly};
 use crate::{
     agent_feature::AgentFeature,
+    clock::TIME_CAPABILITY,
     handshake::{self, Agreed},
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     json::Json,
@@ -13,6 +14,7 @@ use crate::{
         ReceiptReply, ReceiptUpload, WANT_MAX,
     },
     rules::RulesDocument,
+    time::Millis,
 };
 
 /// Receipts in one upload: one entry of the hubs' log takes no more.
@@ -84,6 +86,8 @@ pub struct HubSession {
     missing_features: Vec<AgentFeature>,
     /// The desired state from which work was withheld last. The agent cannot acknowledge it, so it is not computed again.
     withheld_from: Option<(Epoch, Generation)>,
+    /// The agent knows [`HubControl::Time`].
+    takes_time: bool,
     actions: VecDeque<HubAction>,
 }
 
@@ -103,6 +107,7 @@ impl HubSession {
             rules: None,
             missing_features: Vec::new(),
             withheld_from: None,
+            takes_time: false,
             actions: VecDeque::new(),
         }
     }
@@ -123,6 +128,7 @@ impl HubSession {
                 self.trust = super::stated(&hello, super::TRUST_CAPABILITY);
                 self.rules = super::stated(&hello, super::RULES_CAPABILITY);
                 self.missing_features = AgentFeature::missing_from(&hello);
+                self.takes_time = agreed.knows(TIME_CAPABILITY);
                 self.phase = Phase::Admitting;
                 self.actions.push_back(HubAction::Admit { incarnation, agreed });
                 Ok(())
@@ -190,6 +196,13 @@ impl HubSession {
             let part = HubControl::Rules { digest, offset, total, content: part.to_vec() };
             self.actions.push_back(HubAction::Control(part));
             offset += CHUNK_BYTES as u64;
+        }
+    }
+
+    /// Sends the hub's time of day to an agent that knows the message. Ignored before admission.
+    pub fn handle_time(&mut self, now: Millis) {
+        if self.phase == Phase::Ready && self.takes_time {
+            self.actions.push_back(HubAction::Control(HubControl::Time { now }));
         }
     }
 

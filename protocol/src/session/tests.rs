@@ -393,3 +393,23 @@ fn rules_that_are_too_large_or_other_than_announced_end_the_session() {
     let error = ready().handle_control(part(u64::MAX, b"{}")).unwrap_err();
     assert!(error.to_string().contains("limit 4194304"), "{error}");
 }
+
+#[test]
+fn the_time_goes_only_to_admitted_agents_that_know_the_message() {
+    use crate::{clock::TIME_CAPABILITY, message::AgentControl, time::Millis};
+
+    for knows in [true, false] {
+        let mut hello = handshake::hello("agent");
+        hello.capabilities.retain(|name| knows || name != TIME_CAPABILITY);
+        let mut hub = pair(0).1;
+        hub.handle_control(AgentControl::Hello { hello, incarnation: Incarnation(1) }).unwrap();
+        hub.handle_time(Millis(1));
+        hub.handle_admitted();
+        hub.handle_time(Millis(2));
+        let times = std::iter::from_fn(|| hub.poll()).filter_map(|action| match action {
+            HubAction::Control(HubControl::Time { now }) => Some(now),
+            _ => None,
+        });
+        assert_eq!(times.collect::<Vec<_>>(), Vec::from_iter(knows.then_some(Millis(2))));
+    }
+}

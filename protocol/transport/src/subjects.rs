@@ -1,4 +1,4 @@
-//! Whose certificates a PEM file holds, for people.
+//! Reads the subjects and the expiry of the certificates in a PEM file.
 
 use x509_parser::pem::Pem;
 
@@ -8,4 +8,11 @@ pub fn of(pem: &str) -> Option<Vec<String>> {
     let subject = |block: Pem| Some(block.parse_x509().ok()?.subject().to_string());
     let all: Option<Vec<String>> = Pem::iter_from_buffer(pem.as_bytes()).map(|block| subject(block.ok()?)).collect();
     all.filter(|all| !all.is_empty())
+}
+
+/// Returns when the first of the certificates expires, in seconds since the Unix epoch; `None` if none can be read.
+#[must_use]
+pub fn earliest_expiry(pem: &str) -> Option<u64> {
+    let expiry = |block: Pem| u64::try_from(block.parse_x509().ok()?.validity().not_after.timestamp()).ok();
+    Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok).filter_map(expiry).min()
 }

@@ -1,5 +1,8 @@
 //! Whole agents on simulated clusters: what dies in between, and what goes wrong.
 
+mod time_of_day;
+mod unlabelled;
+
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};

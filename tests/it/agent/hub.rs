@@ -21,7 +21,9 @@ use windlass_protocol::{
         CHUNK_BYTES, Delta, Detail, EnrolReply, EnrolRequest, Enrolled, Receipt, ReceiptUpload, ResourceRef, Retry,
         StreamOpen, Tombstone,
     },
+    rules::RulesDocument,
     session::{BLOB_BYTES_MAX, HubAction, HubSession},
+    time::Millis,
 };
 use windlass_transport::{
     endpoint::{CloseCode, Connection, Listener, ListenerLimits, Peer, PeerAdmission, ServerTls},
@@ -68,6 +70,8 @@ struct State {
     receipts: Vec<Receipt>,
     details: BTreeMap<Digest, Vec<u8>>,
     facts: Option<Value>,
+    /// The time of day and the rules that an agent gets when it is admitted.
+    schedule: Option<(Millis, RulesDocument)>,
 }
 
 impl World {
@@ -138,6 +142,16 @@ impl World {
         state.tombstones.push((generation, Tombstone { application, uid: format!("uid-{name}"), cascade }));
         drop(state);
         self.raise();
+    }
+
+    /// Sets the time of day and the rules for the next sessions.
+    pub(super) fn set_schedule(&self, now: Millis, rules: RulesDocument) {
+        self.state().schedule = Some((now, rules));
+    }
+
+    /// Waits until the cluster's facts contain a number under a name.
+    pub(super) async fn numeric_fact(&self, name: &str) -> Result<i64> {
+        self.wait(name, |state| state.facts.as_ref()?.get(name)?.as_i64()).await
     }
 
     pub(super) fn served(&self) -> usize {
@@ -322,7 +336,7 @@ async fn session(world: &World, connection: &Connection) -> Result<()> {
             match action {
                 HubAction::Control(message) => control.send(&message).await?,
                 HubAction::ReceiptReply(reply) => receipts.send(&reply).await?,
-                HubAction::Admit { .. } => machine.handle_admitted(),
+                HubAction::Admit { .. } => admit(world, &mut machine),
                 HubAction::Acknowledged { generation, .. } => {
                     world.state().acknowledged = generation;
                     world.raise();
@@ -375,6 +389,14 @@ async fn session(world: &World, connection: &Connection) -> Result<()> {
                 machine.handle_changed(Epoch(1), generation);
             }
         }
+    }
+}
+
+fn admit(world: &World, machine: &mut HubSession) {
+    machine.handle_admitted();
+    if let Some((now, rules)) = &world.state().schedule {
+        machine.handle_time(*now);
+        machine.handle_rules(rules);
     }
 }
 

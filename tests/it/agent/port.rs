@@ -93,8 +93,29 @@ fn the_port_writes_watches_and_deletes() -> Result<()> {
             }
         }
         ensure!(port.delete(&map, &right).await? == Deletion::NotThere);
-        Ok(())
+        check_unlabelled_watch(&plane, &*port, &map).await
     })
+}
+
+/// The watch of unlabelled objects reports whole objects, and only those that its filter accepts.
+async fn check_unlabelled_watch(plane: &ControlPlane, port: &dyn ClusterPort, map: &Target) -> Result<()> {
+    let (sender, mut changes) = mpsc::channel(64);
+    let wanted = map.key();
+    let _watch = port.watch_unlabelled(&map.resource, Arc::new(move |key| *key == wanted), sender);
+    ensure!(matches!(next(&mut changes).await?, Change::UnlabelledStarted { .. }));
+    for name in ["foreign", &map.name] {
+        plane.kubectl(&["create", "configmap", name, &format!("--from-literal=key={name}")]).await?;
+    }
+    let Change::Present { object, .. } = next(&mut changes).await? else { bail!("the creation is seen") };
+    ensure!(json::text(&object, &["data", "key"]) == map.name, "{object}");
+    plane.kubectl(&["label", "configmap", &map.name, "windlass.io/owner=shop"]).await?;
+    ensure!(matches!(next(&mut changes).await?, Change::Present { .. }), "a new label is no deletion");
+    plane.kubectl(&["label", "configmap", &map.name, "windlass.io/owner-"]).await?;
+    ensure!(matches!(next(&mut changes).await?, Change::Present { .. }));
+    plane.kubectl(&["delete", "configmap", &map.name]).await?;
+    let Change::Gone { uid, .. } = next(&mut changes).await? else { bail!("the deletion is seen") };
+    ensure!(uid == json::text(&object, &["metadata", "uid"]));
+    Ok(())
 }
 
 #[test]

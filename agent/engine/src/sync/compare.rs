@@ -173,8 +173,8 @@ pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria:
     if pair::tracked_by(&live.object).is_none() {
         difference.fields.insert(tracking, Digest::of(b""));
     }
-    // Without its label an object falls out of the filtered watches. One that another tool labels in its own way, and that we
-    // never wrote, is not touched for it.
+    // The label finds an object after the checkpoint is lost, so it is restored. An object that we never wrote is not changed
+    // just to get it.
     if manifest::label(&live.object, manifest::OWNER_LABEL).is_none() && is_written_by_us(&live.object) {
         difference.fields.insert(owner, Digest::of(b""));
     }

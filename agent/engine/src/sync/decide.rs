@@ -6,7 +6,6 @@ use windlass_protocol::{
     manifest::ResourceKey,
     message::{BundleRef, Operation as Asked, OperationReport},
     resource::BY_STEP_OPTION,
-    rules::Closed,
     status::{Condition, OperationPhase, conditions},
     time::Millis,
 };
@@ -42,7 +41,7 @@ impl Reconciler {
         }
         if self.assignment.policy.automated.is_some() && !self.rules.held {
             if self.closed(now).is_some() {
-                self.withheld = self.rules.windows.as_ref().map(|windows| windows.sentence(now));
+                self.withheld = self.window_message(now);
             } else if !self.holds_unverified() {
                 self.decide_automatic(now);
             }
@@ -88,7 +87,7 @@ impl Reconciler {
         let is_by_step = asked.sync_options.iter().any(|option| option == BY_STEP_OPTION);
         let Some(running) = &self.record.running else {
             if is_by_step && self.closed(now).is_some() {
-                self.withheld = self.rules.windows.as_ref().map(|windows| windows.sentence(now));
+                self.withheld = self.window_message(now);
                 return;
             }
             if asked.bundle.is_none() && self.holds_unverified() {
@@ -167,12 +166,14 @@ impl Reconciler {
     /// Starts an operation; it is on the disk before its first change.
     pub(super) fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
         self.record.sequence = self.record.sequence.saturating_add(1);
+        self.began_at = Some(now);
+        let started_at = self.time.offset.apply(now);
         // Whoever has lost its memory counts from the beginning again; what hooks carry must not be taken for older ones, and those of an
         // operation that somebody asked for, and of an end, are its own also then.
         let run = match &cause {
             Cause::Asked(asked) => format!("asked-{}", asked.id.0),
             Cause::End(phase) => phase.as_str().to_owned(),
-            Cause::Automatic | Cause::Heal(_) => run_at(now, &bundle),
+            Cause::Automatic | Cause::Heal(_) => run_at(started_at, &bundle),
         };
         match &cause {
             Cause::Asked(asked) => {
@@ -180,7 +181,7 @@ impl Reconciler {
                 if !self.assignment.policy.namespace_labels.is_empty()
                     || !self.assignment.policy.namespace_annotations.is_empty()
                 {
-                    // Namespaces are not watched.
+                    // A manual sync reads the namespace again, so that it sees a change made a moment ago.
                     self.world.doubt(&plan::namespace_key(&self.assignment.namespace));
                 }
             }
@@ -193,7 +194,7 @@ impl Reconciler {
             cause,
             bundle,
             retries: 0,
-            started_at: now,
+            started_at,
             done: Vec::new(),
             failed: BTreeMap::new(),
             failure: None,
@@ -205,13 +206,6 @@ impl Reconciler {
         });
         self.record_ahead = true;
         self.operation = Some(Operation::fresh());
-    }
-
-    /// What the project's sync windows hold now; looked at again when that ends.
-    pub(super) fn closed(&mut self, now: Millis) -> Option<Closed> {
-        let closed = self.rules.windows.as_ref().and_then(|windows| windows.at(now))?;
-        self.wake(closed.until);
-        Some(closed)
     }
 
     /// One attempt per (digest, parameters); then, with selfHeal, drift only.

@@ -5,7 +5,12 @@ use std::{
     sync::Arc,
 };
 
-use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::BundleRef, time::Millis};
+use windlass_protocol::{
+    ids::Digest,
+    manifest::{self, OWNER_LABEL, ResourceKey},
+    message::BundleRef,
+    time::Millis,
+};
 
 use super::{
     Reconciler,
@@ -187,6 +192,16 @@ impl Reconciler {
             self.wake(at);
         }
         None
+    }
+
+    /// Observes a kind again unless every needed object of it exists with the owner label. The shell calls this when it may have
+    /// missed changes to objects without the label; an object that was missing may have been created without it.
+    pub fn refresh_unlabelled(&mut self, kind: &GroupKind) {
+        let Some((_, keys)) = self.needs().remove(kind) else { return };
+        let is_labelled = |key| self.world.object(key).is_some_and(|live| manifest::label(live, OWNER_LABEL).is_some());
+        if !keys.iter().all(is_labelled) {
+            self.world.observe_again(kind);
+        }
     }
 
     /// Whether everything that is needed is known, or cannot be.

@@ -252,7 +252,7 @@ impl Reconciler {
         let uid = pair::uid(live).to_owned();
         if pair::is_terminating(live) || task.replacing.as_ref() == Some(&uid) {
             if manifest::label(live, manifest::OWNER_LABEL).is_none() {
-                // Of somebody else, whose end no watch tells.
+                // Created by another tool: the wait for its deletion has a deadline.
                 self.world.doubt(&task.key);
                 self.wait(task, "an earlier object of this name is being deleted", now);
             }
@@ -266,7 +266,7 @@ impl Reconciler {
     /// Deletes only what is ours at this moment and in the inventory.
     fn issue_prune(&mut self, task: &mut Task, now: Millis) -> Option<Work> {
         let delay = self.environment.settings.prune_delay;
-        let from = self.record.running.as_ref().map_or(now, |running| running.started_at.plus(delay));
+        let from = self.operation_start(now).map_or(now, |start| start.plus(delay));
         if now < from {
             task.not_before = from;
             self.wake(from);

@@ -463,7 +463,7 @@ impl Reconciler {
             phase,
             message: message.into(),
             started_at: running.started_at,
-            finished_at: Some(now),
+            finished_at: Some(self.time.offset.apply(now).max(running.started_at)),
             retries: running.retries,
         };
         // Another operation may begin before anybody is told.

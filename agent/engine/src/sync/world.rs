@@ -257,6 +257,14 @@ impl World {
         }
     }
 
+    /// Requests a kind again. The response to a request in progress is discarded, because it may be outdated already.
+    pub(super) fn observe_again(&mut self, kind: &GroupKind) {
+        self.forget(Some(kind));
+        if let Some(watch) = self.kinds.get_mut(kind) {
+            watch.pending = None;
+        }
+    }
+
     /// What is known of an object is not believed any more: it has to be asked for before anybody relies on it.
     pub(super) fn doubt(&mut self, key: &ResourceKey) {
         self.version += 1;

@@ -16,4 +16,5 @@ mod random;
 mod resume;
 mod rules;
 mod sickness;
+mod time_of_day;
 mod trial;

@@ -1,5 +1,8 @@
 //! Finds the API server: a kubeconfig file or the ServiceAccount of the Pod.
 
+mod plugin;
+mod renewal;
+
 use std::path::PathBuf;
 
 use kube::{
@@ -8,6 +11,7 @@ use kube::{
 };
 use windlass_transport::proxy;
 
+use self::plugin::PluginError;
 use super::KubernetesCluster;
 use crate::{config::ClusterConfig, limits::Limits};
 
@@ -30,6 +34,9 @@ pub enum ConnectError {
     /// The client cannot be built.
     #[error("cannot build a client of the API server")]
     Client(#[source] Box<kube::Error>),
+    /// The exec credential plugin of the kubeconfig cannot be started.
+    #[error(transparent)]
+    Plugin(#[from] PluginError),
     /// The configuration asks for a simulated cluster.
     #[error("the configuration names no real cluster")]
     Embedded,
@@ -52,7 +59,12 @@ pub async fn connect(cluster: &ClusterConfig, limits: &Limits) -> Result<Kuberne
     config.read_timeout = None;
     // The executor retries by reading everything afresh; a retry below it would only hide the delay.
     config.default_retry = false;
-    let client = Client::try_from(config).map_err(|error| ConnectError::Client(Box::new(error)))?;
+    let plugin = plugin::take(&mut config.auth_info);
+    // Also built if there is a plugin, so that a mistake in the rest of the kubeconfig stops the agent at its start.
+    let mut client = Client::try_from(config.clone()).map_err(|error| ConnectError::Client(Box::new(error)))?;
+    if let Some(plugin) = plugin {
+        client = renewal::client(config, plugin, renewal::RERUN_PAUSE).await?;
+    }
     Ok(KubernetesCluster::new(client, limits))
 }
 

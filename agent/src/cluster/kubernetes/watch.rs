@@ -186,10 +186,14 @@ impl Watch {
         }
     }
 
-    /// Doubles. Jitter is not needed: one agent is the only one that waits here.
     fn pause(&self) -> Duration {
-        FIRST_PAUSE.saturating_mul(1 << self.failures.saturating_sub(1).min(10)).min(PAUSE_MAX)
+        pause_after(self.failures)
     }
+}
+
+/// Returns the wait after consecutive failures, which doubles. It needs no jitter because a cluster has one agent.
+pub(super) fn pause_after(failures: u32) -> Duration {
+    FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(PAUSE_MAX)
 }
 
 fn object_version(object: &Value) -> &str {
@@ -197,8 +201,8 @@ fn object_version(object: &Value) -> &str {
 }
 
 /// Before the first new attempt.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// No attempt waits longer.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The server ends the watch by itself after its timeout; this much later the connection is taken for dead.
-const GRACE: Duration = Duration::from_secs(15);
+pub(super) const GRACE: Duration = Duration::from_secs(15);

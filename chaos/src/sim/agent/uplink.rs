@@ -203,7 +203,7 @@ impl World {
                     return;
                 }
                 AgentAction::Rules(document) => self.follow_rules(name, document),
-                AgentAction::Certificate(_) | AgentAction::Trust { .. } => {}
+                AgentAction::Certificate(_) | AgentAction::Trust { .. } | AgentAction::Time(_) => {}
             }
         }
     }

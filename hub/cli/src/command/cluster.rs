@@ -7,9 +7,11 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_protocol::{
+    clock::CLOCK_SKEW,
     json,
     resource::{Kind, own_server},
     status::{API_SERVER_ERROR, DISK_ERROR},
+    time::Millis,
 };
 
 use crate::{
@@ -146,8 +148,20 @@ fn message(cluster: &Value) -> String {
         "Disconnected" if !since.is_empty() => format!("since {since}"),
         "Connected" if !unseen.is_empty() => format!("its agent cannot reach the API server: {unseen}"),
         _ if windlass_protocol::application::is_skipped(cluster) => "paused by skip-reconcile".to_owned(),
+        "Connected" => describe_skew(cluster).unwrap_or_default(),
         _ => String::new(),
     }
+}
+
+/// Returns a warning if the agent reports that its system clock differs much from the hub's.
+fn describe_skew(cluster: &Value) -> Option<String> {
+    let seconds = json::at(cluster, &["status", "facts", CLOCK_SKEW])?.as_i64()?;
+    let (amount, direction) =
+        (Millis::from_secs(seconds.unsigned_abs()), if seconds > 0 { "ahead of" } else { "behind" });
+    Some(format!(
+        "clock skew: the agent's clock is {} {direction} the hub's; check NTP on its host",
+        amount.for_people()
+    ))
 }
 
 fn phase(cluster: &Value) -> &str {

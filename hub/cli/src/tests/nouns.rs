@@ -337,6 +337,17 @@ async fn a_cluster_is_listed_as_argo_lists_it_and_changed() {
 }
 
 #[tokio::test]
+async fn the_cluster_list_shows_a_clock_skew() {
+    let hub = hub().await;
+    for (name, seconds) in [("fast", 10_800), ("slow", -95)] {
+        let status = json!({"phase": "Connected", "facts": {"clockSkewSeconds": seconds}});
+        hub.put(&format!("{CLUSTERS}/{name}"), json!({"metadata": {"name": name}, "status": status}));
+    }
+    let listed = good(&hub, "cluster list").await;
+    assert!(listed.contains("3h ahead of the hub's") && listed.contains("95s behind the hub's"), "{listed}");
+}
+
+#[tokio::test]
 async fn another_hub_of_the_group_is_used_when_one_is_gone() {
     let (one, two) = (hub().await, hub().await);
     let agents = |hub: &Hub| json!({"agents": [hub.url]});

@@ -126,7 +126,8 @@ impl Transaction {
             let asked = known.operation.as_ref().filter(|asked| Some(asked.id) == report.id);
             let asked = asked.filter(|_| self.state.has(Feature::ShownOperations));
             let revision = asked.and_then(|asked| asked.bundle.as_ref()).map(|bundle| bundle.revision.clone());
-            let reported = Reported { report: report.clone(), applied, revision, is_known };
+            let reported =
+                Reported { report: report.clone(), applied, revision, is_known, sent_at: receipt.observed_at };
             self.reported.entry(receipt.application.clone()).or_default().push(reported);
         }
     }

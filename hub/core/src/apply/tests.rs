@@ -6,6 +6,7 @@ mod brake;
 mod gates;
 mod hubs;
 mod keys;
+mod operation_times;
 mod owners;
 mod plans;
 mod quarantine;

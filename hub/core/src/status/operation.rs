@@ -3,6 +3,8 @@
 //!
 //! Operations that people ask for have a number, in `operation.info`: times are whole seconds, and of several clocks.
 
+mod times;
+
 use serde_json::{Value, json};
 use windlass_protocol::{
     ids::{Digest, OperationId},
@@ -13,8 +15,10 @@ use windlass_protocol::{
     time::Millis,
 };
 
+use self::times::OperationTimes;
+pub use self::times::reported_start;
 use super::sources;
-use crate::standing::Standing;
+use crate::{feature::Feature, standing::Standing};
 
 /// `revisionHistoryLimit` when unset.
 const HISTORY_DEFAULT: u64 = 10;
@@ -31,6 +35,8 @@ pub(crate) struct Reported {
     pub(crate) revision: Option<String>,
     /// The agent has spoken of this operation before.
     pub(crate) is_known: bool,
+    /// When the agent sent the report, by its own clock; zero if unknown.
+    pub(crate) sent_at: Millis,
 }
 
 /// Argo CD's words for an operation that a person has ended.
@@ -83,8 +89,15 @@ pub(crate) fn ask(status: &mut Value, asked: Value, id: OperationId, begun: &Beg
 /// Takes over what an agent says of an operation.
 pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, reported: &Reported, now: &str) {
     let report = &reported.report;
-    let known = status.get("operationState").filter(|_| is_same(status, reported)).cloned().unwrap_or_default();
-    let operation = operation(&known, standing, report);
+    let is_stamped = Feature::StampedOperations.is_in(standing.version);
+    let known = status.get("operationState").filter(|_| is_same(status, reported, is_stamped));
+    let known = known.cloned().unwrap_or_default();
+    let mut operation = operation(&known, standing, report);
+    let mut times = OperationTimes::as_reported(report);
+    if let Some(now) = Millis::parse_rfc3339(now).filter(|_| is_stamped && reported.sent_at != Millis::default()) {
+        times = OperationTimes::stamped(report, reported.sent_at, now, &known);
+        times.record_reported_start(&mut operation, report);
+    }
     let revision = Some(json::text(&known, &["syncResult", "revision"])).filter(|revision| !revision.is_empty());
     let revision = revision.or(reported.revision.as_deref());
     let revision = revision.or_else(|| standing.revision_of(&report.bundle)).unwrap_or_default();
@@ -95,11 +108,12 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
     sources::list(&mut result, listed);
     if report.phase == OperationPhase::Succeeded && !revision.is_empty() && is_whole(&operation, reported) {
         let mut entry = result.clone();
-        json::set(&mut entry, &["deployStartedAt"], json!(report.started_at.rfc3339()));
+        json::set(&mut entry, &["deployStartedAt"], json!(times.started_at.rfc3339()));
         json::set(&mut entry, &["initiatedBy"], operation.get("initiatedBy").cloned().unwrap_or_default());
         remember(status, value, entry, now);
     }
-    if is_overtaken(status, report) {
+    // The earlier time decides: a report that an older agent has kept while offline is stamped too late.
+    if is_overtaken(status, report, times.started_at.min(report.started_at)) {
         return;
     }
     let ending = json::text(&known, &["phase"]) == "Terminating";
@@ -114,11 +128,11 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
         "operation": operation,
         "phase": phase.as_str(),
         "message": report.message,
-        "startedAt": report.started_at.rfc3339(),
+        "startedAt": times.started_at.rfc3339(),
         "retryCount": report.retries,
         "syncResult": result,
     });
-    if let Some(finished) = report.finished_at {
+    if let Some(finished) = times.finished_at {
         json::set(&mut state, &["finishedAt"], json!(finished.rfc3339()));
     }
     json::set(status, &["operationState"], state);
@@ -150,12 +164,13 @@ fn operation(known: &Value, standing: &Standing<'_>, report: &OperationReport) -
 }
 
 /// Whether the status shows the operation that a report is about.
-fn is_same(status: &Value, reported: &Reported) -> bool {
+fn is_same(status: &Value, reported: &Reported, is_stamped: bool) -> bool {
     let report = &reported.report;
     match report.id {
         Some(id) => number(status) == Some(id.0),
         None => {
-            let started = json::text(status, &["operationState", "startedAt"]);
+            let state = status.get("operationState").unwrap_or(&Value::Null);
+            let started = if is_stamped { reported_start(state) } else { json::text(state, &["startedAt"]) };
             // Two may begin within one second.
             reported.is_known && number(status).is_none() && started == report.started_at.rfc3339()
         }
@@ -163,13 +178,13 @@ fn is_same(status: &Value, reported: &Reported) -> bool {
 }
 
 /// Whether a report is about an operation from before the one that the status shows.
-fn is_overtaken(status: &Value, report: &OperationReport) -> bool {
+fn is_overtaken(status: &Value, report: &OperationReport, started_at: Millis) -> bool {
     let Some(shown) = number(status) else { return false };
     match report.id {
         Some(id) => id.0 < shown,
         None => {
             let asked = Millis::parse_rfc3339(json::text(status, &["operationState", "startedAt"]));
-            is_unheard(status) && asked.is_some_and(|asked| report.started_at < asked.plus(CLOCKS_DIFFER))
+            is_unheard(status) && asked.is_some_and(|asked| started_at < asked.plus(CLOCKS_DIFFER))
         }
     }
 }

@@ -1,0 +1,80 @@
+//! Finds the objects of a deleted Application that lack the owner label, by the names in its manifests.
+//!
+//! An Application that was taken over in sync has labelled nothing, so a search by label alone would end it with its objects in place.
+
+use std::collections::BTreeSet;
+
+use windlass_engine::{pair, resume::InventoryItem};
+use windlass_protocol::{
+    codec,
+    manifest::ResourceKey,
+    message::{Assignment, BundleIndex},
+    session::BLOB_BYTES_MAX,
+};
+
+use super::{Forgotten, Found};
+use crate::{
+    checkpoint::Checkpoint,
+    cluster::{ClusterError, ClusterPort, Discovery, Target},
+};
+
+/// Returns `found` with the further objects that the manifests name and whose tracking annotation names their Application.
+pub(super) async fn complete(
+    port: &dyn ClusterPort,
+    discovery: &Discovery,
+    checkpoint: &Checkpoint,
+    forgotten: &[Forgotten],
+    mut found: Found,
+) -> Result<Found, ClusterError> {
+    for forgotten in forgotten {
+        let Some(assignment) = &forgotten.assignment else { continue };
+        let items = found.entry(assignment.tracking_name.clone()).or_default();
+        let mut seen: BTreeSet<ResourceKey> = items.iter().map(|item| item.key.clone()).collect();
+        for key in rendered_keys(checkpoint, assignment).await {
+            let Some(target) = locate(discovery, assignment, key) else { continue };
+            if !seen.insert(target.key()) {
+                continue;
+            }
+            match port.get(&target).await {
+                Ok(Some(live)) if pair::tracked_by(&live) == Some(assignment.tracking_name.as_str()) => {
+                    items.push(InventoryItem { key: target.key(), uid: pair::uid(&live).to_owned() });
+                }
+                Ok(_) => {}
+                Err(error) if error.is_transient() || error.is_unauthorized() => return Err(error),
+                Err(error) => {
+                    tracing::warn!(object = %target.key(), %error, "cannot read the object: it is not deleted")
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the keys in the bundles of an assignment, with their namespaces as rendered.
+async fn rendered_keys(checkpoint: &Checkpoint, assignment: &Assignment) -> Vec<ResourceKey> {
+    let digests: BTreeSet<_> = assignment.target.iter().chain(&assignment.released).map(|it| it.digest).collect();
+    let mut keys = Vec::new();
+    for digest in digests {
+        let content = checkpoint.run(move |disk| disk.blob(digest)).await.ok().flatten();
+        match content.and_then(|content| codec::from_bytes::<BundleIndex>(&content, BLOB_BYTES_MAX).ok()) {
+            Some(BundleIndex::V1 { resources }) => keys.extend(resources.into_iter().map(|resource| resource.key)),
+            None => tracing::warn!(
+                application = %assignment.application,
+                bundle = %digest.short(),
+                "cannot read the bundle: only objects with the owner label are deleted"
+            ),
+        }
+    }
+    keys
+}
+
+/// Returns where a rendered object is in this cluster; `None` if it has no name or its kind is not served.
+fn locate(discovery: &Discovery, assignment: &Assignment, key: ResourceKey) -> Option<Target> {
+    let resource = discovery.find(&key.group, &key.kind, None).ok()?.clone();
+    let namespace = match (resource.namespaced, key.namespace.is_empty()) {
+        (false, _) => String::new(),
+        (true, true) => assignment.namespace.clone(),
+        (true, false) => key.namespace,
+    };
+    (!key.name.is_empty()).then_some(Target { resource, namespace, name: key.name })
+}

@@ -1,0 +1,121 @@
+//! Objects without the owner label: taken over from Argo CD while in sync, or stripped of the label.
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+use windlass_agent::cluster::EmbeddedCluster;
+use windlass_engine::{DryRun, Propagation};
+use windlass_protocol::{
+    json,
+    manifest::{OWNER_LABEL, TRACKING_ANNOTATION},
+    message::{AssignmentPolicy, Cascade},
+    status::SyncStatus::{self, OutOfSync, Synced},
+};
+use windlass_tests::{Workdir, scenario};
+
+use super::{Agent, FakeHub, World, automated, config_map, has_value, key_of, lose_checkpoint, value_of};
+use crate::agent::life::manual;
+
+/// An agent with the Application `shop`, whose ConfigMap `one` was deployed by Argo CD and is in sync.
+struct Takeover {
+    folder: Workdir,
+    cluster: EmbeddedCluster,
+    hub: FakeHub,
+    agent: Agent,
+}
+
+impl Takeover {
+    async fn start(name: &str, policy: AssignmentPolicy) -> Result<Self> {
+        let (folder, cluster, world) = (Workdir::new(name)?, EmbeddedCluster::new(30), World::new()?);
+        let hub = FakeHub::start(&world)?;
+        deploy_as_argo(&cluster, "a")?;
+        world.assign("shop", &[config_map("one", "a")], policy);
+        let agent = Agent::start(&hub, folder.path(), &cluster);
+        let takeover = Self { folder, cluster, hub, agent };
+        takeover.becomes(Synced, "the takeover").await?;
+        Ok(takeover)
+    }
+
+    async fn becomes(&self, sync: SyncStatus, after: &str) -> Result<()> {
+        self.hub.world().receipt("shop", after, |receipt| receipt.sync == sync).await.map(drop)
+    }
+
+    fn delete(&self) -> Result<()> {
+        self.cluster.with(|cluster| cluster.delete(&key_of("one"), None, Propagation::Background))?;
+        Ok(())
+    }
+
+    fn set_outage(&self, is_down: bool) {
+        self.cluster.with(|cluster| cluster.faults.down = is_down.then(|| "connection refused".to_owned()));
+    }
+}
+
+fn deploy_as_argo(cluster: &EmbeddedCluster, value: &str) -> Result<()> {
+    let mut object = config_map("one", value);
+    json::set(&mut object, &["metadata", "annotations", TRACKING_ANNOTATION], json!("shop:/ConfigMap:default/one"));
+    cluster.with(|cluster| cluster.apply(&object, "argocd-controller", DryRun::No))?;
+    Ok(())
+}
+
+#[test]
+fn a_manual_application_sees_every_change_and_writes_nothing() -> Result<()> {
+    scenario(async {
+        let takeover = Takeover::start("agent-observer", manual()).await?;
+        // Every change once as a watch event, and once while the watches are interrupted.
+        for is_down in [false, true] {
+            for (value, sync) in [(Some("b"), OutOfSync), (Some("a"), Synced), (None, OutOfSync), (Some("a"), Synced)] {
+                takeover.set_outage(is_down);
+                value.map_or_else(|| takeover.delete(), |value| deploy_as_argo(&takeover.cluster, value))?;
+                takeover.set_outage(false);
+                takeover.becomes(sync, &format!("{value:?}, outage: {is_down}")).await?;
+            }
+        }
+        let live = takeover.cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("it is gone")?;
+        ensure!(!live.to_string().contains("windlass"), "{live}");
+        takeover.agent.stop().await
+    })
+}
+
+#[test]
+fn an_automated_application_heals_before_its_first_sync() -> Result<()> {
+    scenario(async {
+        let takeover = Takeover::start("agent-heals-takeover", automated()).await?;
+        takeover.delete()?;
+        has_value(&takeover.cluster, "one", "a").await?;
+        takeover.agent.stop().await
+    })
+}
+
+#[test]
+fn an_object_is_still_watched_after_its_label_is_removed() -> Result<()> {
+    scenario(async {
+        let takeover = Takeover::start("agent-label-removed", manual()).await?;
+        let patch = |patch| takeover.cluster.with(|cluster| cluster.patch(&key_of("one"), &patch, "kubectl"));
+        patch(json!({"metadata": {"labels": {OWNER_LABEL: "shop"}}, "data": {"key": "b"}}))?;
+        takeover.becomes(OutOfSync, "a change with the label").await?;
+        patch(json!({"metadata": {"labels": {OWNER_LABEL: null}}, "data": {"key": "a"}}))?;
+        takeover.becomes(Synced, "the removal of the label").await?;
+        takeover.delete()?;
+        takeover.becomes(OutOfSync, "the deletion").await?;
+        takeover.agent.stop().await
+    })
+}
+
+#[test]
+fn a_cascading_delete_completes_with_and_without_the_checkpoint() -> Result<()> {
+    scenario(async {
+        for loses_checkpoint in [false, true] {
+            let name = format!("agent-deletes-takeover-{loses_checkpoint}");
+            let Takeover { folder, cluster, hub, agent } = Takeover::start(&name, automated()).await?;
+            agent.stop().await?;
+            if loses_checkpoint {
+                lose_checkpoint(folder.path())?;
+            }
+            hub.world().end("shop", Cascade::Foreground);
+            let agent = Agent::start(&hub, folder.path(), &cluster);
+            hub.world().ended("shop").await?;
+            ensure!(value_of(&cluster, "one").is_none(), "still there; checkpoint lost: {loses_checkpoint}");
+            agent.stop().await?;
+        }
+        Ok(())
+    })
+}
