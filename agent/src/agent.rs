@@ -1,27 +1,26 @@
 //! Puts the parts of an agent together and takes them apart again.
 
-use std::sync::Arc;
+use std::{future::pending, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use tokio::sync::mpsc;
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use windlass_engine::{Environment, settings::Settings};
-use windlass_protocol::time::Millis;
+use tokio::{sync::watch, time::timeout};
+use tokio_util::sync::CancellationToken;
+use windlass_engine::writer::Writer;
+use windlass_transport::endpoint::{Dialer, Tuning};
 
 use crate::{
     checkpoint::Checkpoint,
-    checks,
     cluster::{self, ClusterPort, EmbeddedCluster, SecretStore},
     config::{ClusterConfig, Config, IdentityStore},
-    executor::{Executor, Shared},
     identity::IdentityPlace,
+    limits::Limits,
+    term::TermRunner,
     uplink::Uplink,
+    writer::{GatedCluster, LeaseKeeper, SharedWriter, holder_name, readiness},
 };
 
-/// Commands of the hub that wait for the executor: one change of desired state is one command.
-const COMMANDS: usize = 16;
-/// A hub tells two assignments of one commit within moments of each other.
-const PRUNE_DELAY: Millis = Millis(5_000);
+/// At shutdown, the hub is given this long to learn that the session has ended.
+const GOODBYE: Duration = Duration::from_millis(500);
 
 /// Runs the agent of the configured cluster until `shutdown`.
 ///
@@ -40,11 +39,12 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
             IdentityPlace::Secret(SecretStore::new(kubernetes.clone(), namespace.clone()))
         }
     };
-    assemble(config, place, Arc::new(kubernetes), shutdown).await
+    let lease_port = Arc::new(kubernetes.with_own_limits(&config.limits));
+    Box::pin(assemble(config, place, Arc::new(kubernetes), Some(lease_port), shutdown)).await
 }
 
 /// Runs an agent against a cluster of the caller, its identity in the data folder. For the demo, chaos and tests: many may
-/// run in one process, each with a data folder of its own.
+/// run in one process, each with a data folder of its own. It uses no Lease, so the hub alone selects the active agent.
 ///
 /// # Errors
 /// The data folder cannot be used.
@@ -54,57 +54,53 @@ pub async fn run_with_cluster(
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let place = IdentityPlace::Folder(config.data.clone());
-    assemble(config, place, port, shutdown).await
+    Box::pin(assemble(config, place, port, None, shutdown)).await
 }
 
 async fn assemble(
     config: Config,
     place: IdentityPlace,
     port: Arc<dyn ClusterPort>,
+    lease_port: Option<Arc<dyn ClusterPort>>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let (folder, cache) = (config.data.clone(), config.limits.checkpoint_cache_bytes);
-    let (checkpoint, restored) = tokio::task::spawn_blocking(move || {
+    let (checkpoint, position) = tokio::task::spawn_blocking(move || {
         let checkpoint = Checkpoint::open(&folder, cache)?;
         let restored = checkpoint.restore()?;
-        anyhow::Ok((checkpoint, restored))
+        let position = (restored.position.epoch, restored.position.generation);
+        anyhow::Ok((checkpoint, (!restored.is_empty()).then_some(position)))
     })
     .await
     .context("the checkpoint could not be read")?
     .context("the checkpoint could not be read")?;
-    tracing::info!(
-        assignments = restored.assignments.len(),
-        epoch = restored.position.epoch.0,
-        generation = restored.position.generation.0,
-        "starting from the checkpoint"
-    );
-    let shared = Arc::new(Shared::new(&config.limits));
-    let (commands, received) = mpsc::channel(COMMANDS);
-    let position = restored.position;
-    let settings = Settings { looks_at_pods: true, prune_delay: PRUNE_DELAY, ..Settings::default() };
-    let (mut executor, changes) = Executor::new(
-        Arc::clone(&port),
-        checkpoint.clone(),
-        Arc::clone(&shared),
-        config.limits.clone(),
-        Environment { settings, extension: Arc::new(shared.scripts()), ..Environment::default() },
-    );
-    executor.restore(restored);
-    // Ends with this call, also when the caller drops it.
-    let mut executor = AbortOnDropHandle::new(tokio::spawn(executor.run(received, changes, shutdown.clone())));
-    let _checks = AbortOnDropHandle::new(tokio::spawn(checks::run(
-        config.endpoints.clone(),
-        Arc::clone(&shared),
-        shutdown.clone(),
-    )));
-    let uplink = Uplink::new(config, place, port, checkpoint, shared, commands, position);
-    tokio::select! {
-        ended = &mut executor => ended.context("the executor has failed")?,
-        ended = uplink.run(shutdown.clone()) => {
-            ended?;
-            executor.await.context("the executor has failed")?;
+    let name = lease_port.is_some().then(|| holder_name(&config.data)).transpose()?;
+    let writer = SharedWriter::new(Writer::new(name, position));
+    let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));
+    // From here on, only the Lease and the identity are written without passing the gate.
+    let port: Arc<dyn ClusterPort> = Arc::new(GatedCluster::new(port, writer.clone()));
+    let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?;
+    let uplink = Uplink::new(config.clone(), place, Arc::clone(&port), checkpoint.clone(), writer.clone());
+    let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), current: watch::Sender::default() };
+    let keep_lease = async {
+        match &mut lease {
+            Some(lease) => lease.run().await,
+            None => pending().await,
         }
+    };
+    // One task drives all parts, so none of them runs again before it has seen a decision of another.
+    let result = tokio::select! {
+        biased;
+        () = shutdown.cancelled() => Ok(()),
+        never = keep_lease => match never {},
+        Err(error) = terms.run() => Err(error),
+        Err(error) = uplink.run(&dialer, terms.current.subscribe()) => Err(error),
+        never = readiness::publish(&terms.config.data, &writer) => match never {},
+    };
+    if let Some(lease) = &lease {
+        lease.release().await;
     }
+    let _ = timeout(GOODBYE, dialer.wait_idle()).await;
     tracing::info!("stopped");
-    Ok(())
+    result
 }

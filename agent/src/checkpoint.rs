@@ -5,6 +5,7 @@
 //! asked for again, never used. Calls block on the disk: async callers go through [`Checkpoint::run`].
 
 mod blobs;
+mod discard;
 mod store;
 
 use std::{
@@ -41,6 +42,8 @@ pub(crate) struct Checkpoint {
 struct Inner {
     store: Store,
     blobs: BlobFiles,
+    /// Shared by all disk work in progress, so that [`Checkpoint::discard`] can wait for it.
+    work: Arc<tokio::sync::RwLock<()>>,
 }
 
 /// Everything that a start needs.
@@ -55,6 +58,13 @@ pub(crate) struct Restored {
     pub tombstones: Vec<Tombstone>,
     /// Where each assignment is, by application and uid.
     pub resume: BTreeMap<(NamespacedName, String), ResumePoint>,
+}
+
+impl Restored {
+    /// Returns whether the checkpoint has no desired state.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.position == Position::default() && self.assignments.is_empty() && self.tombstones.is_empty()
+    }
 }
 
 /// A point in the order of desired states.
@@ -123,7 +133,7 @@ impl Checkpoint {
     pub(crate) fn open(folder: &Path, cache_bytes: u64) -> Result<Self, CheckpointError> {
         let store = Store::open(&folder.join("state"), cache_bytes)?;
         let blobs = BlobFiles::open(&folder.join("blobs"))?;
-        Ok(Self { inner: Arc::new(Inner { store, blobs }) })
+        Ok(Self { inner: Arc::new(Inner { store, blobs, work: Arc::default() }) })
     }
 
     /// Runs disk work off the async threads.
@@ -135,7 +145,12 @@ impl Checkpoint {
         work: impl FnOnce(&Self) -> Result<T, CheckpointError> + Send + 'static,
     ) -> Result<T, CheckpointError> {
         let checkpoint = self.clone();
-        tokio::task::spawn_blocking(move || work(&checkpoint)).await.map_err(|_| CheckpointError::Stopping)?
+        let in_progress = Arc::clone(&self.inner.work).read_owned().await;
+        let work = move || {
+            let _in_progress = in_progress;
+            work(&checkpoint)
+        };
+        tokio::task::spawn_blocking(work).await.map_err(|_| CheckpointError::Stopping)?
     }
 
     /// Reads everything back. Damaged records are removed and make [`Restored::position`] zero.

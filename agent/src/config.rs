@@ -15,6 +15,9 @@ use crate::{
 /// Where the agent keeps its identity and its checkpoint when nothing else is said.
 pub const DATA_DEFAULT: &str = "/var/lib/windlass-agent";
 
+/// The default namespace of the Lease and of the identity Secret.
+const NAMESPACE_DEFAULT: &str = "windlass-system";
+
 /// The validated configuration of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -32,6 +35,8 @@ pub struct Config {
     pub cluster: ClusterConfig,
     /// Where the identity is kept.
     pub identity: IdentityStore,
+    /// Namespace of the Lease that admits one active agent.
+    pub namespace: String,
     /// Form of the log on standard error.
     pub log_format: LogFormat,
     /// What checks of rollouts may ask, by name.
@@ -173,7 +178,7 @@ pub struct Flags {
     /// Apply to the cluster that this process runs in; keep the identity in a Secret of its namespace.
     #[arg(long, env = "WINDLASS_AGENT_IN_CLUSTER")]
     pub in_cluster: bool,
-    /// Namespace of the identity Secret, with --in-cluster.
+    /// Namespace of the agent's Lease and, with --in-cluster, of its identity Secret.
     #[arg(long, env = "WINDLASS_AGENT_NAMESPACE", value_name = "NAME")]
     pub namespace: Option<String>,
     /// Form of the log on standard error.
@@ -185,6 +190,9 @@ pub struct Flags {
     /// A limit, as NAME=NUMBER; repeatable.
     #[arg(long = "limit", env = "WINDLASS_AGENT_LIMITS", value_name = "NAME=NUMBER", value_delimiter = ',')]
     pub limits: Vec<String>,
+    /// Check whether the agent that runs in the data directory is ready, and exit with 0 if it is. For a readiness probe.
+    #[arg(long)]
+    pub check_ready: bool,
 }
 
 /// `--cluster`.
@@ -228,6 +236,7 @@ impl Config {
             data,
             cluster: ClusterConfig::Embedded,
             identity: IdentityStore::Folder,
+            namespace: NAMESPACE_DEFAULT.to_owned(),
             log_format: LogFormat::default(),
             endpoints: BTreeMap::new(),
             limits: Limits::default(),
@@ -268,7 +277,7 @@ impl Config {
             endpoints.entry(name.trim().to_owned()).or_default().url = url.trim().to_owned();
         }
         let in_cluster = flags.in_cluster || (file.in_cluster && flags.kubeconfig.is_none());
-        let namespace = flags.namespace.or(file.namespace).unwrap_or_else(|| "windlass-system".to_owned());
+        let namespace = flags.namespace.or(file.namespace).unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
         let config = Self {
             hubs: if flags.hubs.is_empty() { file.hubs } else { flags.hubs },
             token: token.filter(|token| !token.reveal().is_empty()),
@@ -286,7 +295,12 @@ impl Config {
                     context: flags.context.or(file.context),
                 },
             },
-            identity: if in_cluster { IdentityStore::Secret { namespace } } else { IdentityStore::Folder },
+            identity: if in_cluster {
+                IdentityStore::Secret { namespace: namespace.clone() }
+            } else {
+                IdentityStore::Folder
+            },
+            namespace,
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             endpoints,
             limits,

@@ -24,6 +24,9 @@ use crate::{
     config::Token,
 };
 
+/// Attempts to write the Secret while other replicas change it too.
+const WRITE_ATTEMPTS_MAX: usize = 5;
+
 /// Where the record is kept.
 #[derive(Debug)]
 pub(crate) enum IdentityPlace {
@@ -49,6 +52,24 @@ pub(crate) struct IdentityRecord {
     next_key: Option<String>,
     /// Raised at each start; a clone that starts later is newer.
     incarnation: u64,
+    /// Set once a hub has refused the key. The agent stays stopped until it enrols again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revocation: Option<Revocation>,
+}
+
+/// The reason why the hubs no longer accept an identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum Revocation {
+    #[error(
+        "the identity of this agent was revoked, so the agent no longer writes to the cluster; \
+         to enrol it again, restart it with a token from `windlass cluster token NAME`"
+    )]
+    Revoked,
+    #[error(
+        "the cluster was removed from the hub and this identity is revoked, so the agent no longer writes to the cluster; \
+         to enrol it again, restart it with a token from `windlass cluster add NAME`"
+    )]
+    Removed,
 }
 
 impl fmt::Debug for IdentityRecord {
@@ -70,6 +91,9 @@ pub(crate) enum RecordError {
     /// The Secret cannot be read or written.
     #[error("cannot keep the identity in its Secret")]
     Secret(#[source] ClusterError),
+    /// Another replica has stored another key, or has finished the enrolment.
+    #[error("another replica has replaced the identity in its Secret")]
+    Replaced,
     /// The record is not what it should be.
     #[error("the identity record cannot be read: {0}")]
     Unreadable(String),
@@ -96,8 +120,7 @@ impl IdentityPlace {
             },
             None => new()?,
         };
-        // Wall time tells clones apart; the counter holds when the clock was set back.
-        record.incarnation = record.incarnation.saturating_add(1).max(clock::wall().0);
+        record.raise_incarnation(Incarnation::ZERO);
         self.write(&record).await?;
         Ok(record)
     }
@@ -109,8 +132,17 @@ impl IdentityPlace {
             Self::Folder(folder) => {
                 write_file(folder, &bytes).map_err(|source| RecordError::File { path: path(folder), source })
             }
-            Self::Secret(secret) => secret.write(&bytes).await.map_err(RecordError::Secret),
+            Self::Secret(secret) => write_secret(secret, record, &bytes).await,
         }
+    }
+
+    /// Returns the stored record if it is enrolled and other replicas may have changed it.
+    pub(crate) async fn reload(&self) -> Result<Option<IdentityRecord>, RecordError> {
+        if matches!(self, Self::Folder(_)) {
+            return Ok(None);
+        }
+        let stored = self.read().await?.and_then(|bytes| serde_json::from_slice::<IdentityRecord>(&bytes).ok());
+        Ok(stored.filter(|stored| stored.enrolled.is_some()))
     }
 
     async fn read(&self) -> Result<Option<Vec<u8>>, RecordError> {
@@ -120,7 +152,7 @@ impl IdentityPlace {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
                 Err(source) => Err(RecordError::File { path: path(folder), source }),
             },
-            Self::Secret(secret) => secret.read().await.map_err(RecordError::Secret),
+            Self::Secret(secret) => Ok(secret.read().await.map_err(RecordError::Secret)?.0),
         }
     }
 }
@@ -129,6 +161,32 @@ impl IdentityRecord {
     /// Which process of this agent it is.
     pub(crate) const fn incarnation(&self) -> Incarnation {
         Incarnation(self.incarnation)
+    }
+
+    /// Makes the incarnation newer than it was, and at least `minimum`.
+    pub(crate) fn raise_incarnation(&mut self, minimum: Incarnation) {
+        // Wall time tells clones apart; the counter holds when the clock was set back.
+        self.incarnation = self.incarnation.saturating_add(1).max(clock::wall().0).max(minimum.0);
+    }
+
+    pub(crate) fn has_key_of(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+
+    /// Takes the record of another replica. The incarnation never goes back.
+    pub(crate) fn replace_with(&mut self, stored: Self) {
+        *self = Self { incarnation: self.incarnation.max(stored.incarnation), ..stored };
+    }
+
+    /// Returns whether storing this record would lose a key or an enrolment of another replica.
+    fn would_clobber(&self, stored: &Self) -> bool {
+        if stored.has_key_of(self) {
+            let has_other_next_key =
+                self.next_key.is_some() && stored.next_key.is_some() && self.next_key != stored.next_key;
+            has_other_next_key || (stored.enrolled.is_some() && self.enrolled.is_none())
+        } else {
+            stored.next_key.as_ref() != Some(&self.key)
+        }
     }
 
     /// Whether a token asks for a new enrolment: there is no identity yet, or it came from another token.
@@ -160,6 +218,7 @@ impl IdentityRecord {
         Identity::new(&enrolled.chain, KeyMaterial::from_pem(&key)?)?;
         TrustBundle::from_pem(&enrolled.roots)?;
         self.key = key;
+        self.revocation = None;
         self.next_key = None;
         self.redeemed = Some(digest(token));
         self.enrolled = Some(enrolled);
@@ -211,6 +270,22 @@ impl IdentityRecord {
     }
 }
 
+/// Writes the shared Secret, unless that would lose the work of another replica.
+async fn write_secret(secret: &SecretStore, record: &IdentityRecord, bytes: &[u8]) -> Result<(), RecordError> {
+    for _ in 0..WRITE_ATTEMPTS_MAX {
+        let (stored, version) = secret.read().await.map_err(RecordError::Secret)?;
+        let stored = stored.and_then(|bytes| serde_json::from_slice::<IdentityRecord>(&bytes).ok());
+        if stored.is_some_and(|stored| record.would_clobber(&stored)) {
+            break;
+        }
+        match secret.write(bytes, version).await {
+            Err(error) if error.code() == 409 => {}
+            result => return result.map_err(RecordError::Secret),
+        }
+    }
+    Err(RecordError::Replaced)
+}
+
 fn digest(token: &Token) -> Digest {
     Digest::of(token.reveal().as_bytes())
 }
@@ -259,6 +334,19 @@ mod tests {
         let error = place.begin(false).await.unwrap_err();
         assert!(error.to_string().contains("with a new token"), "{error}");
         assert_ne!(place.begin(true).await.unwrap().key, first.key);
+    }
+
+    #[test]
+    fn a_replica_never_overwrites_the_key_of_another() {
+        let record = |key: &str, next_key: Option<&str>| IdentityRecord {
+            key: key.to_owned(),
+            next_key: next_key.map(str::to_owned),
+            ..IdentityRecord::default()
+        };
+        assert!(record("old", None).would_clobber(&record("new", None)));
+        assert!(record("old", Some("mine")).would_clobber(&record("old", Some("theirs"))));
+        assert!(!record("old", Some("new")).would_clobber(&record("old", None)));
+        assert!(!record("new", None).would_clobber(&record("old", Some("new"))));
     }
 
     #[test]

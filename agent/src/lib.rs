@@ -9,7 +9,8 @@
 //! ```
 //!
 //! What to do is decided by `windlass-engine`; this crate does it. It works the same whether a hub answers or not: the
-//! executor starts from the checkpoint before the uplink has dialled.
+//! executor starts from the checkpoint before the uplink has dialled. It runs only while this process is the active agent
+//! (`term`), and each of its writes passes the gate of `writer`.
 
 mod agent;
 mod ask;
@@ -23,9 +24,12 @@ mod identity;
 pub mod limits;
 mod reporter;
 pub mod telemetry;
+mod term;
 mod uplink;
+mod writer;
 
 pub use self::{
     agent::{run, run_with_cluster},
     config::{Config, Flags},
+    writer::readiness::is_ready,
 };

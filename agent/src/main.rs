@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use windlass_agent::{Config, Flags, run, telemetry};
+use windlass_agent::{Config, Flags, is_ready, run, telemetry};
 
 /// One waits for the disk or the network while the other works; more would only cost memory.
 const THREADS: usize = 2;
@@ -26,7 +26,14 @@ fn main() -> ExitCode {
 }
 
 async fn agent() -> anyhow::Result<()> {
-    let config = Config::load(Flags::parse()).context("configuration refused")?;
+    let flags = Flags::parse();
+    let is_probe = flags.check_ready;
+    let config = Config::load(flags).context("configuration refused")?;
+    if is_probe {
+        let reason = "it is not running, has not reached a hub yet, or its identity is revoked; see its log";
+        anyhow::ensure!(is_ready(&config.data), "the agent in {} is not ready: {reason}", config.data.display());
+        return Ok(());
+    }
     telemetry::install(config.log_format);
     windlass_transport::install_crypto_provider();
     let shutdown = CancellationToken::new();

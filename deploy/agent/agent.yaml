@@ -76,6 +76,10 @@ rules:
     resources: [secrets]
     resourceNames: [windlass-agent-identity]
     verbs: [get, patch, update]
+  # The Lease that admits one active agent. Its name depends on the uid of the Cluster, so the rule cannot name it.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get, create, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -112,8 +116,8 @@ metadata:
   annotations:
     windlass.io/cluster: "${CLUSTER}"
 spec:
-  # One agent acts for a cluster: the old Pod goes before the new one comes. Should two run all the same (a node that cannot
-  # be reached), the hub admits the newer one only.
+  # A Lease admits one active agent. Set 2 replicas for a standby that takes over when the active Pod fails.
+  # Recreate keeps an agent that is too old to use the Lease from running next to its successor.
   replicas: 1
   strategy:
     type: Recreate
@@ -173,7 +177,13 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/windlass-agent
-          # No probes: the agent ends by itself when it cannot work, and neither a hub nor an API server that is away is a
+          # Ready: the agent has reached a hub, or is active and works from its checkpoint. A revoked agent is not Ready.
+          readinessProbe:
+            exec:
+              command: [windlass-agent, --check-ready, --data, /var/lib/windlass-agent]
+            periodSeconds: 5
+            timeoutSeconds: 3
+          # No liveness probe: the agent ends by itself when it cannot work, and neither a hub nor an API server that is away is a
           # reason to restart it, because it heals from its checkpoint.
       volumes:
         # The checkpoint. It survives restarts of the container; a Pod on another node asks the hub for everything again. Where

@@ -148,6 +148,9 @@ impl Gateway {
                     let result = Box::pin(session::serve(&self, &connection, uid, &identity, force)).await;
                     match result {
                         Ok(()) => tracing::info!(cluster = name, %remote, "session ended"),
+                        Err(error) if session::is_probe(&error) => {
+                            tracing::debug!(cluster = name, %remote, "probe of a standby");
+                        }
                         Err(error) => {
                             tracing::info!(cluster = name, %remote, error = format!("{error:#}"), "session ended");
                         }
@@ -205,7 +208,9 @@ impl Gateway {
                 clusters.iter().for_each(|cluster| self.registry.send(cluster, &SessionCommand::Rules));
             }
             Effect::Hubs | Effect::Trust { .. } => self.registry.send_all(&SessionCommand::Trust),
-            Effect::Desired { cluster, .. } => self.registry.send(cluster, &SessionCommand::Look),
+            Effect::Desired { cluster, .. } | Effect::Admitted { cluster } => {
+                self.registry.send(cluster, &SessionCommand::Look)
+            }
             Effect::Disconnect { cluster, keep_serial, reason } => {
                 let command = SessionCommand::Disconnect { keep_serial: *keep_serial, reason: reason.clone() };
                 self.registry.send(cluster, &command);

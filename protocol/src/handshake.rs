@@ -4,7 +4,10 @@ use crate::{
     ask,
     checks::{CHECKS_CAPABILITY, COMPLETE_RESULTS_CAPABILITY},
     clock::TIME_CAPABILITY,
-    message::{ENDED_CAPABILITY, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY},
+    message::{
+        DISMISSAL_CAPABILITY, ENDED_CAPABILITY, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN,
+        RELEASE_HEALTH_CAPABILITY,
+    },
 };
 
 /// Capabilities that this build offers; each gates messages that older peers do not know.
@@ -15,6 +18,7 @@ pub const CAPABILITIES: &[&str] = &[
     RELEASE_HEALTH_CAPABILITY,
     COMPLETE_RESULTS_CAPABILITY,
     TIME_CAPABILITY,
+    DISMISSAL_CAPABILITY,
 ];
 
 /// The hello of this build.

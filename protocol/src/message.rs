@@ -11,11 +11,15 @@
 //! Rules: a variant is never removed, reordered or changed; a new meaning is a new variant behind a capability of the handshake.
 //! Manifests travel as bytes. Golden bytes are in `protocol/tests/golden.rs`.
 
+mod dismissal;
 mod receipt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::receipt::{AssignmentReceipt, OperationReport, RELEASE_HEALTH_CAPABILITY, Receipt, ReleaseHealth};
+pub use self::{
+    dismissal::{DISMISSAL_CAPABILITY, Dismissal, Occupancy},
+    receipt::{AssignmentReceipt, OperationReport, RELEASE_HEALTH_CAPABILITY, Receipt, ReleaseHealth},
+};
 use crate::{
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, OperationId, Ordinal, ReceiptSeq},
     json::Json,
@@ -101,6 +105,8 @@ pub enum HubControl {
     /// The hub's time of day, sent after its hello and then periodically. Only for agents with
     /// [`TIME_CAPABILITY`](crate::clock::TIME_CAPABILITY).
     Time { now: Millis },
+    /// The last frame, instead of the hello or at any time after it. Only for agents with [`DISMISSAL_CAPABILITY`].
+    Dismissed(Dismissal),
 }
 
 /// Whether an attempt may be repeated.

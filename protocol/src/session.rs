@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! agent                                   hub
-//!   Hello(incarnation) ------------------>  admitted? Hello or Refused
+//!   Hello(incarnation) ------------------>  admitted? Hello, or Refused or Dismissed
 //!   <------------------------------ Time(now)            at once, then periodically
 //!   Have(epoch, generation) ------------->
 //!   <------------------------------ Rules(parts)         only when the agent has others

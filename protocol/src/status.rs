@@ -12,6 +12,12 @@ pub const API_SERVER_ERROR: &str = "apiServerError";
 /// Among the facts of a cluster: why its agent cannot keep what it is to deploy, while that is so.
 pub const DISK_ERROR: &str = "diskError";
 
+/// The fact of a cluster that explains why its connected agent may not write. Absent while the agent may write.
+pub const WRITES_BLOCKED: &str = "writesBlocked";
+
+/// The fact of a cluster that explains why its agent works without a Lease. Absent while the agent has one.
+pub const LEASE_WARNING: &str = "leaseWarning";
+
 /// What an operation says that has nothing left but a hook: Argo CD's words.
 pub const HOOK_AWAITED: &str = "waiting for completion of hook";
 /// The same of one that waits for a person's consent to a deletion.

@@ -16,9 +16,9 @@ use windlass_protocol::{
     manifest::ResourceKey,
     message::{
         AgentControl, Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BlobReply, BlobRequest, BundleIndex,
-        BundleRef, Cascade, Delta, EnrolReply, EnrolRequest, Enrolled, GoAway, Hello, HubControl, KindPattern,
-        Operation, OperationReport, Permitted, Receipt, ReceiptReply, ReceiptUpload, ReleaseHealth, ResourceRef, Retry,
-        StreamOpen, Tombstone,
+        BundleRef, Cascade, Delta, Dismissal, EnrolReply, EnrolRequest, Enrolled, GoAway, Hello, HubControl,
+        KindPattern, Occupancy, Operation, OperationReport, Permitted, Receipt, ReceiptReply, ReceiptUpload,
+        ReleaseHealth, ResourceRef, Retry, StreamOpen, Tombstone,
     },
     status::{HealthStatus, OperationPhase, SyncStatus},
     time::Millis,
@@ -270,6 +270,21 @@ fn added(lines: &mut Lines) {
     lines.add("hub.time", &HubControl::Time { now: Millis(2_000) });
 }
 
+fn dismissals(lines: &mut Lines) {
+    let newest = Incarnation(5);
+    for (name, dismissal) in [
+        ("revoked", Dismissal::Revoked),
+        ("removed", Dismissal::Removed),
+        ("outdated-certificate", Dismissal::OutdatedCertificate),
+        ("superseded", Dismissal::Superseded { newest }),
+        ("standby.vacant", Dismissal::Standby { newest, occupancy: Occupancy::Vacant }),
+        ("standby.active", Dismissal::Standby { newest, occupancy: Occupancy::Active }),
+        ("standby.blocked", Dismissal::Standby { newest, occupancy: Occupancy::Blocked }),
+    ] {
+        lines.add(&format!("hub.dismissed.{name}"), &HubControl::Dismissed(dismissal));
+    }
+}
+
 #[test]
 fn no_message_has_changed_its_bytes() {
     let mut lines = Lines(Vec::new());
@@ -277,6 +292,7 @@ fn no_message_has_changed_its_bytes() {
     from_hub(&mut lines);
     questions(&mut lines);
     added(&mut lines);
+    dismissals(&mut lines);
     let golden: Vec<&str> = include_str!("golden/messages.txt").lines().collect();
     for (number, line) in lines.0.iter().enumerate() {
         assert_eq!(Some(&line.as_str()), golden.get(number), "line {}:\n{line}", number + 1);

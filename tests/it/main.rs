@@ -31,6 +31,7 @@ mod paused;
 mod peers;
 mod power;
 mod released;
+mod replicas;
 mod repositories;
 mod rings;
 mod rollouts;

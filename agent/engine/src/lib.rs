@@ -35,6 +35,7 @@ pub mod sim;
 pub mod status;
 pub mod sync;
 pub mod takeover;
+pub mod writer;
 
 pub use self::{
     action::{

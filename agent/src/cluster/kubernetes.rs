@@ -84,6 +84,12 @@ impl KubernetesCluster {
         Self { client, user: None, shared: Arc::new(shared) }
     }
 
+    /// Returns a port to the same cluster whose requests do not wait for those of this port.
+    #[must_use]
+    pub fn with_own_limits(&self, limits: &Limits) -> Self {
+        Self::new(self.client.clone(), limits)
+    }
+
     /// Runs one request under the limits.
     async fn bounded<T, E>(&self, request: impl Future<Output = Result<T, E>>) -> Result<T, ClusterError>
     where

@@ -11,7 +11,7 @@ use tokio::{
     task::AbortHandle,
     time::{Instant, sleep, sleep_until, timeout},
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::task::AbortOnDropHandle;
 use windlass_protocol::{
     handshake,
     ids::ReceiptSeq,
@@ -47,6 +47,8 @@ const FACTS_PERIOD: Duration = Duration::from_secs(300);
 const RENEWAL_SPREAD: Duration = Duration::from_secs(3);
 /// The cluster has this long to tell its facts.
 const FACTS_DEADLINE: Duration = Duration::from_secs(10);
+/// After a session has failed, the hub's reason may still arrive within this time.
+const LAST_FRAME_WAIT: Duration = Duration::from_millis(500);
 
 struct Session<'a> {
     uplink: &'a mut Uplink,
@@ -83,20 +85,14 @@ impl Drop for Uploads {
 }
 
 /// Runs a session over a fresh connection until it ends.
-pub(super) async fn run(
-    uplink: &mut Uplink,
-    connection: &Connection,
-    hub: &str,
-    record: &mut IdentityRecord,
-    shutdown: &CancellationToken,
-) -> Ended {
+pub(super) async fn run(uplink: &mut Uplink, connection: &Connection, hub: &str, record: &mut IdentityRecord) -> Ended {
     let opened = async {
         let control = open(connection, StreamOpen::Control).await?;
         let blobs = open(connection, StreamOpen::Blobs).await?;
         let receipts = open(connection, StreamOpen::Receipts).await?;
         anyhow::Ok((control, blobs, receipts))
     };
-    let (control, blobs, receipts) = match opened.await {
+    let (mut control, blobs, receipts) = match opened.await {
         Ok(streams) => streams,
         Err(error) => return Ended::Failed { error, connected: false },
     };
@@ -127,15 +123,31 @@ pub(super) async fn run(
         root_asked: false,
         renewal: Instant::now(),
     };
-    let ended = match session.drive(control.1, blobs.1, receipts.1, shutdown).await {
+    let ended = match session.drive(&mut control.1, blobs.1, receipts.1).await {
         Ok(ended) => ended,
-        Err(error) => Ended::Failed { error, connected: session.connected },
+        Err(error) => {
+            let refusal = timeout(LAST_FRAME_WAIT, last_frame(&mut control.1)).await.ok().flatten();
+            refusal.unwrap_or(Ended::Failed { error, connected: session.connected })
+        }
     };
     connection.close(CloseCode::DONE, "session ended");
     ended
 }
 
-async fn open(connection: &Connection, kind: StreamOpen) -> anyhow::Result<(FrameSender, FrameReceiver)> {
+/// Returns the hub's reason for ending the session, if the rest of the control stream has one.
+///
+/// Streams are not ordered among each other, so the end of another stream can overtake the reason.
+async fn last_frame(control: &mut FrameReceiver) -> Option<Ended> {
+    loop {
+        match control.recv::<HubControl>().await.ok()?? {
+            HubControl::Dismissed(dismissal) => return Some(Ended::Dismissed(dismissal)),
+            HubControl::Refused { reason, retry } => return Some(Ended::Refused { reason, retry }),
+            _ => {}
+        }
+    }
+}
+
+pub(super) async fn open(connection: &Connection, kind: StreamOpen) -> anyhow::Result<(FrameSender, FrameReceiver)> {
     let (mut send, receive) = connection.open_bi().await?;
     send.send(&kind).await?;
     if kind == StreamOpen::Control {
@@ -147,10 +159,9 @@ async fn open(connection: &Connection, kind: StreamOpen) -> anyhow::Result<(Fram
 impl Session<'_> {
     async fn drive(
         &mut self,
-        mut control: FrameReceiver,
+        control: &mut FrameReceiver,
         mut blobs: FrameReceiver,
         mut receipts: FrameReceiver,
-        shutdown: &CancellationToken,
     ) -> anyhow::Result<Ended> {
         let clock = Clock::start();
         let shared = Arc::clone(&self.uplink.shared);
@@ -162,7 +173,7 @@ impl Session<'_> {
         };
         let facts = ask();
         tokio::pin!(facts);
-        let mut unseen = shared.unseen.subscribe();
+        let (mut unseen, mut notice) = (shared.unseen.subscribe(), self.uplink.writer.notice.subscribe());
         let (mut asked, mut facts_known) = (Instant::now(), false);
         loop {
             if let Some(ended) = self.perform().await? {
@@ -170,7 +181,7 @@ impl Session<'_> {
             }
             let timer = self.machine.poll_timeout().map(|at| clock.instant(at));
             tokio::select! {
-                () = shutdown.cancelled() => return Ok(Ended::Stopped),
+                Ok(()) = notice.changed(), if facts_known => self.tell_facts().await?,
                 () = shared.repair.notified() => {
                     self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
                     self.uplink.position = Position::default();
@@ -235,6 +246,8 @@ impl Session<'_> {
                     tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected");
                     self.connected = true;
                     self.time.connected(&agreed);
+                    self.uplink.has_proven_key = false;
+                    self.uplink.writer.update(|writer, _| writer.handle_admitted());
                     if self.uplink.disk_error.is_some() {
                         // This session may end as the last one did.
                         self.tell_facts().await?;
@@ -285,6 +298,7 @@ impl Session<'_> {
                     }
                 }
                 AgentAction::Leave(reason) => return Ok(Some(Ended::Away(reason))),
+                AgentAction::Dismissed(dismissal) => return Ok(Some(Ended::Dismissed(dismissal))),
                 AgentAction::Refused { reason, retry } => return Ok(Some(Ended::Refused { reason, retry })),
             }
         }
@@ -297,6 +311,7 @@ impl Session<'_> {
         let (change, orphaned) =
             self.uplink.checkpoint.run(move |disk| disk.accept(&change).map(|orphaned| (change, orphaned))).await?;
         self.uplink.position = position;
+        self.uplink.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
         tracing::info!(
             epoch = position.epoch.0,
             generation = position.generation.0,
@@ -357,6 +372,9 @@ impl Session<'_> {
             json::set(&mut facts, &[API_SERVER_ERROR], error.as_str().into());
         }
         self.time.add_skew(&mut facts);
+        if let Some((name, message)) = &*self.uplink.writer.notice.borrow() {
+            json::set(&mut facts, &[*name], message.as_str().into());
+        }
         if let Some(error) = &self.uplink.disk_error {
             json::set(&mut facts, &[DISK_ERROR], error.as_str().into());
         }

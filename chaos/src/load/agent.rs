@@ -182,6 +182,7 @@ impl Agent {
                 AgentAction::Trust { roots, hubs } => {
                     (self.enrolled.roots, self.enrolled.hubs) = (roots, hubs);
                 }
+                AgentAction::Dismissed(dismissal) => bail!("dismissed: {dismissal:?}"),
                 AgentAction::Refused { reason, .. } => bail!("refused: {reason}"),
                 AgentAction::Store { .. }
                 | AgentAction::Refresh { .. }

@@ -351,6 +351,8 @@ impl World {
     pub(crate) fn effect(&mut self, hub: u64, effect: Effect) {
         match effect {
             // Members, trust and hashes have no shell here.
+            // A simulated agent has one process at a time, so an admission replaces no live session.
+            Effect::Admitted { .. } => {}
             Effect::Object(_) | Effect::Hubs | Effect::Trust { .. } | Effect::Hashes(_) => {}
             Effect::Rules { clusters } => {
                 for id in clusters.iter().flat_map(|cluster| self.links_of(hub, cluster)).collect::<Vec<_>>() {

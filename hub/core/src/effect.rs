@@ -22,7 +22,7 @@ pub enum Effect {
         /// Its newest generation.
         generation: Generation,
     },
-    /// The agent of this cluster must be cut off now: revoked, superseded or removed.
+    /// The agent of this cluster must be cut off now: revoked or removed.
     Disconnect {
         /// uid of the Cluster.
         cluster: String,
@@ -30,6 +30,8 @@ pub enum Effect {
         keep_serial: Option<[u8; 16]>,
         reason: String,
     },
+    /// The cluster, by uid, has a new session: every hub ends the older sessions that it has for the cluster.
+    Admitted { cluster: String },
     /// The agent of this cluster should compare an application again.
     Refresh {
         /// uid of the Cluster.

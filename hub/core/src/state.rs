@@ -17,6 +17,7 @@ mod owners;
 mod plans;
 mod quarantine;
 mod rerendering;
+mod sessions;
 mod sets;
 mod silence;
 mod sources;

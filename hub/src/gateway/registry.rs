@@ -24,7 +24,7 @@ const SPREAD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionCommand {
-    /// The desired state may be newer: look at the state.
+    /// The desired state may be newer, or another session admitted: look at the state.
     Look,
     /// Roots or hubs may be others: look at the state.
     Trust,
@@ -182,9 +182,15 @@ impl Entry {
 }
 
 impl Registration {
-    /// The session is admitted.
+    /// Marks the session as admitted, and ends the cluster's other sessions on this hub unless their process is newer.
     pub(super) fn admitted(&self, incarnation: Incarnation) {
         self.entry.incarnation.store(incarnation.0, Ordering::Relaxed);
+        let sessions = self.registry.lock();
+        let others = sessions.get(&self.cluster).into_iter().flatten().filter(|entry| entry.id != self.entry.id);
+        for entry in others.filter(|entry| entry.incarnation().is_some_and(|other| other <= incarnation)) {
+            let reason = "the agent has a newer session with this hub".to_owned();
+            entry.put(SessionCommand::Disconnect { keep_serial: None, reason });
+        }
     }
 
     /// From now on the agent may be asked.
@@ -281,6 +287,16 @@ mod tests {
             registry.send("c", &refresh);
         }
         assert_eq!(session.next().await, None, "a session that takes nothing ends");
+    }
+
+    #[test]
+    fn an_admission_ends_the_older_sessions_of_its_cluster() {
+        let registry = Arc::new(Registry::default());
+        let (older, other, unadmitted) =
+            (registered(&registry, "c"), registered(&registry, "d"), registry.register("c"));
+        let newer = registered(&registry, "c");
+        assert!(matches!(older.take(), Some(Some(SessionCommand::Disconnect { keep_serial: None, .. }))));
+        assert!([other, unadmitted, newer].iter().all(|session| session.take().is_none()));
     }
 
     #[test]

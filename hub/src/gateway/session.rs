@@ -4,6 +4,7 @@
 //! has a task of its own while there are some, so that a large one delays nothing else. While the outbox works on receipts, a few
 //! more are read, which go together; then the stream stands still: that is the back-pressure.
 
+mod admission;
 mod blobs;
 
 use std::{collections::VecDeque, time::Duration};
@@ -20,8 +21,8 @@ use windlass_protocol::{
     ask, handshake,
     ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq},
     message::{
-        AgentControl, BlobRequest, ENDED_CAPABILITY, FACTS_BYTES_MAX, GoAway, HubControl, Receipt, ReceiptUpload,
-        Retry, StreamOpen,
+        AgentControl, BlobRequest, DISMISSAL_CAPABILITY, ENDED_CAPABILITY, FACTS_BYTES_MAX, GoAway, HubControl,
+        Receipt, ReceiptUpload, StreamOpen,
     },
     session::{HubAction, HubSession},
 };
@@ -31,12 +32,13 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use self::blobs::BlobStream;
+pub(super) use self::admission::is_probe;
+use self::{admission::refused, blobs::BlobStream};
 use super::{
     GOODBYE, Gateway, SessionCommand,
     ask::Asker,
     enrol::positive,
-    outbox::{Admission, RECEIPTS_BYTES_MAX, Verdict},
+    outbox::{RECEIPTS_BYTES_MAX, Verdict},
     registry::Registration,
 };
 use crate::{blobs::BundleError, store::blobs::BlobLease};
@@ -53,8 +55,6 @@ const DETAILS_STORED_AT_ONCE: usize = 32;
 const OPEN_DEADLINE: Duration = Duration::from_secs(10);
 /// An agent that was sent away has this long to go.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
-/// A fresh read, before an agent is refused for good.
-const BARRIER: Duration = Duration::from_secs(2);
 /// Between two looks at what the agent has to know beyond its assignments, for what only time changes.
 const RULES_EVERY: Duration = Duration::from_secs(3600);
 /// Between two messages with the hub's time: an agent follows a correction of the hub's clock within two of them.
@@ -76,14 +76,6 @@ enum Answer {
     Committed(ReceiptSeq, Verdict),
 }
 
-/// The agent is not admitted.
-#[derive(Debug, thiserror::Error)]
-#[error("{reason}")]
-struct Refusal {
-    reason: String,
-    retry: Retry,
-}
-
 struct Session {
     gateway: Gateway,
     registration: Registration,
@@ -94,6 +86,8 @@ struct Session {
     machine: HubSession,
     incarnation: Incarnation,
     admitted: bool,
+    /// The agent knows typed reasons for the end of a session.
+    takes_dismissals: bool,
     connection: Connection,
     /// The agent answers questions.
     asks: bool,
@@ -139,6 +133,7 @@ pub(super) async fn serve(
         source: connection.remote_address().to_string(),
         incarnation: Incarnation::ZERO,
         admitted: false,
+        takes_dismissals: false,
         connection: connection.clone(),
         asks: false,
         takes_ended: false,
@@ -154,12 +149,8 @@ pub(super) async fn serve(
         gone_by: None,
     };
     let result = session.drive(&mut streams, &force).await;
-    if let (Err(error), false) = (&result, session.admitted) {
-        let (reason, retry) = match error.downcast_ref::<Refusal>() {
-            Some(refusal) => (refusal.reason.clone(), refusal.retry),
-            None => (error.to_string(), Retry::Later),
-        };
-        let _ = streams.control.send(&HubControl::Refused { reason, retry }).await;
+    if let Some(frame) = result.as_ref().err().and_then(|error| session.last_frame(error)) {
+        let _ = tokio::time::timeout(GOODBYE, streams.control.send(&frame)).await;
     }
     let (admitted, incarnation) = (session.admitted, session.incarnation);
     drop(session);
@@ -274,6 +265,7 @@ impl Session {
                 }
             }
             SessionCommand::Look => {
+                self.ensure_current()?;
                 let state = self.gateway.replica.state();
                 if let Some(record) = state.cluster(&self.cluster) {
                     self.machine.handle_changed(state.meta().epoch, record.generation);
@@ -343,6 +335,7 @@ impl Session {
                 HubAction::Admit { incarnation, agreed } => {
                     self.asks = agreed.knows(ask::CAPABILITY);
                     self.takes_ended = agreed.knows(ENDED_CAPABILITY);
+                    self.takes_dismissals = agreed.knows(DISMISSAL_CAPABILITY);
                     self.admit(incarnation).await?;
                 }
                 HubAction::Acknowledged { epoch, generation } => {
@@ -414,36 +407,6 @@ impl Session {
         Ok(true)
     }
 
-    async fn admit(&mut self, incarnation: Incarnation) -> anyhow::Result<()> {
-        if self.gateway.is_cut_off() {
-            return Err(refused("this hub has lost the others"));
-        }
-        self.incarnation = incarnation;
-        self.admissible().await?;
-        let (outbox, cluster) = (self.gateway.outbox.clone(), self.cluster.clone());
-        let admission = Admission { cluster, incarnation, serial: self.serial, key: self.key };
-        self.waiting = Some(Box::pin(async move { Answer::Admitted(outbox.connected(admission).await) }));
-        Ok(())
-    }
-
-    /// "Never" is final for the agent: a replica that is behind may not know yet what another hub has signed.
-    async fn admissible(&mut self) -> anyhow::Result<()> {
-        let look = || {
-            let state = self.gateway.replica.state();
-            state.admit_key(&self.cluster, &self.serial, &self.key, self.incarnation)
-        };
-        if look().is_ok() {
-            return Ok(());
-        }
-        match tokio::time::timeout(BARRIER, self.gateway.replica.read_barrier()).await {
-            Ok(Ok(())) => {
-                look().map_err(|refusal| Refusal { reason: refusal.to_string(), retry: refusal.retry() }.into())
-            }
-            Ok(Err(error)) => Err(refused(&error.to_string())),
-            Err(_) => Err(refused("the hub could not read what is current in time")),
-        }
-    }
-
     /// Whether more receipts are read while others are being committed. The stream stands still otherwise: that is the back-pressure.
     fn gathers(&self) -> bool {
         self.admitted && self.gathered.len() < GATHERED_MAX
@@ -495,11 +458,6 @@ fn fitting(receipts: &[(ReceiptSeq, Receipt)]) -> usize {
         bytes <= RECEIPTS_BYTES_MAX
     };
     receipts.iter().take(RECEIPTS_MAX).take_while(fits).count().max(1)
-}
-
-/// The agent should try another hub, or come again.
-fn refused(reason: &str) -> anyhow::Error {
-    Refusal { reason: reason.to_owned(), retry: Retry::Later }.into()
 }
 
 async fn answer(waiting: &mut Option<BoxFuture<'static, Answer>>) -> Answer {

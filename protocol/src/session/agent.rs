@@ -8,8 +8,8 @@ use crate::{
     handshake::{self, Agreed},
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     message::{
-        AgentControl, Assignment, BlobReply, BlobRequest, BundleIndex, Delta, GoAway, Hello, HubControl, ReceiptReply,
-        Retry, Tombstone, WANT_MAX,
+        AgentControl, Assignment, BlobReply, BlobRequest, BundleIndex, Delta, Dismissal, GoAway, Hello, HubControl,
+        ReceiptReply, Retry, Tombstone, WANT_MAX,
     },
     rules::{RULES_BYTES_MAX, RulesDocument},
     time::Millis,
@@ -67,6 +67,8 @@ pub enum AgentAction {
     Busy,
     /// Leave this hub for another.
     Leave(GoAway),
+    /// The hub gives this process no session, or has ended it.
+    Dismissed(Dismissal),
     /// This agent is not admitted.
     Refused {
         reason: String,
@@ -186,6 +188,11 @@ impl AgentSession {
             self.actions.push_back(AgentAction::Refused { reason, retry });
             return Ok(());
         }
+        if let HubControl::Dismissed(dismissal) = message {
+            self.phase = Phase::Ended;
+            self.actions.push_back(AgentAction::Dismissed(dismissal));
+            return Ok(());
+        }
         if self.phase == Phase::AwaitHello {
             let HubControl::Hello { hello, hub, epoch: _ } = message else {
                 return Err(SessionError::Unexpected {
@@ -203,7 +210,7 @@ impl AgentSession {
             return Ok(());
         }
         match message {
-            HubControl::Hello { .. } | HubControl::Refused { .. } => {
+            HubControl::Hello { .. } | HubControl::Refused { .. } | HubControl::Dismissed(_) => {
                 Err(SessionError::Unexpected { message: "hello", phase: "in session" })
             }
             HubControl::Desired(delta) => self.handle_delta(delta),

@@ -87,6 +87,7 @@ pub(super) async fn check() -> Result<()> {
     fleet.sites.push(Site::start(&join, plane, &options)?);
     fleet.hub.connected("inside").await?;
     works(&fleet, &fleet.hub).await?;
+    ensure!(look.list("leases", "windlass-system").await?.len() == 1, "the agent has no Lease");
     fleet.first()?.print_memory()
 }
 

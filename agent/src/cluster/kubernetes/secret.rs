@@ -1,13 +1,13 @@
 //! The agent's identity as a Secret of its own namespace, so that a Pod on another node is the same agent.
 //!
-//! That one agent acts at a time is the Deployment's strategy (`Recreate`) and the hub's rule that the newer incarnation wins.
+//! Replicas share the Secret, so every write is bound to the version that was read.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::{
     Api,
-    api::{Patch, PatchParams},
+    api::{Patch, PatchParams, PostParams},
 };
 use windlass_protocol::manifest::FIELD_MANAGER;
 
@@ -32,28 +32,35 @@ impl SecretStore {
         Self { cluster, namespace }
     }
 
-    /// The record, if there is one.
+    /// Returns the record, if there is one, and the `resourceVersion` of the Secret, if that exists.
     ///
     /// # Errors
     /// The API server's refusal, or that it cannot be reached.
-    pub async fn read(&self) -> Result<Option<Vec<u8>>, ClusterError> {
-        let secret = self.cluster.bounded(self.secrets().get_opt(NAME)).await?;
-        Ok(secret.and_then(|secret| secret.data).and_then(|mut data| data.remove(ENTRY)).map(|bytes| bytes.0))
+    pub async fn read(&self) -> Result<(Option<Vec<u8>>, Option<String>), ClusterError> {
+        let Some(secret) = self.cluster.bounded(self.secrets().get_opt(NAME)).await? else { return Ok((None, None)) };
+        let record = secret.data.and_then(|mut data| data.remove(ENTRY)).map(|bytes| bytes.0);
+        Ok((record, secret.metadata.resource_version))
     }
 
-    /// Writes the record.
+    /// Writes the record, if the Secret still has the `version` that [`Self::read`] returned.
     ///
     /// # Errors
-    /// The API server's refusal, or that it cannot be reached.
-    pub async fn write(&self, record: &[u8]) -> Result<(), ClusterError> {
+    /// A conflict (409) if the Secret has changed; any other refusal of the API server, or that it cannot be reached.
+    pub async fn write(&self, record: &[u8], version: Option<String>) -> Result<(), ClusterError> {
         let mut secret = Secret {
             data: Some(BTreeMap::from([(ENTRY.to_owned(), ByteString(record.to_vec()))])),
             type_: Some("windlass.io/agent-identity".to_owned()),
             ..Secret::default()
         };
         secret.metadata.name = Some(NAME.to_owned());
-        let params = PatchParams::apply(FIELD_MANAGER).force();
-        self.cluster.bounded(self.secrets().patch(NAME, &params, &Patch::Apply(&secret))).await?;
+        secret.metadata.resource_version = version;
+        if secret.metadata.resource_version.is_some() {
+            let params = PatchParams::apply(FIELD_MANAGER).force();
+            self.cluster.bounded(self.secrets().patch(NAME, &params, &Patch::Apply(&secret))).await?;
+        } else {
+            let params = PostParams { dry_run: false, field_manager: Some(FIELD_MANAGER.to_owned()) };
+            self.cluster.bounded(self.secrets().create(&params, &secret)).await?;
+        }
         Ok(())
     }
 

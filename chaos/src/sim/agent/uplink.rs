@@ -189,7 +189,7 @@ impl World {
                     }
                 }
                 AgentAction::Busy => uplink.cursor = ReceiptSeq::ZERO,
-                AgentAction::Leave(_) => {
+                AgentAction::Leave(_) | AgentAction::Dismissed(_) => {
                     self.break_link(link);
                     return;
                 }

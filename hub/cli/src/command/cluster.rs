@@ -10,7 +10,7 @@ use windlass_protocol::{
     clock::CLOCK_SKEW,
     json,
     resource::{Kind, own_server},
-    status::{API_SERVER_ERROR, DISK_ERROR},
+    status::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED},
     time::Millis,
 };
 
@@ -128,7 +128,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         client.delete(&path(Kind::Cluster, None, Some(name)), &body).await?;
         output.line(format!("cluster '{name}' removed"))?;
-        output.say("Its agent keeps what it has as it is until you stop it.");
+        output.say("Its agent stops writing when it next reaches a hub. Resources in the cluster are kept.");
     }
     Ok(())
 }
@@ -139,6 +139,8 @@ fn message(cluster: &Value) -> String {
     let since = json::text(cluster, &["status", "lastTransitionTime"]);
     let unseen = json::text(cluster, &["status", "facts", API_SERVER_ERROR]);
     let full = json::text(cluster, &["status", "facts", DISK_ERROR]);
+    let blocked = json::text(cluster, &["status", "facts", WRITES_BLOCKED]);
+    let unfenced = json::text(cluster, &["status", "facts", LEASE_WARNING]);
     match phase(cluster) {
         _ if !own.is_empty() => own.to_owned(),
         "Pending" => "no agent has joined".to_owned(),
@@ -147,8 +149,12 @@ fn message(cluster: &Value) -> String {
         }
         "Disconnected" if !since.is_empty() => format!("since {since}"),
         "Connected" if !unseen.is_empty() => format!("its agent cannot reach the API server: {unseen}"),
+        "Connected" if !blocked.is_empty() => blocked.to_owned(),
         _ if windlass_protocol::application::is_skipped(cluster) => "paused by skip-reconcile".to_owned(),
-        "Connected" => describe_skew(cluster).unwrap_or_default(),
+        "Connected" => {
+            let warnings = [Some(unfenced.to_owned()).filter(|warning| !warning.is_empty()), describe_skew(cluster)];
+            warnings.into_iter().flatten().collect::<Vec<_>>().join("; ")
+        }
         _ => String::new(),
     }
 }

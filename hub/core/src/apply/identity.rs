@@ -172,6 +172,9 @@ impl Transaction {
                 if record.session.is_none() && self.state.has(Feature::Silences) {
                     self.hear_again(cluster);
                 }
+                if *incarnation > record.incarnation || record.session != Some(hub) {
+                    self.effects.push(Effect::Admitted { cluster: cluster.clone() });
+                }
                 let mut record = (*record).clone();
                 if *incarnation > record.incarnation {
                     record.receipts = windlass_protocol::ids::ReceiptSeq::ZERO;

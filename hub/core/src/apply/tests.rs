@@ -491,6 +491,7 @@ fn tokens_admit_one_key_until_they_expire() {
     let connected =
         SessionChange::Connected { cluster: CLUSTER.to_owned(), incarnation: Incarnation(2), serial: third };
     hub.apply(Command::Batch { hub: 1, sessions: vec![connected], receipts: Vec::new() }).unwrap();
+    assert!(hub.effects.contains(&Effect::Admitted { cluster: CLUSTER.to_owned() }), "older sessions are ended");
     assert!(hub.state.admit(CLUSTER, &first, Incarnation(2)).is_err(), "the old certificate");
     assert!(hub.state.admit(CLUSTER, &third, Incarnation(1)).is_err(), "an older process");
     assert!(hub.state.admit("nobody", &third, Incarnation(2)).is_err());

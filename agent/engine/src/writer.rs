@@ -1,0 +1,289 @@
+//! Decides whether this agent process may write to its cluster.
+//!
+//! Two authorities must agree. The Lease in the cluster admits one process, even when no hub is reachable ([`lease`]). A hub can
+//! withdraw that right at any time, and decides alone when the agent may not use Leases.
+//!
+//! Invariants of [`Writer::permit`]:
+//!
+//! 1. Of the processes that use the Lease, at most one has a permit at any time.
+//! 2. A process never has a permit while its checkpoint is older than the position in the Lease. It records a newer position in
+//!    the Lease before it writes from that position.
+//! 3. A revoked or removed process has no permit until its identity is valid again. A superseded process has none until it gets
+//!    the Lease from another process, or a hub reports that the other process is gone.
+//! 4. A checkpoint that missed the work of another process is discarded, never continued: it would repeat finished operations
+//!    and recreate the resources of deleted Applications.
+//!
+//! All times are readings of this process's monotonic clock. No timestamp of another machine is compared with them.
+
+pub mod lease;
+
+use windlass_protocol::{
+    ids::{Epoch, Generation},
+    message::Occupancy,
+    time::Millis,
+};
+
+use self::lease::{LeaseState, Sighting};
+
+/// After all hubs were unreachable, a missing session proves nothing for this long: the active agent waits up to 30 s between
+/// its attempts to reconnect.
+const RECONNECT_GRACE: Millis = Millis(35_000);
+
+/// A point in the order of desired states.
+pub type Position = (Epoch, Generation);
+
+/// The work that a process does at present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It reconciles and has the session with a hub. Each write still needs a [`Writer::permit`].
+    Active,
+    /// It only watches the Lease and probes the hubs.
+    Standby,
+    /// Its identity is revoked.
+    Stopped,
+}
+
+/// The reason why a write is not permitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteBlock {
+    /// The role is not [`Role::Active`].
+    NotActive,
+    /// A hub refused this process without a typed reason, and no hub has admitted it since.
+    Refused,
+    /// The Lease could not be acquired or renewed in time.
+    LeaseUnconfirmed,
+    /// The Lease does not record the position of the write yet.
+    NotRecorded,
+    /// The checkpoint is older than the position in the Lease.
+    Behind { checkpoint: Position, lease: Position },
+}
+
+/// The reason why a process waits for a hub to report that the cluster has no other agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Deferral {
+    /// It cannot read the Lease. It connects only to report that, so it must not displace an agent that works.
+    LeaseUnknown,
+    /// Another process was active after this one.
+    Displaced,
+}
+
+/// The last decision of a hub about this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Admission {
+    /// There is none since the process started or acquired the Lease. A session that a hub knows is that of a predecessor.
+    Pending,
+    Admitted,
+    Superseded,
+    Revoked,
+}
+
+/// The state machine of one agent process.
+#[derive(Clone, Debug)]
+pub struct Writer {
+    /// The name of this process in the Lease; `None` for a simulated cluster, which has no Lease.
+    name: Option<String>,
+    /// The uid of the Cluster, once the identity is known.
+    cluster: Option<String>,
+    admission: Admission,
+    is_refused: bool,
+    deferral: Option<Deferral>,
+    lease: LeaseState,
+    sighting: Option<Sighting>,
+    /// The start of the present series of denied attempts.
+    denied_since: Option<Millis>,
+    /// The newest position seen in the Lease.
+    recorded: Position,
+    /// The newest position in the checkpoint.
+    position: Position,
+    /// The position up to which the checkpoint has missed no other process; `None` while the checkpoint is empty.
+    continuous_to: Option<Position>,
+    must_discard: bool,
+    has_reached_hub: bool,
+    vacant_since: Option<Millis>,
+    trusts_vacancy_at: Millis,
+    /// After a handover, the successor has until then to acquire the Lease.
+    yields_until: Millis,
+}
+
+impl Writer {
+    /// Returns the machine of a process that starts. `checkpoint` is `None` if the checkpoint is empty.
+    #[must_use]
+    pub fn new(name: Option<String>, checkpoint: Option<Position>) -> Self {
+        Self {
+            lease: if name.is_some() { LeaseState::Pending } else { LeaseState::Denied },
+            name,
+            cluster: None,
+            admission: Admission::Pending,
+            is_refused: false,
+            deferral: None,
+            sighting: None,
+            denied_since: None,
+            recorded: Position::default(),
+            position: checkpoint.unwrap_or_default(),
+            continuous_to: checkpoint,
+            must_discard: false,
+            has_reached_hub: false,
+            vacant_since: None,
+            trusts_vacancy_at: Millis(0),
+            yields_until: Millis(0),
+        }
+    }
+
+    /// Returns the work that the process does now.
+    #[must_use]
+    pub fn role(&self) -> Role {
+        let has_turn = !matches!(self.lease, LeaseState::Pending | LeaseState::Foreign) && self.deferral.is_none();
+        if self.admission == Admission::Revoked {
+            Role::Stopped
+        } else if has_turn && self.cluster.is_some() && !self.must_discard {
+            Role::Active
+        } else {
+            Role::Standby
+        }
+    }
+
+    /// Permits a write that was decided at the position `decided_at`. Returns the time at which the permit ends, if it does.
+    ///
+    /// # Errors
+    /// The reason why the write must not start or continue.
+    pub fn permit(&self, decided_at: Position, now: Millis) -> Result<Option<Millis>, WriteBlock> {
+        if self.role() != Role::Active {
+            return Err(WriteBlock::NotActive);
+        }
+        if self.is_refused {
+            return Err(WriteBlock::Refused);
+        }
+        let until = match self.lease {
+            LeaseState::Held { until } if now < until => Some(until),
+            LeaseState::Denied => None,
+            LeaseState::Held { .. } | LeaseState::Pending | LeaseState::Unreachable | LeaseState::Foreign => {
+                return Err(WriteBlock::LeaseUnconfirmed);
+            }
+        };
+        if self.position < self.recorded {
+            return Err(WriteBlock::Behind { checkpoint: self.position, lease: self.recorded });
+        }
+        if until.is_some() && decided_at > self.recorded {
+            return Err(WriteBlock::NotRecorded);
+        }
+        Ok(until)
+    }
+
+    /// Returns the newest position in the checkpoint.
+    #[must_use]
+    pub const fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Returns the uid of the Cluster, once the identity is known.
+    #[must_use]
+    pub fn cluster(&self) -> Option<&str> {
+        self.cluster.as_deref()
+    }
+
+    /// Returns whether the shell must stop the executor, empty the checkpoint, and then call [`Self::handle_discarded`].
+    #[must_use]
+    pub const fn must_discard(&self) -> bool {
+        self.must_discard
+    }
+
+    /// Returns whether the process is Ready: it has reached a hub, or it is active with a checkpoint to work from.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        match self.role() {
+            Role::Active => self.has_reached_hub || self.continuous_to.is_some(),
+            Role::Standby => self.has_reached_hub,
+            Role::Stopped => false,
+        }
+    }
+
+    /// Returns whether the next response of a hub may change the role, so that probes should be frequent.
+    #[must_use]
+    pub fn awaits_hub(&self) -> bool {
+        self.lease != LeaseState::Foreign || self.vacant_since.is_some()
+    }
+
+    /// Takes a valid identity: one that was read, enrolled, or accepted again by a hub.
+    pub fn handle_identity(&mut self, cluster: &str) {
+        let is_other = self.cluster.as_deref().is_some_and(|known| known != cluster);
+        if is_other || self.admission == Admission::Revoked {
+            *self = Self { must_discard: true, ..Self::new(self.name.take(), None) };
+        }
+        self.cluster = Some(cluster.to_owned());
+    }
+
+    /// Takes desired state that has reached the checkpoint. Call it before the executor gets that state.
+    pub fn handle_accepted(&mut self, position: Position) {
+        self.position = self.position.max(position);
+        if self.continuous_to.is_none() || self.lease == LeaseState::Denied {
+            self.continuous_to = Some(self.position);
+        }
+    }
+
+    /// Takes the news that the checkpoint is empty.
+    pub fn handle_discarded(&mut self) {
+        self.must_discard = false;
+        self.position = Position::default();
+        self.continuous_to = None;
+    }
+
+    /// Takes a hub's admission of this process.
+    pub fn handle_admitted(&mut self) {
+        self.has_reached_hub = true;
+        self.is_refused = false;
+        self.vacant_since = None;
+        if self.admission != Admission::Revoked {
+            self.admission = Admission::Admitted;
+        }
+    }
+
+    /// Takes a permanent refusal whose reason is not known yet.
+    pub const fn handle_refused(&mut self) {
+        self.is_refused = true;
+    }
+
+    /// Takes the news that the identity was revoked, or the cluster removed.
+    pub const fn handle_revoked(&mut self) {
+        self.admission = Admission::Revoked;
+        self.must_discard = true;
+    }
+
+    /// Takes the news that a hub knows a newer incarnation. If the role stays active, that incarnation belongs to an earlier
+    /// holder of the Lease, and the shell retries with a higher one.
+    pub fn handle_superseded(&mut self, now: Millis) {
+        self.has_reached_hub = true;
+        if self.admission == Admission::Revoked || (self.admission == Admission::Pending && self.holds_lease(now)) {
+            return;
+        }
+        // The Lease is kept. The other process works without it, and a third one would displace that process in turn.
+        self.admission = Admission::Superseded;
+        self.deferral = Some(Deferral::Displaced);
+        self.must_discard = true;
+    }
+
+    /// Takes a hub's response to a probe. `None` comes from a hub that is too old to report the occupancy.
+    pub fn handle_probed(&mut self, occupancy: Option<Occupancy>, now: Millis) {
+        self.has_reached_hub = true;
+        let is_vacant = occupancy == Some(Occupancy::Vacant) && now >= self.trusts_vacancy_at;
+        self.vacant_since = is_vacant.then(|| self.vacant_since.unwrap_or(now));
+        let could_write = self.holds_lease(now) || self.lease == LeaseState::Denied;
+        let is_free = match self.deferral {
+            Some(Deferral::LeaseUnknown) => matches!(occupancy, None | Some(Occupancy::Vacant)),
+            Some(Deferral::Displaced) => is_vacant || (occupancy == Some(Occupancy::Blocked) && could_write),
+            None => false,
+        };
+        if is_free && self.lease != LeaseState::Foreign {
+            self.deferral = None;
+            self.vacant_since = None;
+        }
+    }
+
+    /// Takes the news that no hub responded to a round of attempts.
+    pub const fn handle_hubs_unreachable(&mut self, now: Millis) {
+        self.vacant_since = None;
+        self.trusts_vacancy_at = now.plus(RECONNECT_GRACE);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,204 @@
+//! The rules of the Lease. The shell reads the Lease, calls [`Writer::plan_lease`], writes the result bound to the version that
+//! it read, and reports the outcome.
+//!
+//! The holder stops writing [`PERMIT_DURATION`] after it began its last successful renewal. Another process takes the Lease only
+//! after it has seen that same renewal for [`LEASE_DURATION`], which is longer. Neither step needs synchronized clocks.
+
+use windlass_protocol::time::Millis;
+
+use super::{Admission, Deferral, Position, Role, Writer};
+
+/// A standby takes over after this long without a renewal. It leaves 7 s of the 20 s for a takeover to connect and fetch.
+pub const LEASE_DURATION: Millis = Millis(13_000);
+/// The holder may write for this long after a renewal. The 3 s until the Lease expires are for requests in flight.
+pub const PERMIT_DURATION: Millis = Millis(10_000);
+/// A standby requests the Lease when its holder has had no session for this long, although the hubs are reachable.
+const HANDOVER_AFTER: Millis = Millis(10_000);
+
+/// The content of the Lease.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaseRecord {
+    /// `None` after a release.
+    pub holder: Option<String>,
+    /// The time of the last renewal on the holder's clock. It is only ever compared for equality.
+    pub renewed: String,
+    pub duration: Millis,
+    /// The newest desired state that any holder may have written from.
+    pub position: Position,
+    /// The holder cannot write until a hub sends it newer desired state.
+    pub is_holder_behind: bool,
+    /// A standby that requests the Lease from the holder.
+    pub successor: Option<String>,
+}
+
+/// The relation of this process to the Lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaseState {
+    /// The first attempt has not finished.
+    Pending,
+    /// No attempt has reached the API server.
+    Unreachable,
+    /// This process is the last known holder, and may write until the given time.
+    Held { until: Millis },
+    /// The Lease belongs to another process, or this process has given it up.
+    Foreign,
+    /// The API server denies the use of the Lease.
+    Denied,
+}
+
+/// A renewal by another process, and the time at which it expires on this process's clock.
+#[derive(Clone, Debug)]
+pub(super) struct Sighting {
+    holder: String,
+    renewed: String,
+    expires: Millis,
+}
+
+impl Writer {
+    /// Takes the Lease as just read (`None` if it does not exist), and returns the content to write, if any.
+    ///
+    /// `timestamp` is the value for [`LeaseRecord::renewed`].
+    pub fn plan_lease(&mut self, found: Option<&LeaseRecord>, timestamp: &str, now: Millis) -> Option<LeaseRecord> {
+        let name = self.name.clone()?;
+        if let Some(found) = found {
+            self.observe(found, &name, now);
+            let is_requested = found.successor.as_ref().is_some_and(|successor| *successor != name);
+            if found.holder.as_ref() == Some(&name) && (is_requested || self.role() == Role::Stopped) {
+                self.yields_until = now.plus(LEASE_DURATION);
+                return self.plan_release(found);
+            }
+        }
+        if self.role() == Role::Stopped || now < self.yields_until {
+            self.lose_lease();
+            return None;
+        }
+        // A deleted Lease is waited for, too: its holder may write until its permit ends.
+        if self.sees_live_holder(now) {
+            let found = found.filter(|found| found.successor.is_none() && self.deserves_handover(found, now))?;
+            return Some(LeaseRecord { successor: Some(name), ..found.clone() });
+        }
+        Some(LeaseRecord {
+            holder: Some(name),
+            renewed: timestamp.to_owned(),
+            duration: LEASE_DURATION,
+            position: self.recorded.max(self.position),
+            is_holder_behind: self.role() == Role::Active && self.position < self.recorded,
+            successor: None,
+        })
+    }
+
+    /// Ends this process's permit, and returns the content that releases the Lease if this process is its holder.
+    pub fn plan_release(&mut self, found: &LeaseRecord) -> Option<LeaseRecord> {
+        self.lose_lease();
+        let is_own = found.holder.is_some() && found.holder == self.name;
+        is_own.then(|| LeaseRecord { holder: None, successor: None, is_holder_behind: false, ..found.clone() })
+    }
+
+    /// Takes the news that the API server has stored `record`. `planned_at` is the time given to [`Self::plan_lease`].
+    pub fn handle_lease_written(&mut self, record: &LeaseRecord, planned_at: Millis) {
+        self.denied_since = None;
+        if record.holder.is_none() || record.holder != self.name {
+            return;
+        }
+        if !matches!(self.lease, LeaseState::Held { .. }) {
+            if self.admission != Admission::Revoked && self.role() != Role::Active {
+                self.admission = Admission::Pending;
+            }
+            self.must_discard |= self.has_missed_work();
+            self.deferral = None;
+            self.sighting = None;
+            self.vacant_since = None;
+        }
+        self.lease = LeaseState::Held { until: planned_at.plus(PERMIT_DURATION) };
+        self.recorded = self.recorded.max(record.position);
+        self.continuous_to = self.continuous_to.map(|known| known.max(record.position.min(self.position)));
+    }
+
+    /// Takes the news that the API server did not respond. A permit that this process has ends at its time.
+    pub fn handle_lease_unreachable(&mut self) {
+        self.denied_since = None;
+        if self.lease == LeaseState::Pending {
+            self.lease = LeaseState::Unreachable;
+            self.deferral.get_or_insert(Deferral::LeaseUnknown);
+        }
+    }
+
+    /// Takes the news that the API server denies the use of the Lease. If that lasts, the hub alone selects the active agent.
+    pub fn handle_lease_denied(&mut self, now: Millis) {
+        // An API server that starts denies requests until it has loaded its roles, so a Lease that worked is not abandoned at once.
+        let is_lasting = now.since(*self.denied_since.get_or_insert(now)) >= LEASE_DURATION;
+        if self.lease == LeaseState::Denied
+            || self.sees_live_holder(now)
+            || !(is_lasting || self.lease == LeaseState::Pending)
+        {
+            return;
+        }
+        let was_held = matches!(self.lease, LeaseState::Held { .. });
+        self.must_discard |= self.lease == LeaseState::Foreign || (!was_held && self.has_missed_work());
+        self.deferral.take_if(|deferral| *deferral == Deferral::LeaseUnknown);
+        self.lease = LeaseState::Denied;
+        self.continuous_to = self.continuous_to.map(|_| self.position);
+    }
+
+    /// Returns whether the API server denies the use of the Lease.
+    #[must_use]
+    pub fn is_lease_denied(&self) -> bool {
+        self.lease == LeaseState::Denied
+    }
+
+    /// Returns whether this process is the last known holder, even if its permit has ended.
+    #[must_use]
+    pub const fn is_lease_holder(&self) -> bool {
+        matches!(self.lease, LeaseState::Held { .. })
+    }
+
+    /// Returns whether the Lease must be written before its next regular renewal.
+    #[must_use]
+    pub fn is_lease_outdated(&self) -> bool {
+        self.is_lease_holder() && (self.position > self.recorded || self.role() == Role::Stopped)
+    }
+
+    pub(super) fn holds_lease(&self, now: Millis) -> bool {
+        matches!(self.lease, LeaseState::Held { until } if now < until)
+    }
+
+    fn observe(&mut self, found: &LeaseRecord, name: &str, now: Millis) {
+        self.recorded = self.recorded.max(found.position);
+        let Some(holder) = found.holder.as_ref().filter(|holder| *holder != name) else {
+            self.sighting = None;
+            if found.holder.is_none() && self.is_lease_holder() {
+                // Another process has had the Lease since the last renewal.
+                self.lose_lease();
+            }
+            return;
+        };
+        if self.sighting.as_ref().is_none_or(|seen| seen.holder != *holder || seen.renewed != found.renewed) {
+            let expires = now.plus(found.duration.max(LEASE_DURATION));
+            self.sighting = Some(Sighting { holder: holder.clone(), renewed: found.renewed.clone(), expires });
+        }
+        if self.sees_live_holder(now) {
+            self.denied_since = None;
+            self.lose_lease();
+        }
+    }
+
+    const fn lose_lease(&mut self) {
+        self.lease = LeaseState::Foreign;
+        self.deferral = Some(Deferral::Displaced);
+    }
+
+    fn sees_live_holder(&self, now: Millis) -> bool {
+        self.sighting.as_ref().is_some_and(|seen| now < seen.expires)
+    }
+
+    fn has_missed_work(&self) -> bool {
+        self.continuous_to.is_some_and(|position| position < self.recorded)
+    }
+
+    /// Returns whether this process could do work that the holder cannot: reach a hub, or heal from a current checkpoint.
+    fn deserves_handover(&self, found: &LeaseRecord, now: Millis) -> bool {
+        let is_current = self.continuous_to.is_some() && !self.has_missed_work() && !self.must_discard;
+        self.vacant_since.is_some_and(|since| now.since(since) >= HANDOVER_AFTER)
+            || (found.is_holder_behind && is_current)
+    }
+}

@@ -1,0 +1,131 @@
+//! Runs the executor while this process is the active agent.
+//!
+//! Each period of activity is a term. A term starts from the checkpoint, exactly as a new process does, and nothing of it
+//! outlives it.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep,
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use windlass_engine::{Environment, settings::Settings, writer::Role};
+use windlass_protocol::time::Millis;
+
+use crate::{
+    checkpoint::{Checkpoint, Position, Restored},
+    checks,
+    cluster::ClusterPort,
+    config::Config,
+    executor::{Command, Executor, Shared},
+    writer::SharedWriter,
+};
+
+/// Commands of the hub that wait for the executor: one change of desired state is one command.
+const COMMANDS: usize = 16;
+/// A hub tells two assignments of one commit within moments of each other.
+const PRUNE_DELAY: Millis = Millis(5_000);
+/// The pause between attempts to discard the checkpoint. The process stays a standby until one succeeds.
+const DISCARD_RETRY: Duration = Duration::from_secs(5);
+
+/// The uplink's connection to the executor of one term.
+#[derive(Clone, Debug)]
+pub(crate) struct Term {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) commands: mpsc::Sender<Command>,
+    /// The position of the checkpoint at the start of the term.
+    pub(crate) position: Position,
+}
+
+impl Term {
+    /// Returns a term without an executor, for an uplink that has not had a term yet.
+    pub(crate) fn idle(config: &Config) -> Self {
+        let shared = Arc::new(Shared::new(&config.limits));
+        Self { shared, commands: mpsc::channel(1).0, position: Position::default() }
+    }
+}
+
+/// Starts and ends the terms of one process.
+#[derive(Debug)]
+pub(crate) struct TermRunner {
+    pub(crate) config: Config,
+    /// The port behind the gate.
+    pub(crate) port: Arc<dyn ClusterPort>,
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) writer: SharedWriter,
+    /// The present term; `None` between terms.
+    pub(crate) current: watch::Sender<Option<Term>>,
+}
+
+impl TermRunner {
+    /// Follows the role of this process until the caller drops the future.
+    ///
+    /// # Errors
+    /// The checkpoint cannot be read, or the executor has failed.
+    pub(crate) async fn run(&self) -> anyhow::Result<Infallible> {
+        loop {
+            self.writer.until(|writer| writer.must_discard() || writer.role() == Role::Active).await;
+            if self.writer.read(|writer, _| writer.must_discard()) {
+                self.discard().await;
+            } else {
+                let restored = self.checkpoint.run(Checkpoint::restore).await;
+                self.serve(restored.context("the checkpoint could not be read")?).await?;
+            }
+        }
+    }
+
+    async fn discard(&self) {
+        while let Err(error) = self.checkpoint.discard().await {
+            tracing::error!(error = format!("{:#}", anyhow::Error::from(error)), "failed to discard the checkpoint");
+            sleep(DISCARD_RETRY).await;
+        }
+        tracing::info!("the checkpoint is discarded, because it may be outdated");
+        self.writer.update(|writer, _| writer.handle_discarded());
+    }
+
+    /// Runs one term.
+    async fn serve(&self, restored: Restored) -> anyhow::Result<()> {
+        let position = restored.position;
+        tracing::info!(
+            assignments = restored.assignments.len(),
+            epoch = position.epoch.0,
+            generation = position.generation.0,
+            "starting from the checkpoint"
+        );
+        if !restored.is_empty() {
+            // The last term may have ended between storing a change and reporting it to the writer.
+            self.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
+        }
+        let shared = Arc::new(Shared::new(&self.config.limits));
+        let (commands, received) = mpsc::channel(COMMANDS);
+        let settings = Settings { looks_at_pods: true, prune_delay: PRUNE_DELAY, ..Settings::default() };
+        let (mut executor, changes) = Executor::new(
+            Arc::clone(&self.port),
+            self.checkpoint.clone(),
+            Arc::clone(&shared),
+            self.config.limits.clone(),
+            Environment { settings, extension: Arc::new(shared.scripts()), ..Environment::default() },
+        );
+        executor.restore(restored);
+        // The tasks end with this call, also when the caller drops it.
+        let stop = CancellationToken::new();
+        let mut executor = AbortOnDropHandle::new(tokio::spawn(executor.run(received, changes, stop.clone())));
+        let checks = checks::run(self.config.endpoints.clone(), Arc::clone(&shared), stop.clone());
+        let _checks = AbortOnDropHandle::new(tokio::spawn(checks));
+        self.current.send_replace(Some(Term { shared, commands, position }));
+        tokio::select! {
+            ended = &mut executor => {
+                ended.context("the executor has failed")?;
+                anyhow::bail!("the executor has ended unexpectedly");
+            }
+            () = self.writer.until(|writer| writer.role() != Role::Active) => {}
+        }
+        self.current.send_replace(None);
+        stop.cancel();
+        executor.await.context("the executor has failed")?;
+        tracing::info!("this process is no longer the active agent, and has stopped writing to the cluster");
+        Ok(())
+    }
+}

@@ -1,0 +1,172 @@
+//! The uplink of a process that is not active. It probes the hubs, which never displaces the active agent, and it keeps the
+//! stored identity and the [`Writer`](windlass_engine::writer::Writer) in agreement.
+
+use std::{convert::Infallible, time::Duration};
+
+use anyhow::Context as _;
+use tokio::time::{sleep, timeout};
+use windlass_engine::writer::Role;
+use windlass_protocol::{
+    handshake,
+    ids::Incarnation,
+    message::{AgentControl, Dismissal, HubControl, Occupancy, Retry, StreamOpen},
+};
+use windlass_transport::endpoint::{CloseCode, Dialer};
+
+use super::{
+    FIRST_ATTEMPT, HELLO_DEADLINE, SOFTWARE, Uplink, connect,
+    renew::{Renewed, is_expired, is_untrusted},
+    round::round,
+    session::open,
+};
+use crate::identity::{IdentityRecord, Revocation};
+
+/// The pause between probes while a hub's response can make this process active, or no hub responds.
+const PROBE_SOON: Duration = Duration::from_secs(2);
+/// The pause between probes while the Lease has another holder. A fleet of standbys must not load the hubs with handshakes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause between probes of a revoked identity. A hub that is restored from a backup may accept it again.
+const REVOKED_INTERVAL: Duration = Duration::from_secs(600);
+/// Most processes become active within this time of their start, and need no probe.
+const FIRST_PROBE: Duration = Duration::from_millis(500);
+/// Time limit of reading the stored identity again. The copy in memory is used otherwise.
+const RELOAD_DEADLINE: Duration = Duration::from_secs(2);
+
+impl Uplink {
+    /// Probes the hubs until the caller drops the future.
+    pub(super) async fn stand_by(&mut self, dialer: &Dialer, record: &mut IdentityRecord) -> Infallible {
+        // The revocation interrupted the task that learnt of it, so it is stored here.
+        self.store_revocation(record).await;
+        sleep(FIRST_PROBE).await;
+        let mut failures = 0_u32;
+        loop {
+            self.reload_identity(record).await;
+            failures = if self.probe_hubs(dialer, record).await { 0 } else { failures.saturating_add(1) };
+            self.store_revocation(record).await;
+            let awaits_hub = self.writer.read(|writer, _| writer.awaits_hub());
+            let pause = match self.writer.role() {
+                Role::Stopped => REVOKED_INTERVAL,
+                Role::Active | Role::Standby if failures > 0 => PROBE_SOON.saturating_mul(failures).min(PROBE_INTERVAL),
+                Role::Active | Role::Standby if awaits_hub => PROBE_SOON,
+                Role::Active | Role::Standby => PROBE_INTERVAL,
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Stops this process because a hub does not accept its key.
+    pub(super) fn revoke(&mut self, revocation: Revocation) {
+        if self.writer.role() != Role::Stopped {
+            self.writer.update(|writer, _| writer.handle_revoked());
+            tracing::error!("{revocation}");
+        }
+        self.revocation = Some(revocation);
+    }
+
+    /// Reports the identity to the writer.
+    pub(super) fn adopt_identity(&mut self, record: &IdentityRecord) {
+        let Some(enrolled) = &record.enrolled else { return };
+        self.revocation = None;
+        match record.revocation {
+            Some(revocation) => self.revoke(revocation),
+            None => self.writer.update(|writer, _| writer.handle_identity(&enrolled.cluster_uid)),
+        }
+    }
+
+    /// Takes the changes that another replica has made to the shared identity: a certificate, an enrolment, a revocation.
+    pub(super) async fn reload_identity(&mut self, record: &mut IdentityRecord) {
+        let Ok(Ok(Some(stored))) = timeout(RELOAD_DEADLINE, self.place.reload()).await else { return };
+        let is_other_key = !stored.has_key_of(record);
+        // A revocation that could not be stored still applies.
+        if is_other_key || self.revocation.is_none() || self.revocation == record.revocation {
+            record.replace_with(stored);
+            self.adopt_identity(record);
+        }
+    }
+
+    async fn store_revocation(&mut self, record: &mut IdentityRecord) {
+        if record.revocation == self.revocation {
+            return;
+        }
+        let mut changed = record.clone();
+        changed.revocation = self.revocation;
+        match self.place.write(&changed).await {
+            Ok(()) => *record = changed,
+            Err(error) => tracing::warn!(%error, "failed to store whether the identity is revoked"),
+        }
+    }
+
+    /// Probes one hub after the other, and returns whether one of them responded.
+    async fn probe_hubs(&mut self, dialer: &Dialer, record: &mut IdentityRecord) -> bool {
+        for hub in round(&self.hubs(record), self.number(), None, None) {
+            match self.probe_hub(dialer, &hub, record).await {
+                Ok(()) => return true,
+                Err(error) => tracing::warn!(hub, error = format!("{error:#}"), "failed to probe the hub"),
+            }
+        }
+        self.writer.update(|writer, now| writer.handle_hubs_unreachable(now));
+        false
+    }
+
+    async fn probe_hub(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> anyhow::Result<()> {
+        match probe(dialer, hub, record).await {
+            Ok(HubControl::Dismissed(Dismissal::Standby { newest, occupancy })) => {
+                self.newest = newest;
+                self.reinstate(record).await;
+                self.writer.update(|writer, now| writer.handle_probed(Some(occupancy), now));
+            }
+            Ok(HubControl::Dismissed(Dismissal::Revoked)) => self.revoke(Revocation::Revoked),
+            Ok(HubControl::Dismissed(Dismissal::Removed)) => self.revoke(Revocation::Removed),
+            // An older hub admits a probe only if the cluster has never had a session.
+            Ok(HubControl::Hello { .. }) => {
+                self.writer.update(|writer, now| writer.handle_probed(Some(Occupancy::Vacant), now));
+            }
+            Ok(HubControl::Refused { retry: Retry::Never, .. }) if self.writer.role() == Role::Stopped => {
+                self.prove_key(dialer, hub, record).await?;
+            }
+            Ok(HubControl::Refused { retry: Retry::Never, .. }) => {
+                self.writer.update(|writer, now| writer.handle_probed(None, now));
+            }
+            Ok(HubControl::Refused { reason, retry: Retry::Later }) => anyhow::bail!("{reason}"),
+            Ok(_) => anyhow::bail!("the hub sent an unexpected response to a probe"),
+            Err(error) if is_expired(record) || is_untrusted(&error) => self.prove_key(dialer, hub, record).await?,
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Requests a new certificate, which a hub issues only for the cluster's current key.
+    async fn prove_key(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> anyhow::Result<()> {
+        match self.renew_as_stranger(dialer, hub, record).await? {
+            Renewed::Yes => self.reinstate(record).await,
+            Renewed::Never(reason) => {
+                tracing::warn!(hub, reason, "the hub renews no certificate for this key");
+                self.revoke(Revocation::Revoked);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a revocation, because a hub has accepted the key.
+    async fn reinstate(&mut self, record: &mut IdentityRecord) {
+        if self.revocation.take().is_some() {
+            tracing::info!("a hub accepts this identity again");
+            self.store_revocation(record).await;
+            record.revocation = None;
+            self.adopt_identity(record);
+        }
+    }
+}
+
+/// Sends the hello of a probe, and returns the hub's first frame.
+async fn probe(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::Result<HubControl> {
+    let connection =
+        timeout(FIRST_ATTEMPT, connect(dialer, hub, record)).await.context("the hub did not respond")??;
+    let (mut send, mut receive) = open(&connection, StreamOpen::Control).await?;
+    // A hub reads the hello only after all streams of a session are open.
+    let _streams = (open(&connection, StreamOpen::Blobs).await?, open(&connection, StreamOpen::Receipts).await?);
+    send.send(&AgentControl::Hello { hello: handshake::hello(SOFTWARE), incarnation: Incarnation::ZERO }).await?;
+    let response = receive.recv_within::<HubControl>(HELLO_DEADLINE).await?;
+    connection.close(CloseCode::DONE, "done");
+    response.context("the hub ended the control stream")
+}

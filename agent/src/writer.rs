@@ -1,0 +1,83 @@
+//! Makes this process the only writer of its cluster. [`Writer`] decides; this module shares it between the tasks.
+//!
+//! | part | job |
+//! |---|---|
+//! | [`GatedCluster`] | the only cluster port that the executor and the hub's requests get: each write needs a permit |
+//! | [`LeaseKeeper`] | reads and writes the Lease |
+//! | [`readiness`] | publishes the result of the readiness probe |
+//! | the uplink | reports the decisions of the hubs |
+
+mod gate;
+mod lease;
+pub(crate) mod readiness;
+
+use std::time::Duration;
+
+use tokio::{sync::watch, time::Instant};
+use windlass_engine::writer::{Role, WriteBlock, Writer};
+use windlass_protocol::time::Millis;
+
+pub(crate) use self::{
+    gate::GatedCluster,
+    lease::{LeaseKeeper, holder_name},
+};
+
+/// A fact of the cluster about the Lease: its name and its message.
+pub(crate) type LeaseNotice = (&'static str, String);
+
+/// The [`Writer`] of this process, with its monotonic clock. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedWriter {
+    state: watch::Sender<Writer>,
+    /// The problem with the Lease that the hub should show, if there is one.
+    pub(crate) notice: watch::Sender<Option<LeaseNotice>>,
+    start: Instant,
+}
+
+impl SharedWriter {
+    pub(crate) fn new(writer: Writer) -> Self {
+        Self { state: watch::Sender::new(writer), notice: watch::Sender::default(), start: Instant::now() }
+    }
+
+    /// Calls `read` with the machine and the present time.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Writer, Millis) -> T) -> T {
+        read(&self.state.borrow(), self.now())
+    }
+
+    /// Calls `update` with the machine and the present time. The gate obeys the result when this call returns.
+    pub(crate) fn update(&self, update: impl FnOnce(&mut Writer, Millis)) {
+        self.state.send_modify(|writer| update(writer, self.now()));
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        self.state.borrow().role()
+    }
+
+    /// Waits until the machine satisfies a condition. Cancel-safe.
+    pub(crate) async fn until(&self, condition: impl FnMut(&Writer) -> bool) {
+        // Waiting fails only without a sender, and `self` is one.
+        let _ = self.state.subscribe().wait_for(condition).await;
+    }
+
+    fn now(&self) -> Millis {
+        Millis(u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX))
+    }
+
+    fn instant(&self, at: Millis) -> Instant {
+        self.start + Duration::from_millis(at.0)
+    }
+}
+
+/// Returns the message for a write that has no permit.
+fn describe(block: WriteBlock) -> String {
+    let reason = match block {
+        WriteBlock::NotActive => "it is not the active agent".to_owned(),
+        WriteBlock::Refused => "a hub has refused its identity".to_owned(),
+        WriteBlock::LeaseUnconfirmed | WriteBlock::NotRecorded => "it cannot renew its Lease".to_owned(),
+        WriteBlock::Behind { checkpoint, lease } => format!(
+            "its checkpoint (epoch {}, generation {}) is older than its Lease (epoch {}, generation {}); it waits for a hub to send newer state",
+            checkpoint.0, checkpoint.1, lease.0, lease.1
+        ),
+    };
+    format!("the agent does not write to the cluster because {reason}")
+}

@@ -1,0 +1,44 @@
+//! Typed reasons why a hub gives an agent no session, or ends the session that it has.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::Incarnation;
+
+/// The capability of peers that know [`Dismissal`].
+///
+/// Between such peers, a hello with [`Incarnation::ZERO`] is a probe: it asks for [`Dismissal::Standby`] and never displaces the
+/// active agent. A hub without the capability refuses a probe as an outdated incarnation, which displaces no agent either.
+pub const DISMISSAL_CAPABILITY: &str = "dismissal";
+
+/// The reason why an agent has no session. The agent branches on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dismissal {
+    /// Another key has enrolled for the cluster.
+    Revoked,
+    /// The Cluster was deleted from the hub.
+    Removed,
+    /// The key is valid, but a newer certificate has replaced this one. The agent renews its certificate.
+    OutdatedCertificate,
+    /// Another process with the same identity was admitted later.
+    Superseded {
+        /// The incarnation that a later hello must exceed.
+        newest: Incarnation,
+    },
+    /// The response to a probe: the identity is valid.
+    Standby {
+        /// The incarnation that a later hello must exceed.
+        newest: Incarnation,
+        occupancy: Occupancy,
+    },
+}
+
+/// Whether an agent has the session of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Occupancy {
+    /// No hub has a session for the cluster.
+    Vacant,
+    /// An agent has the session.
+    Active,
+    /// An agent has the session, but reports that it cannot write to the cluster.
+    Blocked,
+}
