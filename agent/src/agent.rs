@@ -9,7 +9,7 @@ use windlass_engine::writer::Writer;
 use windlass_transport::endpoint::{Dialer, Tuning};
 
 use crate::{
-    checkpoint::Checkpoint,
+    checkpoint::{self, Checkpoint},
     cluster::{self, ClusterPort, EmbeddedCluster, SecretStore},
     config::{ClusterConfig, Config, IdentityStore},
     identity::IdentityPlace,
@@ -65,8 +65,14 @@ async fn assemble(
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let (folder, cache) = (config.data.clone(), config.limits.checkpoint_cache_bytes);
+    let secret = match &place {
+        IdentityPlace::Secret(secret) => Some(secret),
+        IdentityPlace::Folder(_) => None,
+    };
+    let loading = checkpoint::external_key(config.checkpoint_key_file.as_deref(), secret);
+    let Some(key) = shutdown.run_until_cancelled(loading).await.transpose()? else { return Ok(()) };
     let (checkpoint, position) = tokio::task::spawn_blocking(move || {
-        let checkpoint = Checkpoint::open(&folder, cache)?;
+        let checkpoint = Checkpoint::open_with_key(&folder, cache, key)?;
         let restored = checkpoint.restore()?;
         let position = (restored.position.epoch, restored.position.generation);
         anyhow::Ok((checkpoint, (!restored.is_empty()).then_some(position)))

@@ -1,11 +1,12 @@
 //! What the agent works from when no hub answers: the accepted desired state, its content, and how far each assignment is.
 //!
-//! Records live in one small embedded store, larger contents in plain files beside it. A change of desired state is one
+//! Records live in one small embedded store, manifests in encrypted files next to it. A change of desired state is one
 //! atomic batch, written only after all of its content. Everything read back is checked; what is damaged is forgotten and
 //! asked for again, never used. Calls block on the disk: async callers go through [`Checkpoint::run`].
 
 mod blobs;
 mod discard;
+mod key;
 mod store;
 
 use std::{
@@ -24,6 +25,7 @@ use windlass_protocol::{
     session::{BLOB_BYTES_MAX, DesiredChange},
 };
 
+pub(crate) use self::key::{CheckpointKey, external_key};
 use self::{
     blobs::BlobFiles,
     store::{Scanned, Store},
@@ -126,13 +128,20 @@ pub(crate) enum CheckpointError {
 }
 
 impl Checkpoint {
-    /// Opens or creates the checkpoint in a folder, which one process at a time may use.
+    /// Opens or creates the checkpoint in a folder, which one process at a time may use. Without a `key`, the key file
+    /// in the folder is used. Manifests that an earlier version stored unencrypted are encrypted before this returns.
     ///
     /// # Errors
     /// The folder cannot be written, or another process uses it.
-    pub(crate) fn open(folder: &Path, cache_bytes: u64) -> Result<Self, CheckpointError> {
+    pub(crate) fn open_with_key(
+        folder: &Path,
+        cache_bytes: u64,
+        key: Option<CheckpointKey>,
+    ) -> Result<Self, CheckpointError> {
         let store = Store::open(&folder.join("state"), cache_bytes)?;
-        let blobs = BlobFiles::open(&folder.join("blobs"))?;
+        // The store's lock keeps a second process from creating another key.
+        let key = key.map_or_else(|| CheckpointKey::in_folder(folder), Ok)?;
+        let blobs = BlobFiles::open(&folder.join("blobs"), key)?;
         Ok(Self { inner: Arc::new(Inner { store, blobs, work: Arc::default() }) })
     }
 

@@ -31,6 +31,8 @@ pub struct Config {
     pub root_pin: Option<String>,
     /// Folder of identity and checkpoint.
     pub data: PathBuf,
+    /// File with the key that encrypts the manifests in the checkpoint; `None` for a key that the agent creates itself.
+    pub checkpoint_key_file: Option<PathBuf>,
     /// Which cluster to work on.
     pub cluster: ClusterConfig,
     /// Where the identity is kept.
@@ -166,6 +168,9 @@ pub struct Flags {
     /// Folder of identity and checkpoint.
     #[arg(long, env = "WINDLASS_AGENT_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// File with at least 32 random bytes, from which the key that encrypts the checkpoint is derived.
+    #[arg(long, env = "WINDLASS_AGENT_CHECKPOINT_KEY_FILE", value_name = "FILE")]
+    pub checkpoint_key_file: Option<PathBuf>,
     /// Which cluster to apply to.
     #[arg(long, env = "WINDLASS_AGENT_CLUSTER")]
     pub cluster: Option<ClusterChoice>,
@@ -214,6 +219,7 @@ struct File {
     token_file: Option<PathBuf>,
     root_pin: Option<String>,
     data: Option<PathBuf>,
+    checkpoint_key_file: Option<PathBuf>,
     cluster: Option<ClusterChoice>,
     kubeconfig: Option<PathBuf>,
     context: Option<String>,
@@ -234,6 +240,7 @@ impl Config {
             missing_token: None,
             root_pin,
             data,
+            checkpoint_key_file: None,
             cluster: ClusterConfig::Embedded,
             identity: IdentityStore::Folder,
             namespace: NAMESPACE_DEFAULT.to_owned(),
@@ -284,6 +291,7 @@ impl Config {
             missing_token,
             root_pin: flags.root_pin.or(file.root_pin),
             data: flags.data.or(file.data).unwrap_or_else(|| PathBuf::from(DATA_DEFAULT)),
+            checkpoint_key_file: flags.checkpoint_key_file.or(file.checkpoint_key_file),
             cluster: match (flags.cluster.or(file.cluster), in_cluster) {
                 (Some(ClusterChoice::Embedded), true) => {
                     return Err(ConfigError::Invalid("--in-cluster and --cluster embedded exclude each other".into()));

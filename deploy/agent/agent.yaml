@@ -62,6 +62,7 @@ subjects:
 ---
 # The agent keeps its own key and certificate in the Secret windlass-agent-identity of this namespace, which it writes before it
 # redeems the token, so that a Pod on another node is the same agent. This Role also holds with restricted.yaml.
+# The same Secret contains the key that encrypts the checkpoint.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

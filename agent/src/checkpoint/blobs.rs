@@ -1,10 +1,11 @@
-//! Content by address in plain files. What one change brings is one file: written beside, synced once, renamed; a disk takes as long
+//! Content by address in encrypted files. What one change brings is one file: written beside, synced once, renamed; a disk takes as long
 //! for one file as for one of hundreds.
 //!
 //! The addresses of Secrets are keyed by the hub, so that each content carries a checksum of its own. Files are readable by the agent's
-//! user only. Those of earlier releases hold one content each, and are read, too.
+//! user only. Every content is encrypted, not only Secrets, so no manifest can be misclassified.
 
 mod pack;
+mod plaintext;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -18,15 +19,16 @@ use std::{
 use windlass_protocol::ids::Digest;
 
 use self::pack::{Entry, Pack};
-use super::CheckpointError;
+use super::{CheckpointError, CheckpointKey};
 
-/// Bytes of checksum in front of a content that has a file of its own.
-const CHECKSUM: usize = 32;
+/// The extension of files with encrypted contents. Earlier versions ignore these files and fetch the contents again.
+const EXTENSION: &str = "enc";
 
 /// A folder of content.
 #[derive(Debug)]
 pub(super) struct BlobFiles {
     folder: PathBuf,
+    key: CheckpointKey,
     contents: Mutex<Contents>,
 }
 
@@ -34,8 +36,6 @@ pub(super) struct BlobFiles {
 #[derive(Debug, Default)]
 struct Contents {
     places: HashMap<Digest, Place>,
-    /// With a file of their own.
-    single: BTreeSet<Digest>,
     /// The number of the next file.
     next: u64,
     /// What was put since the last sync.
@@ -52,8 +52,8 @@ struct Place {
 }
 
 impl BlobFiles {
-    pub(super) fn open(folder: &Path) -> Result<Self, CheckpointError> {
-        let files = Self { folder: folder.to_owned(), contents: Mutex::default() };
+    pub(super) fn open(folder: &Path, key: CheckpointKey) -> Result<Self, CheckpointError> {
+        let files = Self { folder: folder.to_owned(), key, contents: Mutex::default() };
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -61,13 +61,19 @@ impl BlobFiles {
             .map_err(|error| files.failed("cannot make the folder of contents", error))?;
         let found = files.find().map_err(|error| files.failed("cannot read the folder of contents", error))?;
         *files.contents() = found;
+        let migrated = files.encrypt_plaintext_files();
+        migrated.map_err(|error| files.failed("cannot encrypt the manifests of an earlier version", error))?;
         Ok(files)
     }
 
     /// Writes content that counts once [`Self::sync`] has returned.
     pub(super) fn put(&self, digest: Digest, content: &[u8]) -> Result<(), CheckpointError> {
-        let mut contents = self.contents();
-        self.append(&mut contents, digest, content).map_err(|error| self.failed("cannot write content", error))
+        self.put_encrypted(digest, content).map_err(|error| self.failed("cannot write content", error))
+    }
+
+    fn put_encrypted(&self, digest: Digest, content: &[u8]) -> io::Result<()> {
+        let encrypted = self.key.encrypt(digest, content)?;
+        self.append(&mut self.contents(), digest, &encrypted)
     }
 
     /// Brings everything put so far to the disk.
@@ -76,27 +82,25 @@ impl BlobFiles {
     }
 
     pub(super) fn contains(&self, digest: Digest) -> bool {
-        let contents = self.contents();
-        contents.places.contains_key(&digest) || contents.single.contains(&digest)
+        self.contents().places.contains_key(&digest)
     }
 
-    /// Checked content. What is damaged is forgotten: the next delta brings it again.
+    /// Checked content. What is damaged or was encrypted with another key is forgotten: the next delta brings it again.
     pub(super) fn read(&self, digest: Digest) -> Result<Option<Vec<u8>>, CheckpointError> {
         let mut contents = self.contents();
-        let Some(place) = contents.places.get(&digest).copied() else {
-            let is_single = contents.single.contains(&digest);
-            drop(contents);
-            return if is_single { self.read_single(digest) } else { Ok(None) };
-        };
+        let Some(place) = contents.places.get(&digest).copied() else { return Ok(None) };
         let file = self.file(&mut contents, place.file).map_err(|error| self.failed("cannot read content", error))?;
         drop(contents);
-        match place.entry.read(&file) {
-            Ok(Some(content)) => return Ok(Some(content)),
-            Ok(None) => {}
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
+        let problem = match place.entry.read(&file) {
+            Ok(Some(encrypted)) => match self.key.decrypt(digest, encrypted) {
+                Some(content) => return Ok(Some(content)),
+                None => "was encrypted with another checkpoint key",
+            },
+            Ok(None) => "is damaged",
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => "is damaged",
             Err(error) => return Err(self.failed("cannot read content", error)),
-        }
-        tracing::warn!(%digest, "content on the disk is damaged: it is asked for again");
+        };
+        tracing::warn!(%digest, "content on the disk {problem}: it is asked for again");
         self.contents().places.remove(&digest);
         Ok(None)
     }
@@ -118,9 +122,8 @@ impl BlobFiles {
             match extension {
                 // What a dead process left half-written has no reader.
                 Some("new") => fs::remove_file(&path)?,
-                Some("pack") => packs.extend(name.parse::<u64>().ok()),
-                None => contents.single.extend(name.parse::<Digest>().ok()),
-                Some(_) => {}
+                Some(EXTENSION) => packs.extend(name.parse::<u64>().ok()),
+                Some(_) | None => {}
             }
         }
         // Later ones replace what was found to be damaged in earlier ones.
@@ -160,10 +163,7 @@ impl BlobFiles {
 
     fn clear(&self, contents: &mut Contents, referenced: &BTreeSet<Digest>) -> io::Result<usize> {
         let unsynced = contents.unsynced.as_ref().map(|(number, _)| *number);
-        let before = contents.places.len() + contents.single.len();
-        for digest in contents.single.extract_if(.., |digest| !referenced.contains(digest)) {
-            fs::remove_file(self.folder.join(digest.to_string()))?;
-        }
+        let before = contents.places.len();
         let mut files: BTreeMap<u64, Vec<(Digest, Entry)>> = BTreeMap::new();
         for (digest, place) in &contents.places {
             files.entry(place.file).or_default().push((*digest, place.entry));
@@ -186,7 +186,7 @@ impl BlobFiles {
             }
             emptied.push(number);
         }
-        let after = contents.places.len() + contents.single.len();
+        let after = contents.places.len();
         if !emptied.is_empty() {
             self.keep(contents)?;
             contents.last = None;
@@ -206,32 +206,12 @@ impl BlobFiles {
         Ok(file)
     }
 
-    fn read_single(&self, digest: Digest) -> Result<Option<Vec<u8>>, CheckpointError> {
-        let path = self.folder.join(digest.to_string());
-        let mut whole = match fs::read(&path) {
-            Ok(whole) => whole,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.failed("cannot read content", error)),
-        };
-        let intact = whole
-            .split_at_checked(CHECKSUM)
-            .is_some_and(|(sum, content)| blake3::hash(content).as_bytes().as_slice() == sum);
-        if !intact {
-            tracing::warn!(%digest, "content on the disk is damaged; removing it");
-            self.contents().single.remove(&digest);
-            fs::remove_file(&path).map_err(|error| self.failed("cannot remove damaged content", error))?;
-            return Ok(None);
-        }
-        whole.drain(..CHECKSUM);
-        Ok(Some(whole))
-    }
-
     fn contents(&self) -> MutexGuard<'_, Contents> {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.folder.join(format!("{number}.pack"))
+        self.folder.join(format!("{number}.{EXTENSION}"))
     }
 
     fn temporary(&self, number: u64) -> PathBuf {
@@ -247,6 +227,10 @@ impl BlobFiles {
 mod tests {
     use super::*;
 
+    fn open_folder(folder: &Path) -> BlobFiles {
+        BlobFiles::open(folder, CheckpointKey::derive(&[1; 32]).unwrap()).unwrap()
+    }
+
     fn digest(number: u32) -> Digest {
         Digest::of(&number.to_le_bytes())
     }
@@ -258,7 +242,7 @@ mod tests {
     #[test]
     fn contents_survive_once_they_are_synced() {
         let folder = tempfile::tempdir().unwrap();
-        let open = || BlobFiles::open(folder.path()).unwrap();
+        let open = || open_folder(folder.path());
         let files = open();
         (0..300).for_each(|number| files.put(digest(number), &content(number)).unwrap());
         assert_eq!(files.read(digest(7)).unwrap(), Some(content(7)), "before it is synced, too");
@@ -274,7 +258,7 @@ mod tests {
     #[test]
     fn files_without_use_go_and_what_is_used_moves() {
         let folder = tempfile::tempdir().unwrap();
-        let files = BlobFiles::open(folder.path()).unwrap();
+        let files = open_folder(folder.path());
         for change in 0..3 {
             (change * 100..change * 100 + 100).for_each(|number| files.put(digest(number), &content(number)).unwrap());
             files.sync().unwrap();
@@ -283,7 +267,7 @@ mod tests {
         let referenced: BTreeSet<Digest> = [101, 102].into_iter().chain(200..300).map(digest).collect();
         assert_eq!(files.retain(&referenced).unwrap(), 198);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
-        for files in [files, BlobFiles::open(folder.path()).unwrap()] {
+        for files in [files, open_folder(folder.path())] {
             let there: Vec<u32> = (0..300).filter(|number| files.contains(digest(*number))).collect();
             assert_eq!(there, [101, 102].into_iter().chain(200..300).collect::<Vec<_>>());
             assert!(there.iter().all(|number| files.read(digest(*number)).unwrap() == Some(content(*number))));
@@ -291,19 +275,28 @@ mod tests {
     }
 
     #[test]
-    fn contents_of_earlier_releases_are_read() {
+    fn contents_of_earlier_versions_are_encrypted_on_opening() {
         let folder = tempfile::tempdir().unwrap();
-        let write = |number: u32, sum: &[u8]| {
-            let whole: Vec<u8> = sum.iter().copied().chain(content(number)).collect();
-            fs::write(folder.path().join(digest(number).to_string()), whole).unwrap();
+        let secret = |number: u32| format!("plain-password-{number}").into_bytes();
+        let write_plaintext = || {
+            for (number, sum) in [(1, *blake3::hash(&secret(1)).as_bytes()), (2, [0; 32])] {
+                let whole = [sum.to_vec(), secret(number)].concat();
+                fs::write(folder.path().join(digest(number).to_string()), whole).unwrap();
+            }
+            Pack::create(&folder.path().join("0.pack")).unwrap().append(digest(3), &secret(3)).unwrap();
+            Pack::create(&folder.path().join("1.new")).unwrap().append(digest(4), &secret(4)).unwrap();
         };
-        [1, 2].into_iter().for_each(|number| write(number, blake3::hash(&content(number)).as_bytes()));
-        write(3, &[0; CHECKSUM]);
-        let files = BlobFiles::open(folder.path()).unwrap();
-        assert_eq!(files.read(digest(1)).unwrap(), Some(content(1)));
-        assert_eq!(files.read(digest(3)).unwrap(), None, "damaged");
-        assert!(!files.contains(digest(3)));
-        assert_eq!(files.retain(&BTreeSet::from([digest(1)])).unwrap(), 1);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        // The second round is a migration that was interrupted before it removed the old files.
+        for _ in 0..2 {
+            write_plaintext();
+            drop(open_folder(folder.path()));
+            for entry in fs::read_dir(folder.path()).unwrap() {
+                let bytes = fs::read(entry.unwrap().path()).unwrap();
+                assert!(!String::from_utf8_lossy(&bytes).contains("plain-password"));
+            }
+            let files = open_folder(folder.path());
+            let found = [1, 2, 3, 4].map(|number| files.read(digest(number)).unwrap());
+            assert_eq!(found, [Some(secret(1)), None, Some(secret(3)), None]);
+        }
     }
 }

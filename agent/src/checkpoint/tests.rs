@@ -9,6 +9,13 @@ use windlass_protocol::{
 use super::*;
 use crate::limits::Limits;
 
+impl Checkpoint {
+    /// Opens a checkpoint with the key file in its folder.
+    pub(crate) fn open(folder: &Path, cache_bytes: u64) -> Result<Self, CheckpointError> {
+        Self::open_with_key(folder, cache_bytes, None)
+    }
+}
+
 fn assignment(name: &str, bundle: Digest) -> Assignment {
     let bundle = BundleRef { digest: bundle, revision: "abc".into() };
     Assignment {
@@ -96,7 +103,7 @@ fn damaged_content_is_missing_and_not_used() {
     let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
     let bundle = put_bundle(&checkpoint, "a");
     checkpoint.accept(&change(1, vec![assignment("a", bundle)])).unwrap();
-    let path = folder.path().join("blobs").join("0.pack");
+    let path = folder.path().join("blobs").join("0.enc");
     let mut bytes = std::fs::read(&path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(&path, bytes).unwrap();
@@ -183,7 +190,7 @@ fn all_damage_of_a_bundle_is_found_at_once() {
         let digest = Digest::of(&[number]);
         checkpoint.put_blob(digest, b"{}").unwrap();
         checkpoint.accept(&change(1, vec![])).unwrap();
-        let path = folder.path().join(format!("blobs/{number}.pack"));
+        let path = folder.path().join(format!("blobs/{number}.enc"));
         let mut bytes = std::fs::read(&path).unwrap();
         *bytes.last_mut().unwrap() ^= 1;
         std::fs::write(&path, bytes).unwrap();
@@ -194,4 +201,21 @@ fn all_damage_of_a_bundle_is_found_at_once() {
     checkpoint.put_blob(Digest::of(&index), &index).unwrap();
     checkpoint.bundle(Digest::of(&index), &Limits::default()).unwrap_err();
     assert_eq!(checkpoint.missing(&parts), parts);
+}
+
+#[test]
+fn manifests_are_readable_only_with_their_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = |byte: u8| {
+        Checkpoint::open_with_key(folder.path(), 1 << 20, Some(CheckpointKey::derive(&[byte; 32]).unwrap())).unwrap()
+    };
+    let checkpoint = open(1);
+    let bundle = put_bundle(&checkpoint, "confidential");
+    checkpoint.accept(&change(1, vec![assignment("a", bundle)])).unwrap();
+    drop(checkpoint);
+    let stored = std::fs::read(folder.path().join("blobs/0.enc")).unwrap();
+    assert!(!String::from_utf8_lossy(&stored).contains("confidential"));
+    assert!(!folder.path().join("checkpoint.key").exists(), "an external key is not copied to the disk");
+    assert!(matches!(open(2).bundle(bundle, &Limits::default()), Err(BundleError::Missing(_))));
+    assert!(open(1).bundle(bundle, &Limits::default()).is_ok(), "a start with the wrong key destroys nothing");
 }

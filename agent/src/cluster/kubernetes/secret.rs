@@ -16,8 +16,14 @@ use crate::cluster::ClusterError;
 
 /// Name of the Secret.
 const NAME: &str = "windlass-agent-identity";
+/// Type of the Secret.
+const TYPE: &str = "windlass.io/agent-identity";
 /// Key of the record inside the Secret.
 const ENTRY: &str = "identity";
+/// Key of the checkpoint's encryption key inside the Secret.
+const CHECKPOINT_KEY_ENTRY: &str = "checkpoint-key";
+/// Field manager of that entry. It differs from the identity's, so applying the identity does not remove the entry.
+const CHECKPOINT_KEY_MANAGER: &str = "windlass-checkpoint";
 
 /// One record of bytes in a Secret.
 #[derive(Debug)]
@@ -49,7 +55,7 @@ impl SecretStore {
     pub async fn write(&self, record: &[u8], version: Option<String>) -> Result<(), ClusterError> {
         let mut secret = Secret {
             data: Some(BTreeMap::from([(ENTRY.to_owned(), ByteString(record.to_vec()))])),
-            type_: Some("windlass.io/agent-identity".to_owned()),
+            type_: Some(TYPE.to_owned()),
             ..Secret::default()
         };
         secret.metadata.name = Some(NAME.to_owned());
@@ -62,6 +68,31 @@ impl SecretStore {
             self.cluster.bounded(self.secrets().create(&params, &secret)).await?;
         }
         Ok(())
+    }
+
+    /// Returns the checkpoint's encryption key. Stores `candidate` first if the Secret has no key yet.
+    ///
+    /// # Errors
+    /// The API server's refusal, or that it cannot be reached. A conflict means that another replica wrote first: call again.
+    pub async fn checkpoint_key(&self, candidate: &[u8]) -> Result<Vec<u8>, ClusterError> {
+        let secrets = self.secrets();
+        let existing = self.cluster.bounded(secrets.get_opt(NAME)).await?;
+        let is_new = existing.is_none();
+        let mut secret = existing.unwrap_or_default();
+        let data = secret.data.get_or_insert_default();
+        if let Some(stored) = data.get(CHECKPOINT_KEY_ENTRY).filter(|stored| stored.0.len() >= candidate.len()) {
+            return Ok(stored.0.clone());
+        }
+        data.insert(CHECKPOINT_KEY_ENTRY.to_owned(), ByteString(candidate.to_vec()));
+        let params = PostParams { dry_run: false, field_manager: Some(CHECKPOINT_KEY_MANAGER.to_owned()) };
+        if is_new {
+            secret.metadata.name = Some(NAME.to_owned());
+            secret.type_ = Some(TYPE.to_owned());
+            self.cluster.bounded(secrets.create(&params, &secret)).await?;
+        } else {
+            self.cluster.bounded(secrets.replace(NAME, &params, &secret)).await?;
+        }
+        Ok(candidate.to_vec())
     }
 
     fn secrets(&self) -> Api<Secret> {
