@@ -1,8 +1,9 @@
 //! Answers the questions of a hub ([`windlass_protocol::ask`]): logs, Events, live objects, actions.
 //!
 //! Each question has a stream and a task of its own, which ends with the session, with the hub's half of the stream, or at its
-//! deadline. Answers are made for objects of the named assignment only, and for what these own (the pods of a Deployment). Nothing
-//! here writes to the control, blobs or receipts stream, nor waits for anything that they wait for.
+//! deadline. Answers are made for objects of the named assignment only, and for what these own (the pods of a Deployment),
+//! within the limits of the Application's project ([`scope`]). Nothing here writes to the control, blobs or receipts stream, nor
+//! waits for anything that they wait for.
 
 mod actions;
 mod changes;
@@ -12,6 +13,7 @@ mod live;
 mod logs;
 mod owned;
 mod owned_tree;
+mod scope;
 mod writer;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -24,16 +26,19 @@ use tokio::{
 use windlass_engine::sync::Managed;
 use windlass_protocol::{
     ask::{
-        ANSWER_SECONDS, ASKS_MAX, AskControl, AskError, AskFailure, AskReply, AskRequest, AskedAssignment,
+        ANSWER_SECONDS, ASKS_MAX, AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, AskedAssignment,
         CREDIT_PARTS, FOLLOW_SECONDS,
     },
+    ids::NamespacedName,
     manifest::ResourceKey,
+    secrets,
 };
 use windlass_transport::{
     endpoint::Connection,
     stream::{FrameReceiver, FrameSender},
 };
 
+pub(crate) use self::scope::AssignmentAccess;
 use self::writer::Writer;
 use crate::{
     cluster::{ClusterError, ClusterPort, Discovery, Freshness},
@@ -55,6 +60,8 @@ pub(crate) struct Answers {
     port: Arc<dyn ClusterPort>,
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
+    /// The limits of the current request. They permit nothing until [`Self::within`] sets them.
+    scope: Arc<AskScope>,
 }
 
 /// The objects of an assignment.
@@ -70,7 +77,7 @@ enum Ready {
 
 impl Answers {
     pub(crate) fn new(port: Arc<dyn ClusterPort>, commands: mpsc::Sender<Command>, shared: Arc<Shared>) -> Self {
-        Self { port, commands, shared }
+        Self { port, commands, shared, scope: Arc::default() }
     }
 
     /// Answers what the hub asks over a connection, until that ends.
@@ -84,7 +91,15 @@ impl Answers {
     }
 
     async fn stream(self, mut send: FrameSender, mut receive: FrameReceiver, is_full: bool) {
-        let request = match receive.recv_within::<AskRequest>(QUESTION_DEADLINE).await {
+        let mut scope = None;
+        let received = match receive.recv_within::<AskRequest>(QUESTION_DEADLINE).await {
+            Ok(Some(AskRequest::Scope { scope: given, .. })) => {
+                scope = Some(given);
+                receive.recv_within::<AskRequest>(QUESTION_DEADLINE).await
+            }
+            received => received,
+        };
+        let request = match received {
             Ok(Some(request)) => request,
             Ok(None) => return,
             Err(error) => {
@@ -99,7 +114,7 @@ impl Answers {
         let credit = Semaphore::new(places(CREDIT_PARTS));
         let asked = request.name();
         let ended = {
-            let answering = self.answer(request, &mut send, &credit, is_full);
+            let answering = self.answer(request, scope, &mut send, &credit, is_full);
             tokio::select! {
                 answered = answering => Some(answered),
                 () = control(&mut receive, &credit) => None,
@@ -124,6 +139,7 @@ impl Answers {
     async fn answer(
         &self,
         request: AskRequest,
+        scope: Option<AskScope>,
         send: &mut FrameSender,
         credit: &Semaphore,
         is_full: bool,
@@ -133,7 +149,8 @@ impl Answers {
             return Err(AskError::new(AskFailure::Limit, message));
         }
         let follows = request.follows();
-        let ready = timeout(ANSWER_DEADLINE, self.prepare(request)).await.map_err(|_| {
+        let preparing = Box::pin(async { self.within(request.of(), scope).await?.prepare(request).await });
+        let ready = timeout(ANSWER_DEADLINE, preparing).await.map_err(|_| {
             let message = format!("the cluster did not give an answer within {ANSWER_SECONDS} s");
             AskError::new(AskFailure::Timeout, message)
         })??;
@@ -159,7 +176,7 @@ impl Answers {
     }
 
     async fn prepare(&self, request: AskRequest) -> Result<Ready, AskError> {
-        let view = self.view(request.of()).await?;
+        let view = self.permitted_part(self.view(request.of()).await?);
         match request {
             AskRequest::Logs { query, .. } => self.logs(&view, query).await.map(Ready::Logs),
             AskRequest::Events { object, uid, .. } => lines(&self.events(&view, object, &uid).await?),
@@ -170,7 +187,8 @@ impl Answers {
                 self.act(&view, &object, &action, &parameters).await?;
                 Ok(Ready::Lines(Vec::new()))
             }
-            AskRequest::Tree { .. } => lines(&self.tree(&view).await?),
+            AskRequest::Tree { .. } => lines(&self.tree(&self.readable_part(view).await?).await?),
+            AskRequest::Scope { .. } => Err(AskError::new(AskFailure::Invalid, "the request has two scopes")),
             AskRequest::Change { of, object, change, subject } => {
                 // A patch may hold the values of a Secret.
                 let deletes = matches!(change, windlass_protocol::ask::ObjectChange::Delete { .. });
@@ -183,8 +201,17 @@ impl Answers {
 
     /// The objects of an assignment that is here.
     async fn view(&self, of: &AskedAssignment) -> Result<View, AskError> {
+        self.query_executor(of, |application, uid, reply| Command::Managed { application, uid, reply }).await
+    }
+
+    /// Sends a command about an assignment to the executor, and returns the reply.
+    async fn query_executor<T>(
+        &self,
+        of: &AskedAssignment,
+        command: impl FnOnce(NamespacedName, String, oneshot::Sender<Option<T>>) -> Command,
+    ) -> Result<T, AskError> {
         let (reply, answer) = oneshot::channel();
-        let command = Command::Managed { application: of.application.clone(), uid: of.uid.clone(), reply };
+        let command = command(of.application.clone(), of.uid.clone(), reply);
         let stopped = || AskError::new(AskFailure::Unavailable, "the agent stops");
         self.commands.send(command).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())?.ok_or_else(|| {
@@ -218,6 +245,15 @@ fn lines<T: serde::Serialize>(records: &[T]) -> Result<Ready, AskError> {
 
 fn line<T: serde::Serialize>(record: &T) -> Result<Vec<u8>, AskError> {
     serde_json::to_vec(record).map_err(|error| AskError::new(AskFailure::Invalid, error.to_string()))
+}
+
+/// Returns the error without the values in `sources` if the object is a Secret.
+fn redacted(error: AskError, key: &ResourceKey, sources: &[&serde_json::Value]) -> AskError {
+    if secrets::is_secret_key(key) {
+        AskError::new(error.reason, secrets::redact(&error.message, sources))
+    } else {
+        error
+    }
 }
 
 /// What the cluster said, for the hub.

@@ -47,7 +47,7 @@ use self::{
     watches::{WatchUpdate, Watches},
 };
 use crate::{
-    ask::View,
+    ask::{AssignmentAccess, View},
     checkpoint::{BundleError, Checkpoint, Restored},
     checks::{self, Wanted},
     clock::{Clock, SharedTime},
@@ -72,6 +72,8 @@ pub(crate) enum Command {
     Rules(Box<ClusterRules>),
     /// A change of desired state that is on the disk, and the assignments that became orphans with it.
     Desired(Box<DesiredChange>, BTreeSet<NamespacedName>),
+    /// Return the project rules that apply to an assignment, and the user that it acts as.
+    Access { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<AssignmentAccess>> },
     /// Compare again.
     Refresh { application: NamespacedName, hard: bool },
     /// Tell what is known of an assignment's objects.
@@ -352,6 +354,12 @@ impl Executor {
                 let slot = self.slots.get(&(application, uid));
                 // Nobody waits any more: no error.
                 let _ = reply.send(slot.map(|slot| slot.reconciler.managed()));
+            }
+            Command::Access { application, uid, reply } => {
+                let rules = self.rules.of(&application, &uid);
+                let slot = self.slots.get(&(application, uid));
+                let assigned = slot.map(|slot| slot.reconciler.assignment().policy.permitted.clone());
+                let _ = reply.send(assigned.map(|assigned| (rules.permitted.unwrap_or(assigned), rules.acts_as)));
             }
             Command::Refresh { application, hard } => {
                 if hard {

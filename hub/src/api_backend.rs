@@ -15,7 +15,7 @@ use windlass_hub_core::{
     validate::OBJECT_BYTES_MAX,
 };
 use windlass_protocol::{
-    ask::{AskError, AskRequest},
+    ask::AskError,
     ids::{Digest, NamespacedName},
     json,
     resource::{ApplicationSetSpec, ApplicationSource, parse},
@@ -30,7 +30,7 @@ use crate::{
     backup::{BackupDesk, BackupError, BackupStream},
     blobs::Bundles,
     config::{Config, Limits},
-    gateway::{Answer, Questions, Registry, new_join_token},
+    gateway::{Answer, Questions, Registry, ScopedRequest, new_join_token},
     generator_trees::{self, Trees},
     polls::Polls,
     providers::Providers,
@@ -305,7 +305,7 @@ impl Backend for NodeBackend {
         self.registry.count()
     }
 
-    fn ask_agent<'a>(&'a self, cluster: &'a str, request: AskRequest) -> BoxFuture<'a, Result<Answer, AskError>> {
+    fn ask_agent<'a>(&'a self, cluster: &'a str, request: ScopedRequest) -> BoxFuture<'a, Result<Answer, AskError>> {
         Box::pin(async move {
             let questions = Questions::new(self.replica.clone(), Arc::clone(&self.registry));
             questions.ask(cluster, request).await

@@ -35,7 +35,7 @@ use windlass_transport::{
 
 pub(crate) use self::enrol::new_join_token;
 pub use self::{
-    ask::{Answer, Questions},
+    ask::{Answer, Questions, ScopedRequest},
     registry::{Registry, SessionCommand},
 };
 use self::{

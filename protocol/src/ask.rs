@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! hub                                       agent
+//!   AskRequest::Scope --------------------->  only with SCOPE_CAPABILITY: the project's limits for the next frame
 //!   AskRequest ---------------------------->  is it the named assignment's? find it
 //!   <------------------------------ Accepted  within ANSWER_SECONDS, or Failed
 //!   <---------------------- Part, Part, ...   at most CREDIT_PARTS that were not read yet
@@ -17,10 +18,12 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{codec::as_bytes, ids::NamespacedName, manifest::ResourceKey, status::Health};
+use crate::{codec::as_bytes, ids::NamespacedName, manifest::ResourceKey, message::Permitted, status::Health};
 
 /// Capability of agents that answer questions, and of hubs that ask them.
 pub const CAPABILITY: &str = "ask";
+/// Capability of agents that accept [`AskRequest::Scope`] and answer within it.
+pub const SCOPE_CAPABILITY: &str = "ask-scope";
 /// Questions to one agent at a time; also the streams that QUIC lets a hub open.
 pub const ASKS_MAX: usize = 16;
 /// Of these, followed logs.
@@ -71,6 +74,17 @@ pub enum AskRequest {
     Tree { of: AskedAssignment },
     /// Changes an object by hand. No lines.
     Change { of: AskedAssignment, object: ResourceKey, change: ObjectChange, subject: String },
+    /// The limits for the request in the next frame. Only for agents with [`SCOPE_CAPABILITY`].
+    Scope { of: AskedAssignment, scope: AskScope },
+}
+
+/// The limits that an Application's project puts on one request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskScope {
+    /// The kinds and namespaces that may be read or changed.
+    pub permitted: Permitted,
+    /// The user that the agent impersonates; `None` if impersonation is off.
+    pub user: Option<String>,
 }
 
 /// What a person does with an object of a cluster.
@@ -201,8 +215,8 @@ pub struct LogLine {
     pub content: String,
 }
 
-/// A desired object beside the live one. Travels as JSON; values of Secrets are masked before they leave the cluster, equal ones
-/// by equal masks.
+/// A desired object beside the live one. Travels as JSON; values of Secrets are masked before they leave the cluster
+/// ([`crate::secrets::mask_states`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LiveObject {
@@ -218,6 +232,31 @@ pub struct LiveObject {
     pub hook: bool,
     /// The agent finds a difference.
     pub modified: bool,
+    /// The reason why the live object is not shown; empty if it is shown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub withheld: String,
+}
+
+impl LiveObject {
+    /// Returns the object without any information about its live state, or `None` if no manifest names it.
+    #[must_use]
+    pub fn withhold(self, reason: String) -> Option<Self> {
+        let Self { key, target, hook, .. } = self;
+        let predicted = Some(target.clone()?);
+        Some(Self { key, target, live: None, normalized: None, predicted, hook, modified: !hook, withheld: reason })
+    }
+}
+
+/// Returns the object that an Event is about.
+#[must_use]
+pub fn involved_object(event: &Value) -> ResourceKey {
+    let text = |field: &str| crate::json::text(event, &["involvedObject", field]);
+    ResourceKey {
+        group: text("apiVersion").split_once('/').map(|(group, _)| group).unwrap_or_default().to_owned(),
+        kind: text("kind").to_owned(),
+        namespace: text("namespace").to_owned(),
+        name: text("name").to_owned(),
+    }
 }
 
 /// An object in a tree of owners. Travels as JSON.
@@ -270,7 +309,8 @@ impl AskRequest {
             | Self::Actions { of, .. }
             | Self::Act { of, .. }
             | Self::Tree { of }
-            | Self::Change { of, .. } => of,
+            | Self::Change { of, .. }
+            | Self::Scope { of, .. } => of,
         }
     }
 
@@ -291,6 +331,7 @@ impl AskRequest {
             Self::Act { .. } => "act",
             Self::Tree { .. } => "tree",
             Self::Change { .. } => "change",
+            Self::Scope { .. } => "scope",
         }
     }
 }

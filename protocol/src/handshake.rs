@@ -13,6 +13,7 @@ use crate::{
 /// Capabilities that this build offers; each gates messages that older peers do not know.
 pub const CAPABILITIES: &[&str] = &[
     ask::CAPABILITY,
+    ask::SCOPE_CAPABILITY,
     ENDED_CAPABILITY,
     CHECKS_CAPABILITY,
     RELEASE_HEALTH_CAPABILITY,

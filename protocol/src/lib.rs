@@ -34,6 +34,7 @@ pub mod resource;
 pub mod retry;
 pub mod rules;
 pub mod schema;
+pub mod secrets;
 pub mod semver;
 pub mod session;
 pub mod sources;

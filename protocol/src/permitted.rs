@@ -5,7 +5,7 @@
 
 use crate::{
     glob::{self, Dialect},
-    manifest::Scope,
+    manifest::{ResourceKey, Scope},
     message::{KindPattern, Permitted},
 };
 
@@ -45,6 +45,15 @@ impl Permitted {
             return Err(NotPermitted::Namespace { namespace: namespace.to_owned(), project: self.project.clone() });
         }
         Ok(())
+    }
+
+    /// Checks an object that was placed in a cluster or read from one: it has no namespace exactly if it is cluster-scoped.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn check_key(&self, key: &ResourceKey) -> Result<(), NotPermitted> {
+        let scope = if key.namespace.is_empty() { Scope::Cluster } else { Scope::Namespaced };
+        self.check(&key.group, &key.kind, scope, &key.namespace)
     }
 
     /// Cluster-scoped kinds must be on the white list; namespaced kinds only if there is one. The black lists win.

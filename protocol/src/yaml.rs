@@ -178,11 +178,9 @@ pub enum ErrorKind {
         /// Where it stood first.
         first_line: u32,
     },
-    /// A scalar does not fit its explicit tag.
-    #[error("cannot decode `{text}` as {tag}")]
+    /// A scalar does not fit its explicit tag. The scalar is not quoted, because it may be the value of a Secret.
+    #[error("cannot decode the value as {tag}")]
     Tag {
-        /// The scalar's text.
-        text: String,
         /// The tag it carries.
         tag: String,
     },

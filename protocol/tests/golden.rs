@@ -8,7 +8,7 @@
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use windlass_protocol::{
-    ask::{AskControl, AskFailure, AskReply, AskRequest, AskedAssignment, LogQuery, ObjectChange},
+    ask::{AskControl, AskFailure, AskReply, AskRequest, AskScope, AskedAssignment, LogQuery, ObjectChange},
     checks::CheckAnswer,
     codec,
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, OperationId, Ordinal, ReceiptSeq},
@@ -241,6 +241,8 @@ fn added(lines: &mut Lines) {
     lines.add("hub.rules", &part);
     let of = AskedAssignment { application: application(), uid: text("u1") };
     lines.add("ask.tree", &AskRequest::Tree { of: of.clone() });
+    let scope = AskScope { permitted: Permitted::default(), user: Some(text("deployer")) };
+    lines.add("ask.scope", &AskRequest::Scope { of: of.clone(), scope });
     for (name, change) in [
         ("delete", ObjectChange::Delete { orphan: true, force: false }),
         ("merge", ObjectChange::Merge { patch: text("{}") }),

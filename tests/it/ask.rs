@@ -2,4 +2,5 @@
 //! cluster; what becomes of them when nobody reads, and when the agent dies.
 
 mod group;
+mod projects;
 mod real;

@@ -120,6 +120,11 @@ impl World {
         );
         let mint = self.at(0, Method::POST, "/api/v1/account/admin/token").bearer_auth(&good);
         ensure!(mint.send().await?.status() == 403, "a name makes an administrator");
+        for path in ["/auth/session", "/api/v1/session"] {
+            let logout = self.at(0, Method::DELETE, path).bearer_auth(&good).send().await?;
+            let (status, text) = (logout.status(), logout.text().await?);
+            ensure!(status == 400 && text.contains("cannot revoke an ID token"), "{path}: {status} {text}");
+        }
 
         let other = IdentityProvider::start(&self.group.folder().join("other-idp"), "").await?;
         self.refuses(&other.sign(&claims).await?).await.context("another key")?;

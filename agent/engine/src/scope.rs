@@ -36,6 +36,8 @@ pub struct Item {
     pub manifest: Arc<Value>,
     /// The project's objection, in Argo CD's words.
     pub denied: Option<String>,
+    /// The project does not permit the object. Nothing that is reported may then depend on its live state.
+    pub is_forbidden: bool,
 }
 
 impl fmt::Debug for Item {
@@ -64,6 +66,8 @@ pub struct Placed {
     pub unplaced: Option<String>,
     /// Every manifest has a place. Without this, nothing may be pruned.
     pub complete: bool,
+    /// The project rules that the bundle was placed with.
+    pub permitted: Permitted,
 }
 
 /// Where the manifests of a bundle go, and by which rules.
@@ -83,7 +87,7 @@ pub struct Place<'a> {
 /// Places the manifests of a bundle.
 #[must_use]
 pub fn place(manifests: &[Value], place: &Place<'_>) -> Placed {
-    let mut placed = Placed { complete: true, ..Placed::default() };
+    let mut placed = Placed { complete: true, permitted: place.permitted.clone(), ..Placed::default() };
     placed.defines = manifests.iter().filter_map(discovery::defined_by).collect();
     for manifest in manifests {
         add(&mut placed, manifest, place);
@@ -154,8 +158,9 @@ fn add(placed: &mut Placed, manifest: &Value, place: &Place<'_>) {
         format!("Namespace for {} {version}, Kind={} is missing: set spec.destination.namespace", key.name, key.kind)
     });
     let misshapen = manifest::misshapen_values(manifest).map(|(_, words)| words);
+    let is_forbidden = checked.is_err();
     let denied = objection.or(homeless).or(misshapen).or_else(|| checked.err().map(|denied| denied.to_string()));
-    let item = Item { key: key.clone(), version: version.to_owned(), manifest: Arc::new(object), denied };
+    let item = Item { key: key.clone(), version: version.to_owned(), manifest: Arc::new(object), denied, is_forbidden };
     match role {
         Role::Skipped => placed.skipped.push(key),
         Role::Hook(phases) => placed.hooks.push((item, phases)),

@@ -6,7 +6,7 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-use super::{Answers, View, failure};
+use super::{Answers, View, failure, redacted};
 use crate::{
     clock,
     cluster::{Write, WriteOptions},
@@ -37,7 +37,8 @@ impl Answers {
         }
         let scripts = self.shared.scripts();
         if let Some(script) = scripts.customizations().actions(&live).and_then(|own| own.scripts.get(action)) {
-            return self.run(key, live, script.clone(), parameters).await;
+            let done = self.run(key, live.clone(), script.clone(), parameters).await;
+            return done.map_err(|error| redacted(error, key, &[&live]));
         }
         let (mut target, deed) = (self.target(key, None).await?, deed(key, &live, action, parameters, clock::wall()));
         let deed = deed.map_err(invalid)?;

@@ -8,7 +8,7 @@ use windlass_protocol::{
     manifest::ResourceKey,
 };
 
-use super::{Answers, View, failure};
+use super::{Answers, View, failure, redacted};
 use crate::cluster::{DeleteOptions, Write, WriteOptions};
 
 impl Answers {
@@ -52,6 +52,12 @@ impl Answers {
                 self.port.write(&target, Write::Operations(&Value::Array(operations)), options).await.map(drop)
             }
         };
-        done.map_err(|error| failure(&error))
+        let patch = match change {
+            ObjectChange::Delete { .. } => Value::Null,
+            ObjectChange::Merge { patch } | ObjectChange::Strategic { patch } | ObjectChange::Operations { patch } => {
+                read(patch)?
+            }
+        };
+        done.map_err(|error| redacted(failure(&error), key, &[&live, &patch]))
     }
 }

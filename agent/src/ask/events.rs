@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_protocol::{
-    ask::AskError,
+    ask::{AskError, involved_object},
     json,
     manifest::{self, ResourceKey},
 };
@@ -21,7 +21,7 @@ impl Answers {
         let mut about = BTreeSet::new();
         if object.kind.is_empty() {
             for event in &events {
-                about.insert(involved(event));
+                about.insert(involved_object(event));
             }
             for managed in view.values() {
                 let key = &managed.key;
@@ -34,7 +34,7 @@ impl Answers {
         }
         let mut admitted = BTreeSet::new();
         for key in about {
-            let listed = view.contains_key(&key);
+            let listed = view.get(&key).is_some_and(|managed| managed.withheld.is_empty());
             // One that is gone may have left Events.
             if listed || self.owned(view, &key).await.is_ok() {
                 admitted.insert(key);
@@ -43,7 +43,7 @@ impl Answers {
         if admitted.is_empty() {
             return Err(not_ours(&object));
         }
-        events.retain(|event| admitted.contains(&involved(event)));
+        events.retain(|event| admitted.contains(&involved_object(event)));
         events.sort_by(|left, right| time(left).cmp(time(right)));
         let surplus = events.len().saturating_sub(EVENTS_MAX);
         events.drain(..surplus);
@@ -55,19 +55,6 @@ impl Answers {
         let kind =
             |event: &Value| object.kind.is_empty() || json::text(event, &["involvedObject", "kind"]) == object.kind;
         Ok(events.into_iter().filter(kind).collect())
-    }
-}
-
-/// The object that an Event is about.
-fn involved(event: &Value) -> ResourceKey {
-    let text = |field: &str| json::text(event, &["involvedObject", field]).to_owned();
-    let api_version = text("apiVersion");
-    let group = api_version.split_once('/').map(|(group, _)| group.to_owned());
-    ResourceKey {
-        group: group.unwrap_or_default(),
-        kind: text("kind"),
-        namespace: text("namespace"),
-        name: text("name"),
     }
 }
 

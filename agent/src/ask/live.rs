@@ -41,11 +41,8 @@ impl Answers {
             let live = Some(self.owned(&view, key).await?);
             owned.push(LiveObject { key: key.clone(), live, ..LiveObject::default() });
         }
-        let objects: Vec<Managed> = if keys.is_empty() {
-            view.into_values().collect()
-        } else {
-            keys.iter().filter_map(|key| view.remove(key)).collect()
-        };
+        view.retain(|key, _| keys.is_empty() || keys.contains(key));
+        let objects: Vec<Managed> = self.readable_part(view).await?.into_values().collect();
         Ok(Live { port: Arc::clone(&self.port), scripts: self.shared.scripts(), objects, owned })
     }
 }
@@ -54,7 +51,7 @@ impl Live {
     pub(super) async fn write(self, writer: &mut Writer<'_>) -> Result<(), AskError> {
         let mut predictions = 0;
         for managed in &self.objects {
-            let predict = managed.modified && predictions < PREDICTIONS_MAX;
+            let predict = managed.modified && managed.withheld.is_empty() && predictions < PREDICTIONS_MAX;
             predictions += usize::from(predict);
             let object = self.object(managed, predict).await;
             writer.line(line(&object)?).await?;
@@ -103,7 +100,8 @@ impl Live {
             }
             Err(error) => {
                 // What an apply cannot do at once, such as another number for a port, is done in two steps.
-                tracing::debug!(key = %managed.key, %error, "no prediction by the API server");
+                // Only the status code is logged: the message may quote a Secret.
+                tracing::debug!(key = %managed.key, code = error.code(), "no prediction by the API server");
                 let mut laid = managed.live.as_ref().map(|live| (**live).clone())?;
                 merge::lay_over(&mut laid, target);
                 Some(laid)

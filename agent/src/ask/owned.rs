@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_protocol::{
     ask::{AskError, AskFailure},
     json,
-    manifest::{self, ResourceKey},
+    manifest::{self, ResourceKey, Scope},
 };
 
 use super::{Answers, View, failure};
@@ -42,14 +42,18 @@ impl Answers {
         self.port.get(&target).await.map_err(|error| failure(&error))
     }
 
+    /// Returns the address of an object that the project permits. Every read and write of a single object starts here.
     pub(super) async fn target(&self, key: &ResourceKey, version: Option<&str>) -> Result<Target, AskError> {
         let discovery = self.discovery().await?;
         let resource = discovery.find(&key.group, &key.kind, version).map_err(|error| failure(&error))?.clone();
         let namespace = if resource.namespaced { key.namespace.clone() } else { String::new() };
+        let scope = if resource.namespaced { Scope::Namespaced } else { Scope::Cluster };
+        let checked = self.scope.permitted.check(&resource.group, &resource.kind, scope, &namespace);
+        checked.map_err(|denied| AskError::new(AskFailure::Forbidden, denied.to_string()))?;
         Ok(Target { resource, namespace, name: key.name.clone() })
     }
 
-    /// Objects of a kind in a namespace; none where the kind is not served.
+    /// Returns the objects of a kind in a namespace that the project permits; none if the kind is not served.
     pub(super) async fn list(
         &self,
         group: &str,
@@ -59,7 +63,9 @@ impl Answers {
     ) -> Result<Vec<Value>, AskError> {
         let discovery = self.discovery().await?;
         let Ok(resource) = discovery.find(group, kind, None) else { return Ok(Vec::new()) };
-        self.port.list(resource, namespace, selector).await.map_err(|error| failure(&error))
+        let mut objects = self.port.list(resource, namespace, selector).await.map_err(|error| failure(&error))?;
+        objects.retain(|object| self.scope.permitted.check_key(&ResourceKey::of(object)).is_ok());
+        Ok(objects)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_engine::health;
 use windlass_protocol::{
-    ask::{AskError, TreeNode, TreeOwner},
+    ask::{AskError, AskFailure, TreeNode, TreeOwner},
     json,
     manifest::{self, ResourceKey},
 };
@@ -47,7 +47,12 @@ impl Answers {
             nodes.iter().map(|node| (node.uid.clone(), node.key.clone())).collect();
         for namespace in namespaces {
             for (group, kind) in MADE {
-                for object in self.list(group, kind, &namespace, "").await? {
+                let objects = match self.list(group, kind, &namespace, "").await {
+                    // The tree shows the part that the project's service account may list.
+                    Err(error) if error.reason == AskFailure::Forbidden && self.scope.user.is_some() => continue,
+                    listed => listed?,
+                };
+                for object in objects {
                     let uid = json::text(&object, &["metadata", "uid"]).to_owned();
                     let owner = owner_uids(&object).into_iter().find_map(|uid| Some((uid, known.get(uid)?)));
                     let Some((owner, key)) = owner.filter(|_| !known.contains_key(&uid)) else { continue };

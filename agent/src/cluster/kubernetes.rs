@@ -110,11 +110,7 @@ impl KubernetesCluster {
     ) -> Result<T, ClusterError> {
         let mut request = request.map_err(|error| ClusterError::Unreadable(error.to_string()))?;
         request.headers_mut().insert(http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT));
-        if let Some(user) = &self.user {
-            let user =
-                http::HeaderValue::from_str(user).map_err(|error| ClusterError::Unreadable(error.to_string()))?;
-            request.headers_mut().insert("impersonate-user", user);
-        }
+        self.impersonate(&mut request)?;
         let answered = async {
             let response = self.client.send(request.map(Body::from)).await?;
             let (head, body) = response.into_parts();
@@ -125,6 +121,16 @@ impl KubernetesCluster {
             serde_json::from_slice(&body).map_err(|error| ClusterError::Unreadable(error.to_string()))
         };
         self.bounded(answered).await
+    }
+
+    /// Makes a request act as the user of this port, if it has one.
+    fn impersonate(&self, request: &mut http::Request<Vec<u8>>) -> Result<(), ClusterError> {
+        if let Some(user) = &self.user {
+            let user =
+                http::HeaderValue::from_str(user).map_err(|error| ClusterError::Unreadable(error.to_string()))?;
+            request.headers_mut().insert("impersonate-user", user);
+        }
+        Ok(())
     }
 
     async fn get_object(&self, target: &Target) -> Result<Option<Value>, ClusterError> {

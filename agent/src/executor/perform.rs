@@ -14,6 +14,7 @@ use windlass_engine::{
 use windlass_protocol::{
     json,
     manifest::{self, OWNER_LABEL, ResourceKey},
+    secrets,
     time::Millis,
 };
 
@@ -100,7 +101,13 @@ impl Performer {
         };
         match applied.await {
             Ok(object) => Outcome::Applied(Arc::new(object)),
-            Err(error) => Outcome::Failed(failure(&error)),
+            Err(error) => {
+                let mut failure = failure(&error);
+                if secrets::is_secret_key(&apply.key) {
+                    failure.message = secrets::redact(&failure.message, &[&apply.manifest]);
+                }
+                Outcome::Failed(failure)
+            }
         }
     }
 

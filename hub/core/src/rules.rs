@@ -3,11 +3,13 @@
 //! Cheap for 1,000 Applications on a cluster, since the text of an object is looked at before it is parsed, and for 10,000
 //! clusters, since most of them share one encoded document.
 
+pub mod access;
 mod accounts;
 mod beside;
 pub(crate) mod endings;
 mod kinds;
 pub mod pause;
+pub mod withhold;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -229,7 +229,8 @@ fn check_separators(name: &str, content: &[u8]) -> Result<(), Problem> {
         let Some(rest) = line.strip_prefix(b"---") else { continue };
         let rest = rest.trim_ascii();
         if !rest.is_empty() && !rest.starts_with(b"#") {
-            let message = format!("invalid document separator: --- {}", String::from_utf8_lossy(rest));
+            // The rest of the line is not quoted: it may be a Secret in flow style.
+            let message = "invalid document separator: only a comment may follow ---";
             let line = u32::try_from(index + 1).unwrap_or(u32::MAX);
             return Err(Problem::new(ProblemKind::Syntax, message).in_file(name).at_line(line));
         }

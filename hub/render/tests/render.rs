@@ -601,3 +601,40 @@ fn what_cannot_be_read_stops_unless_it_is_a_note() {
         assert!(rendered.warnings.iter().any(|warning| warning.contains(name)), "{:?}", rendered.warnings);
     }
 }
+
+#[test]
+fn errors_do_not_quote_the_value_of_a_secret() {
+    let secret = |value: &str| {
+        format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: s}}\nstringData:\n  password: {value}\n")
+    };
+    let kustomized = |more: &str, manifest: String| {
+        vec![("app/kustomization.yaml", format!("resources: [s.yaml]\n{more}\n")), ("app/s.yaml", manifest)]
+    };
+    let chart = |schema: &str| {
+        vec![
+            ("app/Chart.yaml", "apiVersion: v2\nname: c\nversion: 1.0.0\n".to_owned()),
+            ("app/values.yaml", "password: hunter2\n".to_owned()),
+            ("app/values.schema.json", format!(r#"{{"properties": {{"password": {schema}}}}}"#)),
+        ]
+    };
+    let replacement = "replacements:\n- source: {kind: Secret, fieldPath: stringData.password, options: {delimiter: ':', index: 3}}\n  \
+                       targets: [{select: {kind: Secret}, fieldPaths: [metadata.name]}]";
+    let mut cases = vec![
+        kustomized("patches:\n- patch: '[{op: add, path: /stringData/a, value: hunter2}]'", secret("x")),
+        kustomized("patches:\n- patch: 'stringData: {a: hunter2'", secret("x")),
+        kustomized(replacement, secret("hunter2")),
+        kustomized("", secret("x") + "--- {kind: Secret, stringData: {a: hunter2}}\n"),
+        chart(r#"{"pattern": "^[0-9]+$"}"#),
+        chart(r#"{"oneOf": [{"type": "string"}, {"minLength": 1}]}"#),
+    ];
+    for value in ["!!int hunter2", "!!binary hunter2", "*hunter2", "@hunter2", "\"hunter2", "hunter2: x", "{{hunter2}}"]
+    {
+        cases.push(vec![("app/s.yaml", secret(value))]);
+        cases.push(kustomized("", secret(value)));
+    }
+    for files in cases {
+        let files: Vec<(&str, &str)> = files.iter().map(|(path, content)| (*path, content.as_str())).collect();
+        let Err(error) = run(&files, json!({"path": "app"})) else { panic!("no error for {files:?}") };
+        assert!(!error.to_string().contains("hunter2"), "{error}");
+    }
+}

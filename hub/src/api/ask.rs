@@ -3,6 +3,7 @@
 //! Answers come from the agent, through whichever hub holds its session ([`super::Backend::ask_agent`]); the tree and the Events of
 //! the Application itself come from the state. Nothing here is stored. The gateway with Argo CD's paths uses the same functions.
 
+mod access;
 mod hub_objects;
 mod records;
 
@@ -13,17 +14,14 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
 use windlass_hub_core::ObjectKey;
 use windlass_protocol::{
-    ask::{
-        ActionOffer, AskError, AskFailure, AskRequest, AskedAssignment, LiveObject, LogLine, LogQuery, ObjectChange,
-        TreeNode,
-    },
+    ask::{ActionOffer, AskError, AskFailure, AskRequest, LiveObject, LogLine, LogQuery, ObjectChange},
     ids::NamespacedName,
     json,
     manifest::ResourceKey,
     resource::Kind,
 };
 
-use self::records::{LINES_MAX, Records};
+use self::records::LINES_MAX;
 use super::{
     answer, body,
     entry::{ApiServer, Asked, require_method},
@@ -33,7 +31,6 @@ use super::{
     route::AskPart,
     tree::tree,
 };
-use crate::gateway::Answer;
 
 /// Entries of a log as Argo CD's `LogEntry`, the last one marked; an error is the last.
 pub(super) type LogEntries = BoxStream<'static, Result<Value, AskError>>;
@@ -137,8 +134,9 @@ impl ApiServer {
             None
         };
         let object = query.object.clone();
-        let parts = self.question(asked, namespace, name, &object, |of| AskRequest::Logs { of, query }).await?;
-        let entries = Records::of(parts).stream().map(|line| line.map(|line| log_entry(&line)));
+        let response =
+            self.request_from_agent(asked, namespace, name, &object, |of| AskRequest::Logs { of, query }).await?;
+        let entries = response.log_lines().map(|line| line.map(|line| log_entry(&line)));
         let last = json!({"content": "", "timeStamp": null, "timeStampStr": "", "last": true, "podName": ""});
         let ended = entries.chain(futures::stream::iter([Ok(last)]));
         // Whoever got an error gets no end.
@@ -161,8 +159,9 @@ impl ApiServer {
     ) -> Result<Vec<Value>, ApiError> {
         let Some(object) = object else { return self.own_events(namespace, name).await };
         let (key, uid) = (object.clone(), uid.to_owned());
-        let asking = self.question(asked, namespace, name, &object, |of| AskRequest::Events { of, object: key, uid });
-        Records::of(asking.await?).collect().await
+        let asking =
+            self.request_from_agent(asked, namespace, name, &object, |of| AskRequest::Events { of, object: key, uid });
+        asking.await?.events().await
     }
 
     async fn own_events(&self, namespace: &str, name: &str) -> Result<Vec<Value>, ApiError> {
@@ -202,8 +201,9 @@ impl ApiServer {
         };
         if !has_all {
             let keys = if exact { vec![only.clone()] } else { Vec::new() };
-            let parts = self.question(asked, namespace, name, only, |of| AskRequest::Live { of, keys }).await?;
-            objects.extend(Records::of(parts).collect::<LiveObject>().await?);
+            let response =
+                self.request_from_agent(asked, namespace, name, only, |of| AskRequest::Live { of, keys }).await?;
+            objects.extend(response.live_objects().await?);
             objects.sort_by(|a, b| a.key.cmp(&b.key));
         }
         let fits = |pattern: &str, field: &str| pattern.is_empty() || pattern == field;
@@ -227,8 +227,9 @@ impl ApiServer {
     ) -> Result<Vec<Value>, ApiError> {
         named(&object)?;
         let key = object.clone();
-        let asking = self.question(asked, namespace, name, &object, |of| AskRequest::Actions { of, object: key });
-        let offers: Vec<ActionOffer> = Records::of(asking.await?).collect().await?;
+        let asking =
+            self.request_from_agent(asked, namespace, name, &object, |of| AskRequest::Actions { of, object: key });
+        let offers = asking.await?.actions().await?;
         let offer = |offer: ActionOffer| {
             let mut value = json!({"name": offer.name, "disabled": offer.disabled});
             if !offer.params.is_empty() {
@@ -257,9 +258,7 @@ impl ApiServer {
         tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, action, "action asked for");
         let (key, action, subject) = (object.clone(), action.to_owned(), asked.subject.clone());
         let request = |of| AskRequest::Act { of, object: key, action, parameters, subject };
-        let parts = self.question(asked, namespace, name, &object, request).await?;
-        let _: Vec<Value> = Records::of(parts).collect().await?;
-        Ok(())
+        self.request_from_agent(asked, namespace, name, &object, request).await?.done().await
     }
 
     /// Deletes or patches an object by hand.
@@ -275,17 +274,14 @@ impl ApiServer {
         tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, "change asked for");
         let (key, subject) = (object.clone(), asked.subject.clone());
         let request = |of| AskRequest::Change { of, object: key, change, subject };
-        let parts = self.question(asked, namespace, name, &object, request).await?;
-        let _: Vec<Value> = Records::of(parts).collect().await?;
-        Ok(())
+        self.request_from_agent(asked, namespace, name, &object, request).await?.done().await
     }
 
     /// The objects of an Application as Argo CD's `ApplicationTree`, with what they own where the agent answers.
     pub(super) async fn resource_tree(&self, asked: &Asked, namespace: &str, name: &str) -> Result<Value, ApiError> {
         let any = ResourceKey::default();
-        let owned: Vec<TreeNode> = match self.question(asked, namespace, name, &any, |of| AskRequest::Tree { of }).await
-        {
-            Ok(parts) => Records::of(parts).collect().await.unwrap_or_default(),
+        let owned = match self.request_from_agent(asked, namespace, name, &any, |of| AskRequest::Tree { of }).await {
+            Ok(response) => response.tree().await.unwrap_or_default(),
             // What was reported is there without the agent.
             Err(_) => Vec::new(),
         };
@@ -297,38 +293,6 @@ impl ApiServer {
             Ok(tree(&view, &view.value(&key, record)?, owned))
         })
         .await
-    }
-
-    /// Asks the agent of an Application's cluster; leaves a line in the log.
-    async fn question(
-        &self,
-        asked: &Asked,
-        namespace: &str,
-        name: &str,
-        object: &ResourceKey,
-        request: impl FnOnce(AskedAssignment) -> AskRequest,
-    ) -> Result<Answer, ApiError> {
-        let (state, _) = self.read_state(None).await?;
-        let key = ObjectKey::new(Kind::Application, namespace, name);
-        let uid = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?.uid.clone();
-        let application = NamespacedName::new(namespace, name);
-        let assignment = state.on_agent(&application).filter(|assignment| assignment.uid == uid);
-        let Some(assignment) = assignment else {
-            let record = state.object(&key).map(|record| record.value()).unwrap_or_default();
-            let conditions = json::at(&record, &["status", "conditions"]).and_then(Value::as_array);
-            let conditions = conditions.into_iter().flatten().map(|condition| json::text(condition, &["message"]));
-            let reasons = conditions.collect::<Vec<_>>().join("; ");
-            let message = match reasons.as_str() {
-                "" => format!("Application {application} is on no cluster, or all of it is the hub's own"),
-                reasons => format!("Application {application} is on no cluster: {reasons}"),
-            };
-            return Err(ApiError::new(StatusCode::NOT_FOUND, "NotFound", message));
-        };
-        let cluster = assignment.cluster.clone();
-        let request = request(AskedAssignment { application: application.clone(), uid });
-        let asking = request.name();
-        tracing::info!(subject = asked.subject, source = asked.source, %application, cluster, asking, %object, "agent asked");
-        self.context.backend.ask_agent(&cluster, request).await.map_err(failure)
     }
 }
 
@@ -455,12 +419,16 @@ fn log_entry(line: &LogLine) -> Value {
 fn resource_diff(object: LiveObject) -> Value {
     let text = |state: &Option<Value>| state.as_ref().map_or_else(|| "null".to_owned(), Value::to_string);
     let version = object.live.as_ref().map(|live| json::text(live, &["metadata", "resourceVersion"]));
-    json!({
+    let mut diff = json!({
         "group": object.key.group, "kind": object.key.kind, "namespace": object.key.namespace, "name": object.key.name,
         "targetState": text(&object.target), "liveState": text(&object.live),
         "normalizedLiveState": text(&object.normalized), "predictedLiveState": text(&object.predicted),
         "resourceVersion": version.unwrap_or_default(), "hook": object.hook, "modified": object.modified,
-    })
+    });
+    if !object.withheld.is_empty() {
+        answer::put(&mut diff, "withheld", json!(object.withheld));
+    }
+    diff
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use windlass_hub_core::{
 pub(super) use self::{
     browser::{is_cross_site, require_same_site},
     credentials::CredentialRoute,
-    sign_in::SignInRoute,
+    sign_in::{NOT_REVOCABLE, SignInRoute},
 };
 use self::{passwords::Guesses, throttle::Throttle};
 use super::{context::ApiContext, entry::ApiServer, error::ApiError, serve::Remote};

@@ -9,7 +9,7 @@ use serde_json::Value;
 use windlass_engine::sync::Managed;
 use windlass_hub_core::ObjectKey;
 use windlass_protocol::{
-    ask::{AskError, AskRequest},
+    ask::AskError,
     ids::{Digest, NamespacedName},
     resource::ApplicationSource,
     time::Millis,
@@ -17,7 +17,12 @@ use windlass_protocol::{
 use windlass_transport::identity::RootPin;
 
 pub use crate::repositories::RepositoryFields;
-use crate::{backup::BackupStream, gateway::Answer, replica::CommandError, source::Authorship};
+use crate::{
+    backup::BackupStream,
+    gateway::{Answer, ScopedRequest},
+    replica::CommandError,
+    source::Authorship,
+};
 
 /// The rest of this hub, as the API needs it. What the replicated state answers is not asked here.
 pub trait Backend: Send + Sync {
@@ -79,7 +84,7 @@ pub trait Backend: Send + Sync {
 
     /// Asks the agent of the Cluster with this uid, through whichever hub holds its session; returns when it has accepted. See
     /// [`windlass_protocol::ask`]. Whether the account may ask was decided before.
-    fn ask_agent<'a>(&'a self, cluster: &'a str, request: AskRequest) -> BoxFuture<'a, Result<Answer, AskError>>;
+    fn ask_agent<'a>(&'a self, cluster: &'a str, request: ScopedRequest) -> BoxFuture<'a, Result<Answer, AskError>>;
 
     /// A backup of the group as it is when this is called.
     fn backup(&self) -> BoxFuture<'_, Result<BackupStream, BackendError>>;

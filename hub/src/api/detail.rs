@@ -5,8 +5,20 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 use serde_json::{Value, json, value::RawValue};
-use windlass_hub_core::status::reported_start;
-use windlass_protocol::json;
+use windlass_hub_core::{
+    ObjectKey, State, app_of_apps,
+    rules::{
+        access::check_hub_object,
+        withhold::{self, Corrections},
+    },
+    status::reported_start,
+};
+use windlass_protocol::{
+    ids::NamespacedName,
+    json, message,
+    resource::{CONTROL_NAMESPACE, KINDS, Kind},
+    status::{ResourceStatus, SyncStatus},
+};
 
 /// A detail ([`windlass_protocol::message::Detail`]) as it is read.
 #[derive(Debug, Default, Deserialize)]
@@ -82,6 +94,31 @@ impl<'a> Detail<'a> {
             }
         }
     }
+}
+
+/// Returns the text of an Application's detail without the state of objects that its readers may not see, and the corrections that its
+/// stored status needs.
+pub(super) fn corrected(state: &State, application: &NamespacedName, text: String) -> (String, Corrections) {
+    let Some(assignment) = state.assignment(application) else { return (text, Corrections::default()) };
+    // An object of the hub that the Application may not take over is never in sync.
+    let has_foreign_objects =
+        assignment.cluster == app_of_apps::CLUSTER && text.contains(SyncStatus::OutOfSync.as_str());
+    let parsed = (has_foreign_objects || withhold::may_need_corrections(&text)).then(|| serde_json::from_str(&text));
+    let Some(Ok::<message::Detail, _>(mut detail)) = parsed else { return (text, Corrections::default()) };
+    let hub_denial = |line: &ResourceStatus| {
+        let info = KINDS.iter().find(|info| info.group == line.group && info.name == line.kind)?;
+        let is_candidate = has_foreign_objects && line.status != SyncStatus::Synced && !line.requires_pruning;
+        // The cluster may have a ConfigMap or a Secret with the same name as one of the hub; only the control namespace is the hub's.
+        let is_of_hub = matches!(info.kind, Kind::Application | Kind::ApplicationSet | Kind::AppProject)
+            || (matches!(info.kind, Kind::ConfigMap | Kind::Secret) && line.namespace == CONTROL_NAMESPACE);
+        let key = (is_candidate && is_of_hub).then(|| ObjectKey::new(info.kind, &*line.namespace, &*line.name))?;
+        Some(check_hub_object(state, application, &key).err()?.to_string())
+    };
+    let corrections = withhold::correct(&mut detail, |line| {
+        let denied = assignment.policy.permitted.check_key(&line.key()).err();
+        denied.map(|denied| denied.to_string()).or_else(|| hub_denial(line))
+    });
+    (serde_json::to_string(&detail).unwrap_or_default(), corrections)
 }
 
 /// An object some of whose places are taken by texts; they are written as they are.

@@ -3,14 +3,13 @@
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::json;
-use windlass_hub_core::ObjectKey;
-use windlass_protocol::{ids::NamespacedName, json, resource::Kind};
+use windlass_hub_core::{ObjectKey, rules::access::masked_annotations};
+use windlass_protocol::{ids::NamespacedName, json, resource::Kind, secrets};
 
 use super::{
     answer, body,
     entry::{ApiServer, Asked, require_method},
     error::ApiError,
-    object::mask_secret,
 };
 
 impl ApiServer {
@@ -41,7 +40,8 @@ impl ApiServer {
                 backend.preview(&name, application, revision).await?
             }
         };
-        items.iter_mut().for_each(mask_secret);
+        let annotations = masked_annotations(&self.context.replica.state());
+        items.iter_mut().for_each(|item| secrets::mask(item, &annotations));
         let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items});
         Ok(answer::json(StatusCode::OK, &list))
     }

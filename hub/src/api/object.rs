@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     access::{Guarded, Rights, without_password},
-    rules::{is_skipped, pause::PausedCluster},
+    rules::{access::masked_annotations, is_skipped, pause::PausedCluster, withhold::Corrections},
     settings,
     state::{GatesRecord, Held},
     status,
@@ -21,11 +21,12 @@ use windlass_protocol::{
     ids::NamespacedName,
     json,
     resource::{Kind, SECRET_TYPE_LABEL},
+    secrets,
 };
 
 use super::{
     backend::Backend,
-    detail::{Detail, Spliced},
+    detail::{Detail, Spliced, corrected},
     error::ApiError,
 };
 use crate::{replica::wall_clock, sealing::Sealer};
@@ -108,23 +109,29 @@ impl View {
         if plain {
             return Ok(Cow::Borrowed(&record.body));
         }
-        let detail = self.detail(key, record);
+        let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
-        let value = self.value_beside(key, record, &detail)?;
+        let value = self.value_beside(key, record, &detail, corrections.as_ref())?;
         Ok(Cow::Owned(Spliced { value: &value, texts: &detail.lists() }.to_string()))
     }
 
     /// The object as JSON.
     pub(super) fn value(&self, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
-        let detail = self.detail(key, record);
+        let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
-        let mut value = self.value_beside(key, record, &detail)?;
+        let mut value = self.value_beside(key, record, &detail, corrections.as_ref())?;
         detail.fill(&mut value);
         Ok(value)
     }
 
     /// The object as JSON, with nulls where the long lists of a detail stand.
-    fn value_beside(&self, key: &ObjectKey, record: &ObjectRecord, detail: &Detail<'_>) -> Result<Value, ApiError> {
+    fn value_beside(
+        &self,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        detail: &Detail<'_>,
+        corrections: Option<&Corrections>,
+    ) -> Result<Value, ApiError> {
         let mut value = record.value();
         match key.kind {
             Kind::Secret => {
@@ -132,10 +139,13 @@ impl View {
                 if !self.rights.are_unlimited()
                     && !self.guarded(|objects| self.rights.have(&objects.on_values(key, record)))
                 {
-                    mask_credentials(&mut value);
+                    mask_credentials(&mut value, &masked_annotations(&self.state));
                 }
             }
             Kind::Application => {
+                if let Some(corrections) = corrections {
+                    corrections.apply(&mut value);
+                }
                 detail.merge(&mut value);
                 status::say_now(&mut value, &self.state.standing(&key.name, &record.uid), wall_clock());
             }
@@ -177,9 +187,9 @@ impl View {
         }
     }
 
-    fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<String> {
+    fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
         let digest = Some(key).filter(|key| key.kind == Kind::Application).and_then(|key| self.detail_of(key, record));
-        self.backend.detail(&digest?)
+        Some(corrected(&self.state, &key.name, self.backend.detail(&digest?)?))
     }
 
     fn detail_of(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<windlass_protocol::ids::Digest> {
@@ -206,28 +216,15 @@ pub(super) fn partial(value: &mut Value) -> Value {
     Value::Object(partial)
 }
 
-/// Replaces the values of a Secret by a mask, as Argo CD shows them.
-pub(super) fn mask_secret(value: &mut Value) {
-    if json::text(value, &["kind"]) != "Secret" || json::text(value, &["apiVersion"]) != "v1" {
-        return;
-    }
-    for field in ["data", "stringData"] {
-        if let Some(Value::Object(map)) = value.get_mut(field) {
-            map.values_mut().for_each(|value| *value = json!(MASK));
-        }
-    }
-    windlass_protocol::manifest::drop_stray_values(value);
-}
-
-/// The same for a Secret of the hub, but for what says which repository or cluster it is.
-fn mask_credentials(secret: &mut Value) {
+/// Masks a Secret of the hub, except for the keys that identify its repository or cluster.
+fn mask_credentials(secret: &mut Value, masked_annotations: &[String]) {
     const PLAIN: [&str; 8] = ["enableLfs", "enableOCI", "insecure", "name", "project", "server", "type", "url"];
     let is_typed = json::at(secret, &["metadata", "labels", SECRET_TYPE_LABEL]).is_some();
     let data = secret.get("data").and_then(Value::as_object).into_iter().flatten();
     let plain = data.filter(|(key, _)| is_typed && PLAIN.contains(&key.as_str()));
     let plain: Vec<_> =
         plain.map(|(key, value)| (key.clone(), STANDARD.encode(without_password(&decoded(value))))).collect();
-    mask_secret(secret);
+    secrets::mask(secret, masked_annotations);
     plain.into_iter().for_each(|(key, value)| json::set(secret, &["data", &key], value.into()));
 }
 
@@ -236,7 +233,7 @@ fn decoded(value: &Value) -> String {
 }
 
 /// What stands for a value of a Secret.
-pub(super) const MASK: &str = "++++++++";
+pub(super) const MASK: &str = secrets::MASK;
 
 #[cfg(test)]
 mod tests {
@@ -275,14 +272,14 @@ mod tests {
             [("stringData", json!("a:hunter2")), ("data", json!(["hunter2"])), ("stringdata", json!({"a": "hunter2"}))]
         {
             let mut secret = json!({"apiVersion": "v1", "kind": "Secret", field: values});
-            mask_secret(&mut secret);
+            mask_credentials(&mut secret, &[]);
             assert_eq!(secret[field], MASK);
         }
         let last = "kubectl.kubernetes.io/last-applied-configuration";
         let mut secret = json!({
             "apiVersion": "v1", "kind": "Secret", "data": {"a": "eA=="}, "metadata": {"annotations": {last: "x"}},
         });
-        mask_secret(&mut secret);
+        mask_credentials(&mut secret, &[]);
         assert_eq!(
             secret,
             json!({

@@ -257,7 +257,8 @@ impl From<ApiError> for Attempt {
 fn as_patch_error(key: &ObjectKey, patch: &Patch, error: ApiError) -> ApiError {
     match error.message.split_once("strict decoding error: ") {
         Some((_, found)) if error.code == StatusCode::BAD_REQUEST => {
-            let message = format!("Invalid value: {:?}: strict decoding error: {found}", patch.quoted());
+            let quoted = if key.kind == Kind::Secret { super::object::MASK.to_owned() } else { patch.quoted() };
+            let message = format!("Invalid value: {quoted:?}: strict decoding error: {found}");
             ApiError::invalid(key, &[FieldError::new("patch", message)])
         }
         _ => error,

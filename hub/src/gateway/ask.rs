@@ -16,8 +16,8 @@ use tokio::{
 use windlass_hub_core::{ObjectKey, State};
 use windlass_protocol::{
     ask::{
-        ANSWER_SECONDS, ASKS_MAX, AskControl, AskError, AskFailure, AskReply, AskRequest, FOLLOW_SECONDS, FOLLOWS_MAX,
-        PART_BYTES, STALL_SECONDS,
+        ANSWER_SECONDS, ASKS_MAX, AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, FOLLOW_SECONDS,
+        FOLLOWS_MAX, PART_BYTES, STALL_SECONDS,
     },
     codec, json,
     resource::{ClusterPhase, Kind},
@@ -40,6 +40,17 @@ const FOLLOW_DEADLINE: Duration = Duration::from_secs(FOLLOW_SECONDS + 60);
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 /// One frame of an answer between hubs.
 const REPLY_BYTES_MAX: usize = PART_BYTES + 64 * 1024;
+/// From this state version on, every hub of the group decodes [`Forward::V2`].
+const SCOPED_FORWARD_VERSION: u32 = 7;
+
+/// A request with the limits of the Application's project.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ScopedRequest {
+    pub request: AskRequest,
+    pub scope: AskScope,
+    /// The hub cannot filter the result, so the request fails if the agent does not enforce the scope.
+    pub must_be_enforced: bool,
+}
 
 /// The parts of an agent's answer, as they come; an error is the last. Dropping it cancels the question.
 pub type Answer = BoxStream<'static, Result<Bytes, AskError>>;
@@ -50,6 +61,8 @@ pub(super) struct Asker {
     connection: Connection,
     /// The agent has the capability.
     knows: bool,
+    /// The agent accepts [`AskRequest::Scope`].
+    enforces_scope: bool,
     all: Arc<Semaphore>,
     follows: Arc<Semaphore>,
 }
@@ -58,6 +71,7 @@ pub(super) struct Asker {
 #[derive(Debug, Serialize, Deserialize)]
 enum Forward {
     V1 { cluster: String, request: AskRequest },
+    V2 { cluster: String, request: Box<ScopedRequest> },
 }
 
 /// Asks agents wherever their sessions are. Cheap to clone.
@@ -79,13 +93,28 @@ struct Reading {
 }
 
 impl Asker {
-    pub(super) fn new(connection: Connection, knows: bool) -> Self {
+    pub(super) fn new(connection: Connection, knows: bool, enforces_scope: bool) -> Self {
         let (all, follows) = (Semaphore::new(ASKS_MAX), Semaphore::new(FOLLOWS_MAX));
-        Self { connection, knows, all: Arc::new(all), follows: Arc::new(follows) }
+        Self { connection, knows, enforces_scope, all: Arc::new(all), follows: Arc::new(follows) }
+    }
+
+    /// Sends a request with its scope. An agent that does not enforce scopes gets only requests whose result the hub can filter.
+    async fn ask_scoped(self, cluster: &str, scoped: ScopedRequest) -> Result<Answer, AskError> {
+        let ScopedRequest { request, scope, must_be_enforced } = scoped;
+        if must_be_enforced && !self.enforces_scope {
+            let project = &scope.permitted.project;
+            let limit = if scope.user.is_some() { "service account" } else { "permitted kinds and namespaces" };
+            let message = format!(
+                "the agent of cluster {cluster} cannot limit this request to the {limit} of project {project}: upgrade the agent"
+            );
+            return Err(AskError::new(AskFailure::TooOld, message));
+        }
+        let scope = self.enforces_scope.then_some(scope);
+        self.ask(cluster, request, scope).await
     }
 
     /// Asks; returns when the agent has accepted.
-    async fn ask(self, cluster: &str, request: AskRequest) -> Result<Answer, AskError> {
+    async fn ask(self, cluster: &str, request: AskRequest, scope: Option<AskScope>) -> Result<Answer, AskError> {
         if !self.knows {
             let message = format!("the agent of cluster {cluster} is too old for this: upgrade it");
             return Err(AskError::new(AskFailure::TooOld, message));
@@ -103,6 +132,9 @@ impl Asker {
             let (mut control, mut replies) = self.connection.open_bi().await?;
             // Behind receipts and desired state where the link is narrow.
             control.set_priority(-1);
+            if let Some(scope) = scope {
+                control.send(&AskRequest::Scope { of: request.of().clone(), scope }).await?;
+            }
             control.send(&request).await?;
             let first = replies.recv::<AskReply>().await?;
             Ok::<_, windlass_transport::stream::StreamError>((control, replies, first))
@@ -169,17 +201,22 @@ impl Questions {
     ///
     /// # Errors
     /// [`AskError`] when no hub holds its session, or it does not accept.
-    pub async fn ask(&self, cluster: &str, request: AskRequest) -> Result<Answer, AskError> {
+    pub async fn ask(&self, cluster: &str, request: ScopedRequest) -> Result<Answer, AskError> {
         let state = self.replica.state();
         let name = state.cluster(cluster).map_or(cluster, |record| record.name.as_str());
         if let Some(asker) = self.registry.asker(cluster) {
-            return asker.ask(name, request).await;
+            return asker.ask_scoped(name, request).await;
         }
         let node = self.replica.raft().identity().node;
         let holder = state.cluster(cluster).and_then(|record| record.session).filter(|holder| *holder != node);
         match (holder, self.replica.peers()) {
             (Some(holder), Some(peers)) => {
-                let forward = Forward::V1 { cluster: cluster.to_owned(), request };
+                // An older hub refuses V2, so a request that must be enforced never reaches the agent without its scope.
+                let forward = if request.must_be_enforced || state.meta().version >= SCOPED_FORWARD_VERSION {
+                    Forward::V2 { cluster: cluster.to_owned(), request: Box::new(request) }
+                } else {
+                    Forward::V1 { cluster: cluster.to_owned(), request: request.request }
+                };
                 let bytes = codec::to_bytes(&forward, FORWARD_BYTES_MAX)
                     .map_err(|error| AskError::new(AskFailure::Invalid, error.to_string()))?;
                 let opening = peers.stream(holder, bytes.into(), ANSWER_DEADLINE + Duration::from_secs(2));
@@ -195,15 +232,15 @@ impl Questions {
     /// # Errors
     /// A sentence for the caller when the question cannot be read.
     pub async fn serve_peer(&self, request: Bytes) -> Result<BoxStream<'static, Bytes>, String> {
-        let Forward::V1 { cluster, request } = codec::from_bytes(&request, FORWARD_BYTES_MAX)
+        let forward: Forward = codec::from_bytes(&request, FORWARD_BYTES_MAX)
             .map_err(|error| format!("the question to an agent cannot be decoded ({error}); upgrade the older hub"))?;
         let state = self.replica.state();
-        let answer = match self.registry.asker(&cluster) {
-            None => Err(unreachable(&state, &cluster)),
-            Some(asker) => {
-                let name = state.cluster(&cluster).map_or(cluster.as_str(), |record| record.name.as_str());
-                asker.ask(name, request).await
-            }
+        let (Forward::V1 { cluster, .. } | Forward::V2 { cluster, .. }) = &forward;
+        let name = state.cluster(cluster).map_or(cluster, |record| &record.name).clone();
+        let answer = match (self.registry.asker(cluster).ok_or_else(|| unreachable(&state, cluster)), forward) {
+            (Err(error), _) => Err(error),
+            (Ok(asker), Forward::V1 { request, .. }) => asker.ask(&name, request, None).await,
+            (Ok(asker), Forward::V2 { request, .. }) => asker.ask_scoped(&name, *request).await,
         };
         let frame = |reply: AskReply| Bytes::from(codec::to_bytes(&reply, REPLY_BYTES_MAX).unwrap_or_default());
         let failed = |AskError { reason, message }| AskReply::Failed { reason, message };

@@ -91,6 +91,8 @@ struct Session {
     connection: Connection,
     /// The agent answers questions.
     asks: bool,
+    /// The agent keeps requests within the limits of the Application's project.
+    enforces_scope: bool,
     /// The agent takes an assignment together with its tombstone.
     takes_ended: bool,
     /// The outbox works on something for this session; at most one thing at a time.
@@ -136,6 +138,7 @@ pub(super) async fn serve(
         takes_dismissals: false,
         connection: connection.clone(),
         asks: false,
+        enforces_scope: false,
         takes_ended: false,
         waiting: None,
         gathered: Vec::new(),
@@ -303,7 +306,7 @@ impl Session {
         match answer {
             Answer::Admitted(Verdict::Taken) => {
                 self.admitted = true;
-                self.registration.answers(Asker::new(self.connection.clone(), self.asks));
+                self.registration.answers(Asker::new(self.connection.clone(), self.asks, self.enforces_scope));
                 self.registration.admitted(self.incarnation);
                 self.machine.handle_admitted();
                 self.send_time();
@@ -334,6 +337,7 @@ impl Session {
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
                 HubAction::Admit { incarnation, agreed } => {
                     self.asks = agreed.knows(ask::CAPABILITY);
+                    self.enforces_scope = agreed.knows(ask::SCOPE_CAPABILITY);
                     self.takes_ended = agreed.knows(ENDED_CAPABILITY);
                     self.takes_dismissals = agreed.knows(DISMISSAL_CAPABILITY);
                     self.admit(incarnation).await?;

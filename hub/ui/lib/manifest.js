@@ -54,7 +54,7 @@ export function drift(resources) {
   const versions = resources
     .filter((one) => !one.hook && (one.modified || [one.targetState, one.liveState].includes("null")))
     .map((one) => ({
-      title: `${one.kind} ${one.name}`,
+      title: `${one.kind} ${one.name}${one.withheld ? ` (live state not shown: ${one.withheld})` : ""}`,
       before: JSON.parse(one.normalizedLiveState),
       after: JSON.parse(one.targetState) && (JSON.parse(one.predictedLiveState) ?? JSON.parse(one.targetState)),
     }));

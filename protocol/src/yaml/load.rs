@@ -336,7 +336,7 @@ impl<'o> Loader<'o> {
                 let tag = declared(name, &text, self.options.dialect).ok_or_else(|| Error {
                     line: at.line,
                     column: at.column,
-                    kind: ErrorKind::Tag { text: text.clone(), tag: name.to_owned() },
+                    kind: ErrorKind::Tag { tag: name.to_owned() },
                 })?;
                 (tag, Style::Tagged)
             }

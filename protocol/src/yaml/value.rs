@@ -152,7 +152,7 @@ impl Scalar {
     }
 
     fn mismatch(&self, tag: &str) -> Error {
-        self.error(ErrorKind::Tag { text: self.text.clone(), tag: tag.to_owned() })
+        self.error(ErrorKind::Tag { tag: tag.to_owned() })
     }
 
     fn error(&self, kind: ErrorKind) -> Error {

@@ -119,6 +119,10 @@ impl Ignored {
 pub(super) fn selected(expression: &str, object: &Value, extension: &dyn Extension) -> Result<Vec<String>, String> {
     let mut pointers = match extension.paths(expression, object) {
         Ok(pointers) => pointers,
+        // jq quotes its input, and the expression can put any part of the object into the error.
+        Err(_) if windlass_protocol::manifest::is_secret(object) => {
+            return Err(format!("{IGNORE_FAILED}{expression:?}: failed; the error is not shown for a Secret"));
+        }
         Err(error) => return Err(format!("{IGNORE_FAILED}{expression:?}: {error}")),
     };
     let steps = |pointer: &String| -> Vec<(usize, String)> {

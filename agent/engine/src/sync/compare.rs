@@ -135,6 +135,9 @@ impl Comparison {
 
 /// How an object compares. Ignored fields are taken from both sides; what the API server made of the manifest is no difference.
 pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria: &Criteria<'_>) -> Verdict {
+    if item.is_forbidden {
+        return Verdict::Missing;
+    }
     let live = match world.find(&item.key) {
         Known::Live(live) => live,
         Known::Absent => return Verdict::Missing,

@@ -29,6 +29,8 @@ pub struct Managed {
     pub hook: bool,
     /// The comparison finds a difference.
     pub modified: bool,
+    /// The reason why the live object is not shown; empty if it is shown.
+    pub withheld: String,
     ignored: Ignored,
 }
 
@@ -40,6 +42,12 @@ impl fmt::Debug for Managed {
 }
 
 impl Managed {
+    /// Removes all information about the live object. Returns whether anything is left to show.
+    pub fn withhold(&mut self, reason: String) -> bool {
+        (self.live, self.ours, self.modified, self.withheld) = (None, false, !self.hook, reason);
+        self.target.is_some()
+    }
+
     /// An object of this cluster without what changes by itself and what is ignored: as it is compared. An expression that
     /// cannot be run is left out.
     #[must_use]
@@ -53,7 +61,8 @@ impl Managed {
 }
 
 impl Reconciler {
-    /// Every object that is desired by the target or managed, sorted by key. Cheap: objects are shared.
+    /// Every object that is desired by the target or managed, sorted by key. Cheap: objects are shared. Live objects that the
+    /// project does not permit are withheld.
     #[must_use]
     pub fn managed(&self) -> BTreeMap<ResourceKey, Managed> {
         let mut all = BTreeMap::new();
@@ -84,6 +93,10 @@ impl Reconciler {
                 all.insert(key.clone(), self.managed_one(key, version, None, !hook, hook));
             }
         }
+        all.retain(|key, managed| match self.assignment.policy.permitted.check_key(key) {
+            Ok(()) => true,
+            Err(denied) => managed.withhold(denied.to_string()),
+        });
         all
     }
 
@@ -109,6 +122,7 @@ impl Reconciler {
             ours: live.is_some_and(|live| live.owner == Owner::Ours),
             hook,
             modified,
+            withheld: String::new(),
             ignored,
         }
     }

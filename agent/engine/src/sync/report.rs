@@ -6,6 +6,7 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
     message::{OperationReport, SyncResultResource},
     resource::SKIP_RECONCILE_ANNOTATION,
+    secrets,
     status::{Condition, Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, conditions},
 };
 
@@ -13,7 +14,7 @@ use super::{
     Reconciler,
     compare::{Comparison, Verdict},
     plan::{self, Task, TaskState},
-    world::Known,
+    world::{Known, Live},
 };
 use crate::{
     health,
@@ -23,6 +24,8 @@ use crate::{
     scope::Item,
     status::{End, StatusView},
 };
+
+const UNMANAGED_SECRET: &str = "differs: the Secret exists, but this Application does not manage it yet";
 
 impl Reconciler {
     #[must_use]
@@ -56,7 +59,7 @@ impl Reconciler {
             resources,
             sync_result: results,
             conditions,
-            images: manifest::images(self.world.ours().map(|(_, live)| &*live.object)),
+            images: manifest::images(self.permitted_objects().map(|(_, live)| &*live.object)),
             end: self.ending.as_ref().map(|ending| match &ending.state {
                 End::Pending(_) | End::Failing(_) if self.is_skipped() => End::Failing(format!(
                     "the Application is left alone: it has the annotation {SKIP_RECONCILE_ANNOTATION}"
@@ -64,6 +67,11 @@ impl Reconciler {
                 state => state.clone(),
             }),
         }
+    }
+
+    /// Returns the managed objects that the project permits.
+    fn permitted_objects(&self) -> impl Iterator<Item = (&ResourceKey, &Live)> {
+        self.world.ours().filter(|(key, _)| self.assignment.policy.permitted.check_key(key).is_ok())
     }
 
     /// Remembers the worst health while everything is known.
@@ -112,6 +120,7 @@ impl Reconciler {
     /// Health of one desired object; `None` for kinds without a rule, and while it is unknown.
     pub(super) fn health_of(&self, item: &Item, known: Known<'_>) -> Option<Health> {
         match known {
+            _ if item.is_forbidden => Some(Health::new(HealthStatus::Missing, "")),
             Known::Live(live) => live.health.as_ref().map(|(health, _)| self.with_pods(&item.key, health.clone())),
             Known::Absent => Some(Health::new(HealthStatus::Missing, "")),
             Known::Unknown => None,
@@ -131,6 +140,9 @@ impl Reconciler {
             };
             let message = match (failed.get(&key_parts(key)), verdict) {
                 (Some(result), _) => result.message.clone(),
+                (None, _) if item.is_forbidden => item.denied.clone().unwrap_or_default(),
+                // The differing keys would confirm a guess at the values.
+                (None, Verdict::Different(_)) if self.is_unmanaged_secret(key) => UNMANAGED_SECRET.to_owned(),
                 (None, Verdict::Different(difference)) => format!("differs: {}", difference.describe()),
                 (None, Verdict::Shared(other)) => format!("part of application {other}"),
                 (None, Verdict::Unknown(reason)) => reason.clone(),
@@ -170,6 +182,10 @@ impl Reconciler {
         }
         lines.sort_by(|left, right| line_key(left).cmp(&line_key(right)));
         lines
+    }
+
+    fn is_unmanaged_secret(&self, key: &ResourceKey) -> bool {
+        secrets::is_secret_key(key) && self.world.get(key).is_some_and(|live| live.owner != pair::Owner::Ours)
     }
 
     /// Whether a hook is just being made: what is there is the one before it.

@@ -147,13 +147,14 @@ impl World {
         &self.held
     }
 
-    /// Ours, and no ordinary resource of a bundle.
+    /// Ours, and no ordinary resource of a bundle. Objects that the project does not permit are neither reported nor pruned.
     pub(super) fn ours_beside<'a>(
         &'a self,
         comparison: &'a Comparison,
     ) -> impl Iterator<Item = (&'a ResourceKey, &'a Live)> {
         let items = beside(&comparison.placed.items, self.ours().map(|(key, _)| key));
-        self.ours().zip(items).filter(|(_, item)| item.is_none()).map(|(ours, _)| ours)
+        let undesired = self.ours().zip(items).filter(|(_, item)| item.is_none()).map(|(ours, _)| ours);
+        undesired.filter(|(key, _)| comparison.placed.permitted.check_key(key).is_ok())
     }
 
     /// Ours, ordinary, and not desired by a bundle.

@@ -12,6 +12,7 @@ mod hooks;
 mod lifecycle;
 mod operations;
 mod options;
+mod projects;
 mod random;
 mod resume;
 mod rules;

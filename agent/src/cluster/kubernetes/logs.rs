@@ -40,7 +40,9 @@ impl KubernetesCluster {
                 put(name, "true".to_owned());
             }
         }
-        let reader = self.bounded(self.client.request_stream(get(&path)?)).await?;
+        let mut request = get(&path)?;
+        self.impersonate(&mut request)?;
+        let reader = self.bounded(self.client.request_stream(request)).await?;
         let reader: Pin<Box<dyn AsyncBufRead + Send>> = Box::pin(reader);
         let lines = unfold(Some(reader), |reader| async move {
             let mut reader = reader?;

@@ -120,6 +120,10 @@ pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Outpu
             session.end(global.request_timeout).await.context("the session was not ended (--yes forgets it anyway)")?;
             session.forget()?;
         }
+        None if kubeconfig::user(&config, &name).is_some_and(|user| user.get("token").is_some()) => output.say(
+            "Warning: the token is removed from the kubeconfig, but it is not revoked. Delete an account's token with \
+             `windlass account delete-token`; an ID token stays valid until it expires.",
+        ),
         None => {}
     }
     if !kubeconfig::set_user(&mut config, &name, &json!({})) {

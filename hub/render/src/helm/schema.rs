@@ -145,12 +145,13 @@ fn message(error: &ValidationError<'_>) -> String {
         ValidationErrorKind::MaxItems { limit } => format!("maxItems: got {}, want {limit}", length()),
         ValidationErrorKind::MinProperties { limit } => format!("minProperties: got {}, want {limit}", length()),
         ValidationErrorKind::MaxProperties { limit } => format!("maxProperties: got {}, want {limit}", length()),
-        ValidationErrorKind::Pattern { pattern } => format!("{} does not match pattern '{pattern}'", shown(given)),
+        // Helm quotes the value, which may be a password.
+        ValidationErrorKind::Pattern { pattern } => format!("value does not match pattern '{pattern}'"),
         ValidationErrorKind::FalseSchema => "false schema".to_owned(),
         ValidationErrorKind::Not { .. } => "'not' failed".to_owned(),
         ValidationErrorKind::AnyOf { .. } => "'anyOf' failed".to_owned(),
         ValidationErrorKind::OneOfNotValid { .. } => "'oneOf' failed, none matched".to_owned(),
-        _ => error.to_string(),
+        _ => error.masked().to_string(),
     }
 }
 

@@ -86,7 +86,9 @@ fn refined(node: &Node, options: Option<&FieldOptions>) -> Result<Node, Problem>
     };
     let part = usize::try_from(options.index).ok().and_then(|index| scalar.text.split(&options.delimiter).nth(index));
     let Some(part) = part else {
-        let message = format!("options.index {} is out of bounds for value {}", options.index, scalar.text);
+        // The value is not quoted: the source may be a Secret.
+        let parts = scalar.text.split(&options.delimiter).count();
+        let message = format!("options.index {} is out of bounds for a value with {parts} parts", options.index);
         return Err(refuse(message));
     };
     Ok(Node::Scalar(Scalar { text: part.to_owned(), ..scalar.clone() }))

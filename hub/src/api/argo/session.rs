@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{HeaderValue, Response, header};
 use serde_json::{Value, json};
-use windlass_hub_core::access::Origin;
+use windlass_hub_core::{access::Origin, rules::access::is_impersonation_enabled};
 use windlass_protocol::{
     json, percent,
     resource::{CONTROL_NAMESPACE, Kind},
@@ -15,7 +15,7 @@ use super::{
     error::{ArgoError, Code},
     gate::{self, Gate, object},
 };
-use crate::api::authentication::require_same_site;
+use crate::api::authentication::{NOT_REVOCABLE, require_same_site};
 
 const ACCOUNTS: &str = "/apis/windlass.io/v1alpha1/accounts";
 /// Argo CD's sentence for whoever is not who he says.
@@ -45,8 +45,12 @@ pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
 
 /// `DELETE /api/v1/session`
 pub(super) async fn delete(gate: &Gate<'_>) -> Answered {
-    gate.api.sign_out(&gate.credentials(), gate.address()).await?;
-    let mut response = gate::json(&json!({"token": ""}));
+    let mut response = match gate.api.sign_out(&gate.credentials(), gate.address()).await {
+        Ok(_) => gate::json(&json!({"token": ""})),
+        // The token stays valid, but the browser should still forget it.
+        Err(error) if error.reason == NOT_REVOCABLE => ArgoError::invalid(error.message).response(),
+        Err(error) => return Err(error.into()),
+    };
     let gone = format!("argocd.token=; Max-Age=0; {COOKIE_ATTRIBUTES}");
     if let Ok(cookie) = HeaderValue::from_str(&gone) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
@@ -121,7 +125,7 @@ pub(super) async fn settings(gate: &Gate<'_>) -> Answered {
             ("installationID", text("installationID", "")),
             ("controllerNamespace", json!(CONTROL_NAMESPACE)),
             ("appsInAnyNamespaceEnabled", json!(true)),
-            ("impersonationEnabled", json!(false)),
+            ("impersonationEnabled", json!(is_impersonation_enabled(&gate.api.context.replica.state()))),
             ("hydratorEnabled", json!(false)),
             ("kustomizeVersions", json!([])),
             ("resourceOverrides", json!({})),

@@ -8,10 +8,17 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use windlass_engine::{Apply, ApplyMode, DryRun, action::Validation, sync::Managed};
-use windlass_hub_core::{ObjectKey, State, app_of_apps, rules};
+use windlass_hub_core::{
+    ObjectKey, State, app_of_apps,
+    rules::{
+        self,
+        access::{ProjectAccess, check_hub_object, masked_annotations},
+    },
+};
 use windlass_interpreter::Scripts;
 use windlass_protocol::{ask::LiveObject, ids::NamespacedName, json};
 
+use super::access::shown_object;
 use crate::api::{entry::ApiServer, error::ApiError};
 
 /// Objects whose apply is tried in one answer; the rest is shown without.
@@ -33,17 +40,28 @@ impl ApiServer {
         }
     }
 
-    /// Desired beside live objects.
+    /// Returns desired and live objects. A live object is withheld if the project does not permit it, or if the Application could not
+    /// take it over.
     pub(super) async fn hub_resources(&self, application: &NamespacedName) -> Result<Vec<LiveObject>, ApiError> {
+        let compared = self.context.backend.hub_objects(application).await?;
+        let state = self.context.replica.state();
+        let found = state.object(&ObjectKey::application(application)).zip(state.assignment(application));
+        let Some((record, assignment)) = found.filter(|_| !compared.is_empty()) else { return Ok(Vec::new()) };
+        let permitted = ProjectAccess::of(&state, &record.value(), app_of_apps::CLUSTER).permitted;
+        let (tracking_name, annotations) =
+            (assignment.assignment(application).tracking_name, masked_annotations(&state));
         let (mut objects, mut predictions) = (Vec::new(), 0);
         let scripts = Scripts::default();
-        for (key, managed) in self.context.backend.hub_objects(application).await? {
+        for (key, managed) in compared {
+            let denial = permitted.check_key(&managed.key).err().map(|denied| denied.to_string());
+            let denial = denial.or_else(|| Some(check_hub_object(&state, application, &key).err()?.to_string()));
             let mut predicted = None;
-            if managed.modified && predictions < PREDICTIONS_MAX {
+            if managed.modified && denial.is_none() && managed.withheld.is_empty() && predictions < PREDICTIONS_MAX {
                 predictions += 1;
                 predicted = self.predicted(application, &key, &managed).await;
             }
-            objects.push(managed.shown(predicted.as_ref(), &scripts));
+            let object = managed.shown(predicted.as_ref(), &scripts);
+            objects.extend(shown_object(object, denial, &tracking_name, &annotations));
         }
         Ok(objects)
     }

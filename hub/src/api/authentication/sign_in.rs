@@ -14,14 +14,17 @@ use super::{
 };
 use crate::{
     accounts::{
-        oidc::Frontend,
+        oidc::{Frontend, OidcError},
         sessions::{Basis, Proven, Purpose, SESSIONS_MAX, Session, Ticket},
+        tokens::TokenHash,
     },
     api::{answer, audit::SignInOutcome, body, entry::ApiServer, error::ApiError, serve::Remote},
 };
 
 /// Room for an ID token with many groups; strangers send these.
 const BODY_BYTES_MAX: usize = 64 * 1024;
+/// The reason of the error for a logout with a credential that the hub cannot revoke.
+pub(in crate::api) const NOT_REVOCABLE: &str = "NotRevocable";
 
 /// What is asked without an account, to get one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +125,7 @@ impl ApiServer {
             Some(text) => [Purpose::Bearer, Purpose::Renewal].into_iter().find_map(|it| Ticket::read(vault, it, text)),
             None => browser::ticket(vault, headers),
         };
-        let Some(ticket) = ticket else { return Ok(None) };
+        let Some(ticket) = ticket else { return self.refuse_id_token(bearer(headers)).await.map(|()| None) };
         if ticket.purpose == Purpose::Cookie {
             browser::require_csrf_token(vault, headers, &ticket)?;
         }
@@ -133,6 +136,22 @@ impl ApiServer {
         let Some(identity) = session.identity(vault, &state, &settings) else { return Ok(None) };
         self.note_sign_in(&identity.label(), address, SignInOutcome::SignedOut);
         Ok(Some(session))
+    }
+
+    /// Fails if a logout presents a valid ID token. The hub keeps no record of such a token, so it has nothing to delete.
+    async fn refuse_id_token(&self, token: Option<&str>) -> Result<(), ApiError> {
+        let settings = self.sign_in_settings(&self.context.replica.state())?;
+        let token = token.filter(|token| !TokenHash::of(token).is_issued());
+        let (Some(token), Ok(provider)) = (token, &settings.provider) else { return Ok(()) };
+        match Box::pin(provider.accept(token, self.vault()?.now())).await {
+            Ok(_) => {
+                let message = "not logged out: the hub cannot revoke an ID token of the identity provider, so the token stays valid \
+                               until it expires. To block it now, remove the roles of its user and groups";
+                Err(ApiError::new(StatusCode::BAD_REQUEST, NOT_REVOCABLE, message))
+            }
+            Err(OidcError::Refused(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn leave(&self, parts: &Parts, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_engine::sync::Managed;
 use windlass_hub_core::{Command, ObjectKey};
 use windlass_protocol::{
-    ask::{AskError, AskFailure, AskRequest},
+    ask::{AskError, AskFailure},
     ids::{Digest, NamespacedName},
 };
 use windlass_transport::identity::RootPin;
@@ -249,7 +249,11 @@ impl Backend for Stub {
         3
     }
 
-    fn ask_agent<'a>(&'a self, _: &'a str, _: AskRequest) -> BoxFuture<'a, Result<gateway::Answer, AskError>> {
+    fn ask_agent<'a>(
+        &'a self,
+        _: &'a str,
+        _: gateway::ScopedRequest,
+    ) -> BoxFuture<'a, Result<gateway::Answer, AskError>> {
         Box::pin(async { Err(AskError::new(AskFailure::Unreachable, "nobody is connected")) })
     }
 

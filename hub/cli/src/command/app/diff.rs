@@ -101,10 +101,21 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
         return Err(Failure::new(silence).into());
     }
     let found = client.get(&format!("{address}/managedresources")).await?;
+    warn_withheld(&found, output);
     Ok(match options.elsewhere.manifests(client, &key, output).await? {
         None => view::items(&found, &["items"]).filter_map(change).collect(),
         Some(wanted) => against(&found, wanted, output),
     })
+}
+
+/// Warns about each live object that the hub withheld, because such an object looks as if it did not exist.
+pub(super) fn warn_withheld(found: &Value, output: &mut Output) {
+    for item in view::items(found, &["items"]) {
+        let ([_, kind, _, name], reason) = (key(item), json::text(item, &["withheld"]));
+        if !reason.is_empty() {
+            output.say(format!("Warning: the live state of {kind} {name} is not shown: {reason}"));
+        }
+    }
 }
 
 /// Says that Git may hold something newer than what is shown.

@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
         Source::Live if options.elsewhere.is_asked_for() => {
             return Err(Failure::usage("--revision and --local are about --source git").into());
         }
-        Source::Live => live(client, &address).await?,
+        Source::Live => live(client, &address, output).await?,
         Source::Git => match options.elsewhere.manifests(client, &key, output).await? {
             Some(manifests) => manifests,
             None => {
@@ -65,8 +65,9 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
     }
 }
 
-async fn live(client: &Client, address: &str) -> Result<Vec<Value>> {
+async fn live(client: &Client, address: &str, output: &mut Output) -> Result<Vec<Value>> {
     let found = client.get(&format!("{address}/managedresources")).await?;
+    diff::warn_withheld(&found, output);
     let parse = |item: &Value| serde_json::from_str::<Value>(json::text(item, &["liveState"])).ok();
     Ok(view::items(&found, &["items"]).filter_map(parse).filter(Value::is_object).collect())
 }

@@ -107,7 +107,8 @@ impl Build<'_, '_> {
         let (text, source, name) = match (inline.is_empty(), patch.path.is_empty()) {
             (true, true) => return Err(Problem::patch("must specify one of patch and path in the patch")),
             (false, false) => return Err(Problem::patch("patch and path can't be set at the same time")),
-            (false, true) => (inline.as_bytes().to_vec(), format!("[patch: {inline:?}]"), "inline patch".to_owned()),
+            // The patch is not quoted: it may set the values of a Secret.
+            (false, true) => (inline.as_bytes().to_vec(), "[patch: inline]".to_owned(), "inline patch".to_owned()),
             (true, false) => {
                 let failed = |problem: Problem| {
                     problem.while_(format!("failed to get the patch file from path({})", patch.path))

@@ -1,0 +1,96 @@
+//! Limits a request to the kinds and namespaces of the Application's project, and to the rights of the project's service account.
+//!
+//! The agent watches objects with its own rights. A cached object is therefore shown only after the API server has confirmed that the
+//! service account may read it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use windlass_protocol::{
+    ask::{AskError, AskFailure, AskScope, AskedAssignment},
+    manifest::ResourceKey,
+    message::Permitted,
+    rules::ActsAs,
+};
+
+use super::{Answers, View, failure};
+use crate::executor::Command;
+
+/// The project rules of an assignment, and the user that it acts as.
+pub(crate) type AssignmentAccess = (Permitted, Option<ActsAs>);
+
+/// Read permissions that are checked at a time; the same as the parallel reads of one observation.
+const PARALLEL_CHECKS: usize = 8;
+
+impl Answers {
+    /// Returns a handler for one request. If the hub sent no scope, the scope comes from the assignment.
+    pub(super) async fn within(&self, of: &AskedAssignment, scope: Option<AskScope>) -> Result<Self, AskError> {
+        let scope = match scope {
+            Some(scope) => scope,
+            None => self.assigned_scope(of).await?,
+        };
+        let port = scope.user.as_ref().map_or_else(|| Arc::clone(&self.port), |user| self.port.acting_as(user));
+        Ok(Self { port, scope: Arc::new(scope), ..self.clone() })
+    }
+
+    async fn assigned_scope(&self, of: &AskedAssignment) -> Result<AskScope, AskError> {
+        let command = |application, uid, reply| Command::Access { application, uid, reply };
+        let (permitted, acts_as) = self.query_executor(of, command).await?;
+        match acts_as {
+            None => Ok(AskScope { permitted, user: None }),
+            Some(ActsAs::User(user)) => Ok(AskScope { permitted, user: Some(user) }),
+            Some(ActsAs::Nobody(reason)) => Err(AskError::new(AskFailure::Forbidden, reason)),
+        }
+    }
+
+    /// Returns the view without the live objects that the project does not permit.
+    pub(super) fn permitted_part(&self, mut view: View) -> View {
+        view.retain(|key, managed| match self.scope.permitted.check_key(key) {
+            Ok(()) => true,
+            Err(denied) => managed.withhold(denied.to_string()),
+        });
+        view
+    }
+
+    /// Returns the view without the live objects that the project's service account may not read.
+    pub(super) async fn readable_part(&self, mut view: View) -> Result<View, AskError> {
+        if self.scope.user.is_none() {
+            return Ok(view);
+        }
+        let mut collections: BTreeMap<ResourceKey, Vec<ResourceKey>> = BTreeMap::new();
+        for (key, _) in view.iter().filter(|(_, managed)| managed.withheld.is_empty()) {
+            collections.entry(ResourceKey { name: String::new(), ..key.clone() }).or_default().push(key.clone());
+        }
+        let mut unconfirmed = Vec::new();
+        for (collection, keys) in collections {
+            if keys.len() <= PARALLEL_CHECKS || !self.may_list(&collection).await {
+                unconfirmed.extend(keys);
+            }
+        }
+        let checks: Vec<_> = unconfirmed.into_iter().map(|key| self.read_refusal(key)).collect();
+        let refusals: Vec<_> = stream::iter(checks).buffer_unordered(PARALLEL_CHECKS).try_collect().await?;
+        let mut refusals: BTreeMap<ResourceKey, String> = refusals.into_iter().flatten().collect();
+        view.retain(|key, managed| refusals.remove(key).is_none_or(|reason| managed.withhold(reason)));
+        Ok(view)
+    }
+
+    /// Returns whether the service account may list a kind in a namespace, which lets it read every object there.
+    async fn may_list(&self, collection: &ResourceKey) -> bool {
+        let Ok(target) = self.target(collection, None).await else { return false };
+        self.port.names(&target.resource, &target.namespace).await.is_ok()
+    }
+
+    /// Returns the API server's refusal if the service account may not read the object.
+    async fn read_refusal(&self, key: ResourceKey) -> Result<Option<(ResourceKey, String)>, AskError> {
+        let target = match self.target(&key, None).await {
+            // The cluster does not serve the kind, so there is no live object.
+            Err(error) if error.reason == AskFailure::NotFound => return Ok(None),
+            target => target?,
+        };
+        match self.port.get(&target).await.map_err(|error| failure(&error)) {
+            Ok(_) => Ok(None),
+            Err(error) if error.reason == AskFailure::Forbidden => Ok(Some((key, error.message))),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Removes from an agent's status report the information that readers of the Application must not see.
+//!
+//! Agents without scope enforcement report the health and the differing fields of any object that a manifest names, and copy the API
+//! server's messages about Secrets. The hub corrects these reports when it serves them.
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    json,
+    message::Detail,
+    secrets,
+    status::{Health, HealthStatus, ResourceStatus, SyncStatus, conditions},
+};
+
+/// The corrections that were made to a detail and have to be repeated in the Application's stored status.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Corrections {
+    /// The Application's health without the live state of denied objects; `None` if the detail revealed no such state.
+    health: Option<Health>,
+    /// Whether a message quoted a Secret.
+    has_redactions: bool,
+}
+
+/// Returns whether the text of a detail can need corrections. Most details cannot, and are served without being parsed.
+#[must_use]
+pub fn may_need_corrections(detail: &str) -> bool {
+    detail.contains(conditions::INVALID_SPEC_ERROR) || detail.contains("\"SyncFailed\"")
+}
+
+/// Reports every denied object as missing, and redacts messages about Secrets. `denial` returns why an object is denied.
+pub fn correct(detail: &mut Detail, denial: impl Fn(&ResourceStatus) -> Option<String>) -> Corrections {
+    let missing = Health::new(HealthStatus::Missing, "");
+    let mut revealed = None;
+    detail.resources.retain_mut(|line| {
+        let Some(reason) = denial(line) else { return true };
+        let is_neutral = line.status == SyncStatus::OutOfSync
+            && line.health.as_ref() == Some(&missing)
+            && (line.message.is_empty() || line.message == reason);
+        if !is_neutral {
+            revealed.get_or_insert_with(|| format!("{}: {reason}", line.key()));
+        }
+        (line.status, line.health, line.message) = (SyncStatus::OutOfSync, Some(missing.clone()), reason);
+        !line.requires_pruning && !line.hook
+    });
+    if revealed.is_some() {
+        // These name the Application that owns an object, and do not identify the object in a field.
+        detail.conditions.retain(|condition| condition.kind != conditions::SHARED_RESOURCE_WARNING);
+    }
+    let health = revealed.map(|message| worst_health(detail).unwrap_or_else(|| Health { message, ..missing }));
+    Corrections { health, has_redactions: redact_secrets(detail) }
+}
+
+/// Returns the worst health of a desired object, if it is worse than `Missing`.
+fn worst_health(detail: &Detail) -> Option<Health> {
+    let desired = detail.resources.iter().filter(|line| !line.requires_pruning && !line.hook);
+    let assessed = desired.filter_map(|line| Some((line, line.health.as_ref()?)));
+    let (line, worst) = assessed.max_by_key(|(_, health)| health.status)?;
+    let message = format!("{}: {}", line.key(), worst.message);
+    (worst.status > HealthStatus::Missing).then(|| Health::new(worst.status, message))
+}
+
+fn redact_secrets(detail: &mut Detail) -> bool {
+    let lines = detail.resources.iter_mut().map(|line| (&line.group, &line.kind, &mut line.message));
+    let results = detail.sync_result.iter_mut().map(|line| (&line.group, &line.kind, &mut line.message));
+    let mut has_redactions = false;
+    for (.., message) in lines.chain(results).filter(|(group, kind, _)| group.is_empty() && *kind == "Secret") {
+        let redacted = secrets::redact(message, &[]);
+        has_redactions |= redacted != *message;
+        *message = redacted;
+    }
+    for condition in detail.conditions.iter_mut().filter(|_| has_redactions) {
+        condition.message = secrets::redact(&condition.message, &[]);
+    }
+    has_redactions
+}
+
+impl Corrections {
+    /// Corrects the status of the Application, which summarises the detail.
+    pub fn apply(&self, application: &mut Value) {
+        if let Some(health) = &self.health {
+            if json::text(application, &["status", "sync", "status"]) == SyncStatus::Synced.as_str() {
+                json::set(application, &["status", "sync", "status"], json!(SyncStatus::OutOfSync));
+            }
+            if json::text(application, &["status", "health", "status"]) != HealthStatus::Unknown.as_str() {
+                json::set(application, &["status", "health", "status"], json!(health.status));
+                json::set(application, &["status", "health", "message"], json!(health.message));
+            }
+        }
+        if !self.has_redactions {
+            return;
+        }
+        let conditions = json::at(application, &["status", "conditions"]).and_then(Value::as_array).map_or(0, Vec::len);
+        let places = (0..conditions).map(|index| format!("conditions/{index}"));
+        for place in places.chain(["health".to_owned(), "operationState".to_owned()]) {
+            if let Some(Value::String(message)) = application.pointer_mut(&format!("/status/{place}/message")) {
+                *message = secrets::redact(message, &[]);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn corrected(resource: &Value, mut status: Value) -> (Value, Value) {
+        let own = json!({"kind": "Pod", "namespace": "shop", "status": "Synced", "health": {"status": "Healthy"}});
+        let mut detail: Detail = serde_json::from_value(json!({"resources": [own, resource]})).unwrap();
+        let corrections = correct(&mut detail, |line| (line.namespace == "bank").then(|| "denied".to_owned()));
+        status = json!({"status": status});
+        corrections.apply(&mut status);
+        (json!(detail), status)
+    }
+
+    #[test]
+    fn a_denied_object_looks_the_same_in_every_live_state() {
+        let report = |sync: &str, health: &str, message: &str| {
+            let health = json!({"status": health, "message": message});
+            let line =
+                json!({"kind": "Pod", "namespace": "bank", "status": sync, "health": health, "message": message});
+            corrected(&line, json!({"sync": {"status": sync}, "health": health}))
+        };
+        let expected = report("Synced", "Healthy", "");
+        assert_eq!(expected.1["status"]["health"], json!({"status": "Missing", "message": "Pod bank/: denied"}));
+        assert_eq!(expected.0["resources"][0]["health"]["status"], "Healthy");
+        assert_eq!(report("OutOfSync", "Degraded", "image vault:7 cannot be pulled"), expected);
+        assert_eq!(report("OutOfSync", "Healthy", "differs: /spec/replicas"), expected);
+        assert_eq!(report("OutOfSync", "Missing", "").0, expected.0);
+    }
+
+    #[test]
+    fn a_quoted_secret_value_is_removed_from_every_message() {
+        let message = ".stringData.pin: expected string, got &value.valueUnstructured{Value:907311}";
+        let line = json!({"kind": "Secret", "namespace": "shop", "message": message});
+        let quoting = json!({"message": format!("failed: {message}")});
+        let status = json!({"health": quoting, "operationState": quoting, "conditions": [quoting]});
+        let text = format!("{:?}", corrected(&line, status));
+        assert!(!text.contains("907311") && text.matches(".stringData.pin: expected string").count() == 4, "{text}");
+    }
+}
