@@ -16,11 +16,11 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use windlass_engine::ResumePoint;
+use windlass_engine::{Packed, ResumePoint};
 use windlass_protocol::{
     codec,
     ids::{Digest, Epoch, Generation, NamespacedName},
-    message::{Assignment, BundleIndex, Tombstone},
+    message::{Assignment, BundleIndex, ResourceRef, Tombstone},
     rules::{ClusterRules, RulesDocument},
     session::{BLOB_BYTES_MAX, DesiredChange},
 };
@@ -350,15 +350,15 @@ impl Checkpoint {
         digests.iter().copied().filter(|digest| !self.inner.blobs.contains(*digest)).collect()
     }
 
-    /// The manifests of a bundle, or which part of it is not here.
+    /// Returns the list of a bundle's manifests.
     ///
     /// # Errors
     /// The disk cannot be read, content is missing or damaged, or over a limit.
-    pub(crate) fn bundle(
+    pub(crate) fn bundle_index(
         &self,
         digest: Digest,
         limits: &crate::limits::Limits,
-    ) -> Result<Vec<serde_json::Value>, BundleError> {
+    ) -> Result<Vec<ResourceRef>, BundleError> {
         let index = self.blob(digest)?.ok_or(BundleError::Missing(digest))?;
         let index = codec::from_bytes::<BundleIndex>(&index, BLOB_BYTES_MAX)
             .map_err(|error| BundleError::Unreadable { digest, reason: error.to_string() })?;
@@ -378,12 +378,25 @@ impl Checkpoint {
                 return Err(BundleError::Limit { name, value, limit });
             }
         }
+        Ok(resources)
+    }
+
+    /// Returns the wanted manifests among those of a bundle, without parsing them.
+    ///
+    /// # Errors
+    /// The disk cannot be read, or content is missing or damaged.
+    pub(crate) fn manifests(
+        &self,
+        resources: &[ResourceRef],
+        is_wanted: impl Fn(&Packed) -> bool,
+    ) -> Result<Vec<Packed>, BundleError> {
         let mut manifests = resources.iter().map(|resource| {
             let content = self.blob(resource.digest)?.ok_or(BundleError::Missing(resource.digest))?;
             serde_json::from_slice(&content)
+                .map(|json| Packed::from_json(&json))
                 .map_err(|error| BundleError::Unreadable { digest: resource.digest, reason: error.to_string() })
         });
-        let whole = manifests.by_ref().collect();
+        let whole = manifests.by_ref().filter(|read| read.as_ref().ok().is_none_or(&is_wanted)).collect();
         // Damage is found by reading: one repair is to bring all that is lost.
         manifests.for_each(drop);
         whole

@@ -16,7 +16,7 @@ use std::{
 use futures::{future::BoxFuture, stream::BoxStream};
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, task::AbortHandle};
-use windlass_engine::{GroupKind, Kinds, Propagation, Scope};
+use windlass_engine::{GroupKind, Kinds, Packed, Propagation, Scope};
 use windlass_protocol::manifest::{self, ResourceKey};
 
 pub use embedded::EmbeddedCluster;
@@ -68,6 +68,35 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         write: Write<'a>,
         options: WriteOptions,
     ) -> BoxFuture<'a, Result<Value, ClusterError>>;
+
+    /// Like [`Self::get`], but an implementation may avoid parsing the object.
+    fn get_packed<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Packed>, ClusterError>> {
+        Box::pin(async { Ok(self.get(target).await?.as_ref().map(Packed::of)) })
+    }
+
+    /// Like [`Self::list`], but an implementation may avoid parsing the objects. Only the result of `reduce` is kept of each.
+    fn list_packed<'a>(
+        &'a self,
+        resource: &'a ResourceType,
+        namespace: &'a str,
+        selector: &'a str,
+        reduce: fn(Packed) -> Packed,
+    ) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
+        Box::pin(async move {
+            let objects = self.list(resource, namespace, selector).await?;
+            Ok(objects.iter().map(Packed::of).map(reduce).collect())
+        })
+    }
+
+    /// Like [`Self::write`], but an implementation may avoid parsing the result.
+    fn write_packed<'a>(
+        &'a self,
+        target: &'a Target,
+        write: Write<'a>,
+        options: WriteOptions,
+    ) -> BoxFuture<'a, Result<Packed, ClusterError>> {
+        Box::pin(async move { Ok(Packed::of(&self.write(target, write, options).await?)) })
+    }
 
     /// Asks for the deletion of one object.
     fn delete<'a>(
@@ -187,6 +216,8 @@ impl Target {
 pub enum Write<'a> {
     /// Server-side apply as `windlass`, taking over conflicting fields.
     Apply(&'a Value),
+    /// Server-side apply of a manifest that is sent without being parsed.
+    ApplyPacked(&'a Packed),
     /// Create; an existing object is an error.
     Create(&'a Value),
     /// Replace the whole object; bound to `metadata.resourceVersion` when it has one.
@@ -238,7 +269,7 @@ pub enum Change {
     Present {
         resource: ResourceType,
         /// The object as it is now.
-        object: Arc<Value>,
+        object: Packed,
     },
     /// An object is gone, which was checked by reading it.
     Gone { resource: ResourceType, key: ResourceKey, uid: String },

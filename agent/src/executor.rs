@@ -4,7 +4,10 @@
 //! Decides nothing about objects. Works the same with and without a hub: it starts from the checkpoint, and whatever the hub
 //! sends is on the disk before it arrives here.
 
+mod cgroup;
 mod interest;
+mod loading;
+mod memory;
 pub(crate) mod merge;
 pub(crate) mod perform;
 mod pulse;
@@ -14,6 +17,7 @@ mod slot;
 mod time_of_day;
 mod watches;
 mod work;
+mod write_budget;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +25,6 @@ use std::{
     time::Duration,
 };
 
-use serde_json::Value;
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
     task::{JoinError, JoinSet},
@@ -29,11 +32,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_engine::{
-    ActionId, Customizations, End, Environment, Outage, Outcome, ResumePoint, StatusView, outage, sync::TimeOfDay,
+    ActionId, Customizations, End, Environment, Outage, Outcome, Packed, ResumePoint, StatusView, outage,
+    sync::TimeOfDay,
 };
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
-    ids::{Digest, NamespacedName},
+    ids::NamespacedName,
     message::{Assignment, Cascade, Tombstone},
     rules::ClusterRules,
     session::DesiredChange,
@@ -42,13 +46,15 @@ use windlass_protocol::{
 
 use self::{
     interest::Interest,
+    loading::{LoadedBatch, Loader},
     search::{Forgotten, Found},
     slot::{News, Slot},
     watches::{WatchUpdate, Watches},
+    write_budget::WriteBudget,
 };
 use crate::{
     ask::{AssignmentAccess, View},
-    checkpoint::{BundleError, Checkpoint, Restored},
+    checkpoint::{Checkpoint, Restored},
     checks::{self, Wanted},
     clock::{Clock, SharedTime},
     cluster::{Change, ClusterError, ClusterPort, Discovery, Freshness},
@@ -62,8 +68,6 @@ const DISCOVERY_RETRY: Duration = Duration::from_secs(2);
 const GARBAGE_INTERVAL: Duration = Duration::from_secs(600);
 /// Answers, or changes, that are taken as one before the machines are polled and reports are made: each looks at all objects.
 const BURST_MAX: usize = 256;
-/// How often in a row one bundle has the hub send everything again: it may be one that the hub does not have either.
-const REPAIRS_MAX: u8 = 3;
 
 /// What the uplink tells the executor.
 #[derive(Debug)]
@@ -154,6 +158,8 @@ pub(crate) struct Executor {
     /// When each of them is looked at although nothing comes in.
     wakes: BTreeSet<(Millis, Key)>,
     watches: Watches,
+    loader: Loader,
+    write_budget: Arc<WriteBudget>,
     tasks: JoinSet<Done>,
 }
 
@@ -169,8 +175,8 @@ enum Memory {
 /// What a task brings back.
 #[derive(Debug)]
 enum Done {
-    Outcome { key: Key, action: ActionId, outcome: Outcome },
-    Bundle { key: Key, digest: Digest, manifests: Result<Vec<Value>, BundleError> },
+    Outcome { key: Key, action: ActionId, outcome: Outcome<Packed> },
+    Bundles(LoadedBatch),
     Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
     Forgotten { key: Key, ok: bool },
     Found { forgotten: Vec<Forgotten>, found: Result<Found, ClusterError> },
@@ -192,6 +198,8 @@ impl Executor {
             watches: Watches::new(Arc::clone(&port), changes, interest.clone()),
             clock: shared.time.clock(),
             time: TimeOfDay::default(),
+            loader: Loader::new(&limits),
+            write_budget: Arc::new(WriteBudget::new()),
             port,
             checkpoint,
             shared,
@@ -322,6 +330,7 @@ impl Executor {
             Command::Rules(rules) => self.handle_rules(*rules),
             Command::Desired(change, orphaned) => {
                 let mut change = *change;
+                self.loader.retry_refused();
                 // Who gets everything had nothing.
                 let memory = if change.known.is_some() { Memory::Lost } else { Memory::Whole };
                 if memory == Memory::Lost {
@@ -495,6 +504,7 @@ impl Executor {
         self.slots.remove(key);
         self.dirty.remove(key);
         self.interest.remove(key);
+        self.loader.retry_refused();
         let needed = self.slots.values().flat_map(Slot::observed).cloned().collect();
         self.watches.retain(&needed);
         if let Some((_, next)) = self.surplus.pop_first() {
@@ -512,31 +522,13 @@ impl Executor {
                     self.dirty.insert(key);
                 }
             }
-            Done::Bundle { key, digest, manifests } => self.handle_bundle(key, digest, manifests),
+            Done::Bundles(batch) => self.handle_bundles(batch),
             Done::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
             Done::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
             Done::Found { forgotten, found } => self.handle_found(forgotten, found),
             Done::Pulse(pulse) => self.handle_pulse(pulse),
             Done::Nothing => {}
         }
-    }
-
-    fn handle_bundle(&mut self, key: Key, digest: Digest, manifests: Result<Vec<Value>, BundleError>) {
-        let Some(slot) = self.slots.get_mut(&key) else { return };
-        slot.loading.remove(&digest);
-        if let Err(error) = &manifests {
-            tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "bundle cannot be used");
-            slot.failed.insert(digest);
-            let repairs = slot.repairs.entry(digest).or_default();
-            if matches!(error, BundleError::Missing(_) | BundleError::Unreadable { .. }) && *repairs < REPAIRS_MAX {
-                *repairs += 1;
-                self.shared.repair.notify_one();
-            }
-        } else {
-            slot.repairs.remove(&digest);
-        }
-        slot.reconciler.handle_desired(digest, manifests.map_err(|error| error.to_string()));
-        self.dirty.insert(key);
     }
 
     fn handle_discovery(

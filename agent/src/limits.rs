@@ -69,6 +69,9 @@ limits! {
     bundle_resources: 10_000, 1..=100_000;
     /// Bytes of all manifests of one bundle: bounds what one assignment can pin in memory.
     bundle_bytes: 67_108_864, 1024..=1_073_741_824;
+    /// Bytes of memory that the agent may use; an Application that would exceed them is not loaded. 0 uses the limit of the
+    /// process's cgroup, and sets no limit if the cgroup has none.
+    memory_bytes: 0, 0..=1_099_511_627_776;
     /// Assignments of this cluster.
     assignments: 1_000, 1..=10_000;
     /// Receipts that wait for the hub. Beyond it the oldest goes, and is told again with the next comparison.

@@ -152,6 +152,9 @@ spec:
               value: "${ROOT_PIN}"
             - name: WINDLASS_AGENT_LOG_FORMAT
               value: json
+            # Each further heap keeps the memory that the largest parsed object once took in it.
+            - name: MALLOC_ARENA_MAX
+              value: "1"
             - name: WINDLASS_AGENT_NAMESPACE
               valueFrom:
                 fieldRef:
@@ -174,7 +177,8 @@ spec:
               memory: 48Mi
             # No CPU limit: it would slow a large sync down without helping anybody.
             limits:
-              memory: 256Mi
+              # Fits one Application of the maximum size. The agent reads this limit and refuses Applications that exceed it.
+              memory: 1Gi
           volumeMounts:
             - name: data
               mountPath: /var/lib/windlass-agent

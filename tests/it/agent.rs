@@ -4,5 +4,6 @@ mod differences;
 mod embedded;
 mod hub;
 mod life;
+mod memory;
 mod mistaken;
 mod port;

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc};
 use serde_json::Value;
 use windlass_protocol::{manifest::ResourceKey, time::Millis};
 
-use crate::{discovery::GroupKind, resume::ResumePoint};
+use crate::{discovery::GroupKind, metadata::Metadata, packed::Packed, resume::ResumePoint};
 
 /// Names an action within the life of one [`crate::Reconciler`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,13 +75,13 @@ pub enum Work {
     Persist(Box<ResumePoint>),
 }
 
-/// A write of one object.
+/// A write of one object, which is parsed or [`Packed`].
 #[derive(Clone, PartialEq)]
-pub struct Apply {
+pub struct Apply<O = Arc<Value>> {
     /// Group, kind, namespace and name.
     pub key: ResourceKey,
     /// The whole object as it is to be sent (tracking included). Contains secret values for Secrets: never log it.
-    pub manifest: Arc<Value>,
+    pub manifest: O,
     pub mode: ApplyMode,
     /// Whether the API server should only say what would happen.
     pub dry_run: DryRun,
@@ -96,7 +96,16 @@ pub struct Apply {
     pub takes_over: bool,
 }
 
-impl fmt::Debug for Apply {
+impl Apply {
+    /// Packs the manifest, for a write that waits for its turn.
+    #[must_use]
+    pub fn pack(self) -> Apply<Packed> {
+        let Self { key, manifest, mode, dry_run, validation, may_merge, may_be_scaled, takes_over } = self;
+        Apply { key, manifest: Packed::of(&manifest), mode, dry_run, validation, may_merge, may_be_scaled, takes_over }
+    }
+}
+
+impl<O> fmt::Debug for Apply<O> {
     /// Without the manifest: it may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Apply")
@@ -153,29 +162,42 @@ pub enum Propagation {
     Orphan,
 }
 
-/// What became of an action.
+/// The result of an action. Its objects are parsed or [`Packed`].
 #[derive(Clone, PartialEq)]
-pub enum Outcome {
+pub enum Outcome<O = Arc<Value>> {
     /// Done; nothing to tell.
     Done,
     /// The object as the API server returned it (with a dry run: as it would be).
-    Applied(Arc<Value>),
+    Applied(O),
     /// The deletion is accepted; the object may stay until its finalizers are done.
     Deleting,
     /// There is no such object (with this uid).
     Gone,
     /// The complete answer to [`Work::Observe`].
-    Observed(Vec<Arc<Value>>),
+    Observed(Vec<O>),
     /// It did not work.
     Failed(Failure),
 }
 
-impl fmt::Debug for Outcome {
+impl Outcome {
+    pub(crate) fn pack(self) -> Outcome<Packed> {
+        match self {
+            Self::Done => Outcome::Done,
+            Self::Applied(object) => Outcome::Applied(Packed::of(&object)),
+            Self::Deleting => Outcome::Deleting,
+            Self::Gone => Outcome::Gone,
+            Self::Observed(objects) => Outcome::Observed(objects.iter().map(|object| Packed::of(object)).collect()),
+            Self::Failed(failure) => Outcome::Failed(failure),
+        }
+    }
+}
+
+impl<O: Metadata> fmt::Debug for Outcome<O> {
     /// Names objects, never their content: it may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("Done"),
-            Self::Applied(object) => write!(f, "Applied({})", ResourceKey::of(object)),
+            Self::Applied(object) => write!(f, "Applied({})", object.key()),
             Self::Deleting => f.write_str("Deleting"),
             Self::Gone => f.write_str("Gone"),
             Self::Observed(objects) => write!(f, "Observed({} objects)", objects.len()),
@@ -282,9 +304,9 @@ const INTERNAL: &[&str] =
 
 /// A change of a live object, from a watch.
 #[derive(Clone, PartialEq)]
-pub enum LiveChange {
+pub enum LiveChange<O = Arc<Value>> {
     /// It was added or modified; the whole object (managedFields included).
-    Present(Arc<Value>),
+    Present(O),
     /// It is gone. A DELETED event of a filtered watch has to be checked with a GET before.
     Gone {
         key: ResourceKey,
@@ -293,11 +315,20 @@ pub enum LiveChange {
     },
 }
 
-impl fmt::Debug for LiveChange {
+impl LiveChange {
+    pub(crate) fn pack(self) -> LiveChange<Packed> {
+        match self {
+            Self::Present(object) => LiveChange::Present(Packed::of(&object)),
+            Self::Gone { key, uid } => LiveChange::Gone { key, uid },
+        }
+    }
+}
+
+impl<O: Metadata> fmt::Debug for LiveChange<O> {
     /// Names the object, never its content: it may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Present(object) => write!(f, "Present({})", ResourceKey::of(object)),
+            Self::Present(object) => write!(f, "Present({})", object.key()),
             Self::Gone { key, uid } => write!(f, "Gone({key}, {uid})"),
         }
     }

@@ -12,7 +12,7 @@ use windlass_protocol::{
     status::{Health, HealthStatus},
 };
 
-use crate::{extension::Extension, pair};
+use crate::{extension::Extension, metadata::Metadata, pair};
 
 /// Annotation that keeps an object out of the application's health.
 pub const IGNORE_ANNOTATION: &str = "argocd.argoproj.io/ignore-healthcheck";
@@ -66,8 +66,8 @@ fn pending_deletion(live: &Value) -> String {
 
 /// Whether an object counts in the application's health.
 #[must_use]
-pub fn counts(object: &Value) -> bool {
-    manifest::annotation(object, IGNORE_ANNOTATION) != Some("true")
+pub fn counts(object: &impl Metadata) -> bool {
+    object.control_annotation(IGNORE_ANNOTATION) != Some("true")
 }
 
 /// The worst of many; Healthy when there is none.

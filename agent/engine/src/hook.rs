@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use windlass_protocol::{ids::Digest, json, manifest};
 
-use crate::order::Phase;
+use crate::{metadata::Metadata, order::Phase};
 
 /// Argo CD's hook annotation.
 pub const HOOK_ANNOTATION: &str = "argocd.argoproj.io/hook";
@@ -32,11 +32,11 @@ pub enum Role {
 }
 
 #[must_use]
-pub fn role(manifest: &Value) -> Role {
-    if let Some(list) = manifest::annotation(manifest, HOOK_ANNOTATION) {
+pub fn role(manifest: &impl Metadata) -> Role {
+    if let Some(list) = manifest.control_annotation(HOOK_ANNOTATION) {
         return phases(list, argo_phase);
     }
-    match manifest::annotation(manifest, "helm.sh/hook") {
+    match manifest.control_annotation("helm.sh/hook") {
         None => Role::Resource,
         Some(list) if list.split(',').any(|hook| hook.trim() == "crd-install") => Role::Resource,
         Some(list) => phases(list, helm_phase),
@@ -85,9 +85,9 @@ pub struct DeletePolicy {
 
 /// The delete policy of a hook; without one, it is deleted before the next is created.
 #[must_use]
-pub fn delete_policy(manifest: &Value) -> DeletePolicy {
-    let list = manifest::annotation(manifest, DELETE_POLICY_ANNOTATION);
-    let list = list.or_else(|| manifest::annotation(manifest, "helm.sh/hook-delete-policy")).unwrap_or_default();
+pub fn delete_policy(manifest: &impl Metadata) -> DeletePolicy {
+    let list = manifest.control_annotation(DELETE_POLICY_ANNOTATION);
+    let list = list.or_else(|| manifest.control_annotation("helm.sh/hook-delete-policy")).unwrap_or_default();
     let has = |argo: &str, helm: &str| list.split(',').map(str::trim).any(|entry| entry == argo || entry == helm);
     let succeeded = has("HookSucceeded", "hook-succeeded");
     let failed = has("HookFailed", "hook-failed");
@@ -96,9 +96,9 @@ pub fn delete_policy(manifest: &Value) -> DeletePolicy {
 }
 
 /// Whether a hook runs nothing, holds no data, and stays for others to read.
-pub(crate) fn is_passive(hook: &Value) -> bool {
+pub(crate) fn is_passive(hook: &impl Metadata) -> bool {
     let is_read = matches!(
-        (manifest::group_version(hook).0, manifest::kind(hook)),
+        (hook.group_version().0, hook.kind()),
         ("", "ConfigMap" | "Secret" | "ServiceAccount" | "LimitRange" | "ResourceQuota")
             | ("networking.k8s.io", "NetworkPolicy")
             | ("rbac.authorization.k8s.io", _)
@@ -128,8 +128,8 @@ pub fn instance(manifest: &Value, run: &str) -> Value {
 
 /// Whether a live object is held by the finalizer of hooks.
 #[must_use]
-pub fn is_held(live: &Value) -> bool {
-    manifest::finalizers(live).iter().any(|name| is_of_hooks(name))
+pub fn is_held(live: &impl Metadata) -> bool {
+    live.finalizers().iter().any(|name| is_of_hooks(name))
 }
 
 /// The merge patch that lets a hook go; refused unless the object is still the one that was read.

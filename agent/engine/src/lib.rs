@@ -19,11 +19,13 @@ pub mod drift;
 pub mod extension;
 pub mod health;
 pub mod hook;
+pub mod metadata;
 pub mod neighbours;
 pub mod normalize;
 pub mod options;
 pub mod order;
 pub mod outage;
+pub mod packed;
 pub mod pair;
 pub mod prepare;
 pub mod prune;
@@ -44,7 +46,9 @@ pub use self::{
     customizations::Customizations,
     discovery::{GroupKind, Kinds, Scope},
     extension::{Extension, NoExtension},
+    metadata::Metadata,
     outage::Outage,
+    packed::Packed,
     resume::ResumePoint,
     settings::{Environment, Settings},
     status::{End, StatusView},

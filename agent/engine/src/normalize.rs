@@ -11,7 +11,11 @@ pub const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-co
 /// `data`: the API server does the same, but would keep the ownership of a field that is then never seen again.
 #[must_use]
 pub fn desired(manifest: &Value) -> Value {
-    let mut object = manifest.clone();
+    into_desired(manifest.clone())
+}
+
+/// Normalizes a manifest in place; see [`desired`].
+pub(crate) fn into_desired(mut object: Value) -> Value {
     if let Value::Object(map) = &mut object {
         map.remove("status");
     }

@@ -1,7 +1,6 @@
 //! Sync options: on the application, on the operation, and on the object, where the object wins.
 
-use serde_json::Value;
-use windlass_protocol::manifest;
+use crate::metadata::Metadata;
 
 /// Annotation with options of one object.
 pub const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
@@ -26,21 +25,21 @@ impl SyncOptions {
     }
 
     #[must_use]
-    pub fn value_for<'a>(&'a self, object: &'a Value, name: &str) -> Option<&'a str> {
+    pub fn value_for<'a>(&'a self, object: &'a impl Metadata, name: &str) -> Option<&'a str> {
         on_object(object, name).or_else(|| self.value(name))
     }
 
     /// Whether an option is set to this value for an object.
     #[must_use]
-    pub fn is(&self, object: &Value, name: &str, value: &str) -> bool {
+    pub fn is(&self, object: &impl Metadata, name: &str, value: &str) -> bool {
         self.value_for(object, name) == Some(value)
     }
 }
 
 /// The value of an option that the object itself carries.
 #[must_use]
-pub fn on_object<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
-    let list = manifest::annotation(object, OPTIONS_ANNOTATION)?;
+pub fn on_object<'a>(object: &'a impl Metadata, name: &str) -> Option<&'a str> {
+    let list = object.control_annotation(OPTIONS_ANNOTATION)?;
     list.split(',').filter_map(split).filter(|(known, _)| *known == name).map(|(_, value)| value).next_back()
 }
 

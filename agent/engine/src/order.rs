@@ -1,8 +1,9 @@
 //! The order of a sync: phase, wave, kind, name, as Argo CD.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use windlass_protocol::manifest::{self, ResourceKey};
+use windlass_protocol::manifest::ResourceKey;
+
+use crate::metadata::Metadata;
 
 /// Annotation with the wave of an object; may be negative.
 pub const WAVE_ANNOTATION: &str = "argocd.argoproj.io/sync-wave";
@@ -51,9 +52,10 @@ impl Phase {
 
 /// The wave of an object; Helm's hook weight counts only where Argo CD's annotation is absent. Not a number: 0.
 #[must_use]
-pub fn wave(object: &Value) -> i64 {
-    manifest::annotation(object, WAVE_ANNOTATION)
-        .or_else(|| manifest::annotation(object, "helm.sh/hook-weight"))
+pub fn wave(object: &impl Metadata) -> i64 {
+    object
+        .control_annotation(WAVE_ANNOTATION)
+        .or_else(|| object.control_annotation("helm.sh/hook-weight"))
         .and_then(|text| text.trim().parse::<i32>().ok())
         .map_or(0, i64::from)
 }

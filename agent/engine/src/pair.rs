@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 use windlass_protocol::{
     json,
-    manifest::{self, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION},
+    manifest::{OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION},
 };
 
-use crate::hook::RUN_ANNOTATION;
+use crate::{hook::RUN_ANNOTATION, metadata::Metadata};
 
 /// Finalizers of ours all begin with this.
 const OWN_FINALIZERS: &str = "windlass.io/";
@@ -26,8 +26,8 @@ pub enum Owner {
 ///
 /// Argo CD writes the destination namespace into the annotation of cluster-scoped objects; any namespace is accepted there.
 #[must_use]
-pub fn tracked_by(live: &Value) -> Option<&str> {
-    names_itself(manifest::annotation(live, TRACKING_ANNOTATION)?, &ResourceKey::of(live))
+pub fn tracked_by(live: &impl Metadata) -> Option<&str> {
+    names_itself(live.control_annotation(TRACKING_ANNOTATION)?, &live.key())
 }
 
 /// The application of a tracking annotation, if it names the object with this key.
@@ -44,7 +44,7 @@ pub fn names_itself<'a>(tracking: &'a str, key: &ResourceKey) -> Option<&'a str>
 
 /// Whose a live object is. `known_uid` is the uid that the inventory holds for its key.
 #[must_use]
-pub fn owner(live: &Value, tracking_name: &str, known_uid: Option<&str>) -> Owner {
+pub fn owner(live: &impl Metadata, tracking_name: &str, known_uid: Option<&str>) -> Owner {
     match tracked_by(live) {
         Some(name) if name == tracking_name => Owner::Ours,
         Some(name) => Owner::Other(name.to_owned()),
@@ -55,21 +55,20 @@ pub fn owner(live: &Value, tracking_name: &str, known_uid: Option<&str>) -> Owne
 
 /// `metadata.uid`, or "".
 #[must_use]
-pub fn uid(live: &Value) -> &str {
-    json::text(live, &["metadata", "uid"])
+pub fn uid(live: &impl Metadata) -> &str {
+    live.uid()
 }
 
 /// Whether another object controls this one (a Pod of a ReplicaSet): such objects are never pruned, their owner is.
 #[must_use]
-pub fn is_controlled(live: &Value) -> bool {
-    let owners = json::at(live, &["metadata", "ownerReferences"]).and_then(Value::as_array);
-    owners.is_some_and(|owners| owners.iter().any(|owner| owner.get("controller") == Some(&Value::Bool(true))))
+pub fn is_controlled(live: &impl Metadata) -> bool {
+    live.is_controlled()
 }
 
 /// Whether the object is on its way out.
 #[must_use]
-pub fn is_terminating(live: &Value) -> bool {
-    json::at(live, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null())
+pub fn is_terminating(live: &impl Metadata) -> bool {
+    live.is_terminating()
 }
 
 /// The merge patch that takes tracking, label and our finalizers from an object of an application; refused unless it is still the one

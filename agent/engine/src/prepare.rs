@@ -12,7 +12,12 @@ use crate::normalize;
 /// The object to apply for a desired manifest.
 #[must_use]
 pub fn prepare(manifest: &Value, key: &ResourceKey, tracking_name: &str) -> Value {
-    let mut object = normalize::desired(manifest);
+    into_prepared(manifest.clone(), key, tracking_name)
+}
+
+/// Prepares a manifest in place; see [`prepare`].
+pub(crate) fn into_prepared(manifest: Value, key: &ResourceKey, tracking_name: &str) -> Value {
+    let mut object = normalize::into_desired(manifest);
     let tracking = key.tracking_id(tracking_name);
     json::set(&mut object, &["metadata", "annotations", TRACKING_ANNOTATION], Value::from(tracking));
     json::set(&mut object, &["metadata", "labels", OWNER_LABEL], Value::from(owner_label(tracking_name)));

@@ -1,9 +1,8 @@
 //! What may be deleted: the object's own options, and the brake on a bundle that loses much at once.
 
-use serde_json::Value;
-use windlass_protocol::{manifest, resource::DELETION_APPROVED_ANNOTATION};
+use windlass_protocol::resource::DELETION_APPROVED_ANNOTATION;
 
-use crate::{options::SyncOptions, pair, settings::Settings};
+use crate::{metadata::Metadata, options::SyncOptions, pair, settings::Settings};
 
 /// Whether one object that is no longer desired may be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +17,7 @@ pub enum Verdict {
 
 /// Whether a live object that is no longer desired may be deleted, by its own options and the sync's.
 #[must_use]
-pub fn verdict(live: &Value, sync: &SyncOptions) -> Verdict {
+pub fn verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
     if pair::is_controlled(live) || helm_keeps(live) {
         return Verdict::Kept;
     }
@@ -32,8 +31,8 @@ pub fn verdict(live: &Value, sync: &SyncOptions) -> Verdict {
 /// Whether a live object may be deleted when its application is. A CustomResourceDefinition stays, as in Argo CD: everybody's objects of
 /// its kind would go with it.
 #[must_use]
-pub fn delete_verdict(live: &Value, sync: &SyncOptions) -> Verdict {
-    let defines = manifest::kind(live) == "CustomResourceDefinition";
+pub fn delete_verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
+    let defines = live.kind() == "CustomResourceDefinition";
     if pair::is_controlled(live) || helm_keeps(live) || defines {
         return Verdict::Kept;
     }
@@ -44,19 +43,20 @@ pub fn delete_verdict(live: &Value, sync: &SyncOptions) -> Verdict {
     }
 }
 
-fn helm_keeps(live: &Value) -> bool {
-    manifest::annotation(live, "helm.sh/resource-policy") == Some("keep")
+fn helm_keeps(live: &impl Metadata) -> bool {
+    live.control_annotation("helm.sh/resource-policy") == Some("keep")
 }
 
 /// Whether an object is left out of the sync status when it is not desired (`compare-options: IgnoreExtraneous`).
 #[must_use]
-pub fn ignores_extraneous(live: &Value) -> bool {
-    manifest::annotation_has(live, "argocd.argoproj.io/compare-options", "IgnoreExtraneous")
+pub fn ignores_extraneous(live: &impl Metadata) -> bool {
+    let options = live.control_annotation("argocd.argoproj.io/compare-options").unwrap_or_default();
+    options.split(',').any(|option| option.trim() == "IgnoreExtraneous")
 }
 
 /// Whether an object asks to be pruned after everything else.
 #[must_use]
-pub fn is_last(live: &Value, sync: &SyncOptions) -> bool {
+pub fn is_last(live: &impl Metadata, sync: &SyncOptions) -> bool {
     sync.is(live, "PruneLast", "true")
 }
 
@@ -66,8 +66,8 @@ pub const fn is_over_budget(settings: &Settings, pruned: usize, managed: usize) 
     pruned > settings.prune_budget && pruned.saturating_mul(100) > managed.saturating_mul(settings.prune_percent)
 }
 
-fn is_approved(live: &Value) -> bool {
-    manifest::annotation(live, DELETION_APPROVED_ANNOTATION).is_some_and(|time| !time.is_empty())
+fn is_approved(live: &impl Metadata) -> bool {
+    live.control_annotation(DELETION_APPROVED_ANNOTATION).is_some_and(|time| !time.is_empty())
 }
 
 #[cfg(test)]

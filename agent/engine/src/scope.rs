@@ -4,7 +4,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
 };
 
 use serde_json::Value;
@@ -18,10 +17,12 @@ use windlass_protocol::{
 use crate::{
     customizations::Customizations,
     diff::{self, Doubled},
-    discovery::{self, GroupKind, Kinds, Scope},
+    discovery::{GroupKind, Kinds, Scope},
     hook::{self, Role},
+    metadata::Metadata as _,
     normalize,
     order::Phase,
+    packed::Packed,
     prepare,
 };
 
@@ -33,7 +34,7 @@ pub struct Item {
     /// Version of the manifest, without the group.
     pub version: String,
     /// The manifest with its namespace, normalised, without tracking.
-    pub manifest: Arc<Value>,
+    pub manifest: Packed,
     /// The project's objection, in Argo CD's words.
     pub denied: Option<String>,
     /// The project does not permit the object. Nothing that is reported may then depend on its live state.
@@ -87,12 +88,18 @@ pub struct Place<'a> {
 /// Places the manifests of a bundle.
 #[must_use]
 pub fn place(manifests: &[Value], place: &Place<'_>) -> Placed {
+    place_packed(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place)
+}
+
+/// Places the manifests of a bundle, and parses one at a time.
+pub(crate) fn place_packed(manifests: &[Packed], place: &Place<'_>) -> Placed {
     let mut placed = Placed { complete: true, permitted: place.permitted.clone(), ..Placed::default() };
-    placed.defines = manifests.iter().filter_map(discovery::defined_by).collect();
+    placed.defines = manifests.iter().filter_map(Packed::defined_kind).cloned().collect();
     for manifest in manifests {
         add(&mut placed, manifest, place);
     }
-    placed.autoscaled = placed.items.values().filter_map(|item| autoscaled(&item.manifest)).collect();
+    let autoscalers = placed.items.values().filter(|item| item.manifest.kind() == "HorizontalPodAutoscaler");
+    placed.autoscaled = autoscalers.filter_map(|item| autoscaled(&item.manifest.parse())).collect();
     placed.conditions.sort();
     placed.conditions.dedup();
     placed
@@ -113,11 +120,11 @@ pub(crate) fn autoscaled(object: &Value) -> Option<ResourceKey> {
     })
 }
 
-fn add(placed: &mut Placed, manifest: &Value, place: &Place<'_>) {
-    let raw = ResourceKey::of(manifest);
-    let (_, version) = manifest::group_version(manifest);
-    let role = hook::role(manifest);
-    let generated = matches!(role, Role::Hook(_)) && !json::text(manifest, &["metadata", "generateName"]).is_empty();
+fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
+    let (raw, manifest) = (packed.key(), packed.parse());
+    let (_, version) = packed.group_version();
+    let role = hook::role(packed);
+    let generated = matches!(role, Role::Hook(_)) && !json::text(&manifest, &["metadata", "generateName"]).is_empty();
     if raw.kind.is_empty() || version.is_empty() || (raw.name.is_empty() && !generated) {
         let text = format!("manifest {raw} has no apiVersion, kind or name; nothing is pruned while it is there");
         placed.conditions.push(Condition::new(conditions::COMPARISON_ERROR, text.clone()));
@@ -129,7 +136,8 @@ fn add(placed: &mut Placed, manifest: &Value, place: &Place<'_>) {
     let defined = placed.defines.get(&kind).copied();
     // A kind that nobody knows is taken for a namespaced one, as Argo CD does.
     let scope = place.kinds.scope(&kind).or(defined).unwrap_or(Scope::Namespaced);
-    let mut object = normalize::desired(manifest);
+    let misshapen = manifest::misshapen_values(&manifest).map(|(_, words)| words);
+    let mut object = normalize::into_desired(manifest);
     match scope {
         Scope::Cluster => {
             json::remove(&mut object, &["metadata", "namespace"]);
@@ -157,10 +165,10 @@ fn add(placed: &mut Placed, manifest: &Value, place: &Place<'_>) {
     let homeless = (is_known && scope == Scope::Namespaced && key.namespace.is_empty()).then(|| {
         format!("Namespace for {} {version}, Kind={} is missing: set spec.destination.namespace", key.name, key.kind)
     });
-    let misshapen = manifest::misshapen_values(manifest).map(|(_, words)| words);
     let is_forbidden = checked.is_err();
     let denied = objection.or(homeless).or(misshapen).or_else(|| checked.err().map(|denied| denied.to_string()));
-    let item = Item { key: key.clone(), version: version.to_owned(), manifest: Arc::new(object), denied, is_forbidden };
+    let item =
+        Item { key: key.clone(), version: version.to_owned(), manifest: packed.repack(&object), denied, is_forbidden };
     match role {
         Role::Skipped => placed.skipped.push(key),
         Role::Hook(phases) => placed.hooks.push((item, phases)),

@@ -14,6 +14,8 @@
 //! | file | part |
 //! |---|---|
 //! | `world` | live objects, observation, inventory |
+//! | `facts` | facts about a live object that are read without parsing it |
+//! | `oversized` | bundles that exceed the memory of the shell |
 //! | `compare` | verdict of each object against a bundle |
 //! | `observe` | which kinds and bundles are needed |
 //! | `decide`, `succession` | whether an operation begins, stops, or makes way |
@@ -33,10 +35,12 @@ mod compare;
 mod decide;
 mod end;
 mod endpoints;
+mod facts;
 mod hooks;
 mod managed;
 mod observe;
 mod outcome;
+mod oversized;
 mod plan;
 mod pods;
 mod recall;
@@ -59,7 +63,6 @@ use std::{
 use serde_json::Value;
 use windlass_protocol::{
     ids::Digest,
-    json,
     manifest::ResourceKey,
     message::{Assignment, Cascade, OperationReport, SyncResultResource},
     rules::ApplicationRules,
@@ -74,12 +77,18 @@ use self::{
     run::Operation,
     world::World,
 };
-pub use self::{managed::Managed, run::RETRYING, time_of_day::TimeOfDay};
+pub use self::{
+    managed::{DesiredManifest, Managed},
+    run::RETRYING,
+    time_of_day::TimeOfDay,
+};
 use crate::{
     action::{Action, ActionId, LiveChange, Outcome, Work},
     diff::IgnoreRules,
     discovery::Kinds,
     drift::Heals,
+    metadata::Metadata as _,
+    packed::Packed,
     pair,
     resume::{Baseline, Cause, EndStage, InventoryItem, RESULTS_KEPT_MAX, ResumePoint},
     settings::Environment,
@@ -93,7 +102,10 @@ pub struct Reconciler {
     rules: ApplicationRules,
     ignore: IgnoreRules,
     kinds: Option<Arc<Kinds>>,
-    bundles: BTreeMap<Digest, Result<Arc<Vec<Value>>, String>>,
+    bundles: BTreeMap<Digest, Result<Vec<Packed>, String>>,
+    /// The object keys of the bundles that exceed the memory of the shell.
+    oversized: BTreeMap<Digest, Vec<ResourceKey>>,
+    is_observation_deferred: bool,
     comparisons: BTreeMap<Digest, Comparison>,
     world: World,
     /// Without inventory and baselines, which are in the world.
@@ -183,6 +195,8 @@ impl Reconciler {
             ignore,
             kinds: None,
             bundles: BTreeMap::new(),
+            oversized: BTreeMap::new(),
+            is_observation_deferred: false,
             comparisons: BTreeMap::new(),
             world,
             record,
@@ -247,6 +261,7 @@ impl Reconciler {
         }
         let needed = self.needed_bundles();
         self.bundles.retain(|digest, _| needed.contains(digest));
+        self.oversized.retain(|digest, _| needed.contains(digest));
         self.comparisons.retain(|digest, _| needed.contains(digest));
     }
 
@@ -259,7 +274,11 @@ impl Reconciler {
             match self.comparisons.get(&bundle.digest) {
                 Some(comparison) if comparison.placed.items.keys().any(is_such) => return Some(true),
                 Some(_) => {}
-                None => is_read = false,
+                None => match self.oversized_has(bundle.digest, is_such) {
+                    Some(true) => return Some(true),
+                    Some(false) => {}
+                    None => is_read = false,
+                },
             }
         }
         is_read.then_some(false)
@@ -327,15 +346,21 @@ impl Reconciler {
 
     /// The content of a bundle: all of its manifests, or why it cannot be had (reported; may be given again later).
     pub fn handle_desired(&mut self, digest: Digest, manifests: Result<Vec<Value>, String>) {
+        self.handle_packed_desired(digest, manifests.map(|manifests| manifests.iter().map(Packed::of).collect()));
+    }
+
+    /// Takes the content of a bundle without parsing it; see [`Self::handle_desired`].
+    pub fn handle_packed_desired(&mut self, digest: Digest, manifests: Result<Vec<Packed>, String>) {
         if self.needed_bundles().contains(&digest) {
             self.comparisons.remove(&digest);
-            self.bundles.insert(digest, manifests.map(Arc::new));
+            self.oversized.remove(&digest);
+            self.bundles.insert(digest, manifests);
         }
     }
 
     /// Content has arrived: bundles that could not be had are missing again.
     pub fn retry_bundles(&mut self) {
-        self.bundles.retain(|_, manifests| manifests.is_ok());
+        self.bundles.retain(|digest, manifests| manifests.is_ok() || self.oversized.contains_key(digest));
     }
 
     /// What the API server serves; at start, and whenever it changed. Shared by all machines of a shell.
@@ -360,8 +385,13 @@ impl Reconciler {
 
     /// One change from a watch. Older versions than the known one are ignored.
     pub fn handle_live(&mut self, change: LiveChange) {
+        self.handle_packed_live(change.pack());
+    }
+
+    /// Takes a change whose object is already packed; see [`Self::handle_live`].
+    pub fn handle_packed_live(&mut self, change: LiveChange<Packed>) {
         let key = match &change {
-            LiveChange::Present(object) => ResourceKey::of(object),
+            LiveChange::Present(object) => object.key(),
             LiveChange::Gone { key, .. } => key.clone(),
         };
         match change {
@@ -515,7 +545,10 @@ impl Reconciler {
             && let Some(task) = self.operation.as_mut().and_then(|operation| operation.task_mut(*index))
         {
             task.state = plan::TaskState::InFlight(id);
-            task.before = self.world.object(&task.key).map(|live| (pair::uid(live).to_owned(), version_of(live)));
+            task.before = self
+                .world
+                .object(&task.key)
+                .map(|live| (pair::uid(live).to_owned(), live.resource_version().to_owned()));
         }
         self.in_flight.insert(id, purpose);
     }
@@ -524,11 +557,6 @@ impl Reconciler {
     fn wake(&mut self, at: Millis) {
         self.timeout = Some(self.timeout.map_or(at, |known| known.min(at)));
     }
-}
-
-/// `metadata.resourceVersion`.
-fn version_of(object: &Value) -> String {
-    json::text(object, &["metadata", "resourceVersion"]).to_owned()
 }
 
 /// Turns of one poll.
@@ -555,8 +583,13 @@ impl fmt::Debug for Reconciler {
 impl Reconciler {
     /// The outcome of an action, once. Unknown ids are ignored.
     pub fn handle_outcome(&mut self, action: ActionId, outcome: Outcome, now: Millis) {
+        self.handle_packed_outcome(action, outcome.pack(), now);
+    }
+
+    /// Takes an outcome whose objects are already packed; see [`Self::handle_outcome`].
+    pub fn handle_packed_outcome(&mut self, action: ActionId, outcome: Outcome<Packed>, now: Millis) {
         let applied = match &outcome {
-            Outcome::Applied(object) => Some(ResourceKey::of(object)),
+            Outcome::Applied(object) => Some(object.key()),
             _ => None,
         };
         self.settle(action, outcome, now);

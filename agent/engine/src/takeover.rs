@@ -9,6 +9,7 @@ use windlass_protocol::{
 
 use crate::{
     diff,
+    metadata::Metadata,
     normalize::{self, LAST_APPLIED_ANNOTATION},
     options::SyncOptions,
     pair,
@@ -68,14 +69,14 @@ pub fn takeover(live: &Value, desired: &Value) -> Option<Value> {
     }}))
 }
 
-/// Whether a sync with these options takes a live object over.
-pub(crate) fn is_due(live: &Value, desired: &Value, options: &SyncOptions) -> bool {
-    // An object with doubled keys is merged, and what was applied last is needed for that.
-    migrates(desired, options) && takeover(live, desired).is_some() && diff::doubled_keys(desired).is_empty()
+/// Returns whether a live object has fields to take over. A sync takes them if it [`migrates`] and the manifest has no duplicate list
+/// keys: such a manifest is merged on the client, which needs the last-applied annotation.
+pub(crate) fn is_possible(live: &Value) -> bool {
+    takeover(live, &Value::Null).is_some()
 }
 
 /// Whether what tools own becomes ours.
-pub(crate) fn migrates(desired: &Value, options: &SyncOptions) -> bool {
+pub(crate) fn migrates(desired: &impl Metadata, options: &SyncOptions) -> bool {
     !options.is(desired, "ClientSideApplyMigration", "false")
 }
 
@@ -89,7 +90,7 @@ pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
     }
     let version = version(entries)?;
     let last = manifest::annotation(live, LAST_APPLIED_ANNOTATION).and_then(|text| serde_json::from_str(text).ok());
-    let last = last.map(|last: Value| normalize::desired(&last));
+    let last = last.map(normalize::into_desired);
     let former = entries.iter().filter(|entry| is_former(entry, version));
     let wanted: Vec<Value> = former
         .filter_map(|entry| match (&last, entry.get("fieldsV1")?) {

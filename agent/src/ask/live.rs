@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_engine::{sync::Managed, takeover::takeover};
+use windlass_engine::{Packed, sync::Managed, takeover::takeover};
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
     ask::{AskError, LiveObject},
@@ -64,7 +64,7 @@ impl Live {
 
     async fn object(&self, managed: &Managed, predict: bool) -> LiveObject {
         let predicted = match &managed.target {
-            Some(target) if predict => self.predicted(managed, target).await,
+            Some(target) if predict => self.predicted(managed, &target.parse()).await,
             _ => None,
         };
         managed.shown(predicted.as_ref(), &self.scripts)
@@ -75,9 +75,10 @@ impl Live {
         let discovery = self.port.discovery(Freshness::Cached).await.ok()?;
         let resource = discovery.find(&managed.key.group, &managed.key.kind, Some(&managed.version)).ok()?.clone();
         let place = Target { resource, namespace: managed.key.namespace.clone(), name: managed.key.name.clone() };
+        let live = managed.live.as_ref().map(Packed::parse);
         let replicas = |object: &Value| json::at(object, &["spec", "replicas"]).cloned();
         let is_scaled =
-            replicas(target).is_some() && managed.live.as_ref().is_some_and(|live| replicas(live) != replicas(target));
+            replicas(target).is_some() && live.as_ref().is_some_and(|live| replicas(live) != replicas(target));
         // A sync leaves the number to an autoscaler, wherever that comes from.
         let kept = match is_scaled {
             true => Performer { port: Arc::clone(&self.port), discovery }.scaled(&place, target).await.ok().flatten(),
@@ -88,7 +89,7 @@ impl Live {
         match self.port.write(&place, Write::Apply(target), options).await {
             Ok(mut predicted) => {
                 // What another tool had applied is taken over first.
-                if let Some(live) = &managed.live
+                if let Some(live) = &live
                     && let Some(patch) = takeover(live, target)
                 {
                     merge::without_former(&mut predicted, live, &patch, target);
@@ -102,7 +103,7 @@ impl Live {
                 // What an apply cannot do at once, such as another number for a port, is done in two steps.
                 // Only the status code is logged: the message may quote a Secret.
                 tracing::debug!(key = %managed.key, code = error.code(), "no prediction by the API server");
-                let mut laid = managed.live.as_ref().map(|live| (**live).clone())?;
+                let mut laid = live?;
                 merge::lay_over(&mut laid, target);
                 Some(laid)
             }

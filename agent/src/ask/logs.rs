@@ -140,7 +140,8 @@ impl Answers {
                 && fits(&object.name, &key.name)
         };
         let managed = view.iter().filter(|(key, managed)| managed.ours && wanted(key));
-        let roots: Vec<Arc<Value>> = managed.filter_map(|(_, managed)| managed.live.clone()).collect();
+        let roots: Vec<Arc<Value>> =
+            managed.filter_map(|(_, managed)| Some(Arc::new(managed.live.as_ref()?.parse()))).collect();
         if roots.is_empty() {
             return Err(if object.name.is_empty() {
                 AskError::new(AskFailure::NotFound, "the Application has no objects with pods")

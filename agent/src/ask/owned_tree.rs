@@ -38,8 +38,8 @@ impl Answers {
             created_at: json::text(object, &["metadata", "creationTimestamp"]).to_owned(),
             images: images(object),
         };
-        let managed = view.values().filter(|managed| managed.ours).filter_map(|managed| managed.live.as_deref());
-        let mut nodes: Vec<TreeNode> = managed.map(|live| node(live, None)).take(NODES_MAX).collect();
+        let managed = view.values().filter(|managed| managed.ours).filter_map(|managed| managed.live.as_ref());
+        let mut nodes: Vec<TreeNode> = managed.map(|live| node(&live.parse(), None)).take(NODES_MAX).collect();
         let owns = |key: &ResourceKey| !key.group.is_empty() || CORE_OWNERS.contains(&key.kind.as_str());
         let owners = nodes.iter().filter(|node| !node.key.namespace.is_empty() && owns(&node.key));
         let namespaces: BTreeSet<String> = owners.map(|node| node.key.namespace.clone()).collect();

@@ -57,6 +57,14 @@ fn put_bundle(checkpoint: &Checkpoint, name: &str) -> Digest {
     Digest::of(&index)
 }
 
+impl Checkpoint {
+    /// Returns the parsed manifests of a bundle.
+    pub(crate) fn bundle(&self, digest: Digest, limits: &Limits) -> Result<Vec<serde_json::Value>, BundleError> {
+        let manifests = self.manifests(&self.bundle_index(digest, limits)?, |_| true)?;
+        Ok(manifests.iter().map(Packed::parse).collect())
+    }
+}
+
 #[test]
 fn an_accepted_change_survives() {
     let folder = tempfile::tempdir().unwrap();

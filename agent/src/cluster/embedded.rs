@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use windlass_engine::{
-    Apply, ApplyMode, DryRun, Failure, FailureReason, GroupKind, Kinds, LiveChange, Outcome, Scope, Work,
+    Apply, ApplyMode, DryRun, Failure, FailureReason, GroupKind, Kinds, LiveChange, Outcome, Packed, Scope, Work,
     action::Validation, sim::SimulatedCluster,
 };
 use windlass_protocol::{
@@ -204,6 +204,7 @@ impl ClusterPort for EmbeddedCluster {
             };
             let work = match write {
                 Write::Apply(object) => apply(ApplyMode::ServerSide, object),
+                Write::ApplyPacked(object) => apply(ApplyMode::ServerSide, &object.parse()),
                 Write::Create(object) => apply(ApplyMode::Create, object),
                 Write::Replace(object) => apply(ApplyMode::Replace, object),
                 Write::Operations(patch) => {
@@ -346,7 +347,7 @@ impl Watch {
                 } else {
                     self.known.remove(&key)?;
                 }
-                Some(Change::Present { resource, object })
+                Some(Change::Present { resource, object: Packed::of(&object) })
             }
             LiveChange::Gone { key, uid } => {
                 self.known.remove(&key)?;
@@ -427,7 +428,7 @@ mod tests {
         let unlabelled = json!({"metadata": {"labels": {OWNER_LABEL: null}}});
         port.with(|cluster| cluster.patch(&map.key(), &unlabelled, "kubectl")).unwrap();
         let Some(Change::Present { object, .. }) = changes.recv().await else { panic!("a lost label is no deletion") };
-        assert_eq!(manifest::label(&object, OWNER_LABEL), None);
+        assert_eq!(manifest::label(&object.parse(), OWNER_LABEL), None);
 
         port.with(|cluster| cluster.faults.down = Some("connection refused".into()));
         assert!(matches!(changes.recv().await, Some(Change::Interrupted { .. })));

@@ -6,6 +6,7 @@
 
 mod connection;
 mod discovery;
+mod list;
 mod logs;
 mod secret;
 mod unlabelled;
@@ -20,18 +21,22 @@ use kube::{
     client::Body,
     core::{Request, params::ValidationDirective},
 };
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::Value;
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+use serde_json::{Value, value::RawValue};
 use tokio::{
     sync::{Mutex, Semaphore, mpsc},
     time::timeout,
 };
-use windlass_engine::Propagation;
+use windlass_engine::{Metadata as _, Packed, Propagation, packed::CanonicalJson};
 use windlass_protocol::{json, manifest::FIELD_MANAGER, percent};
 
 pub use connection::{ConnectError, connect};
 pub use secret::SecretStore;
 
+use self::list::PageEnd;
 use super::{
     Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, Freshness, LogLines, LogRequest,
     ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
@@ -108,19 +113,26 @@ impl KubernetesCluster {
         &self,
         request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
     ) -> Result<T, ClusterError> {
-        let mut request = request.map_err(|error| ClusterError::Unreadable(error.to_string()))?;
-        request.headers_mut().insert(http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT));
-        self.impersonate(&mut request)?;
         let answered = async {
-            let response = self.client.send(request.map(Body::from)).await?;
-            let (head, body) = response.into_parts();
-            let body = body.collect_bytes().await?;
-            if head.status.is_client_error() || head.status.is_server_error() {
-                return Err(refusal(&head, &body));
-            }
+            let body = self.open(request).await?.collect_bytes().await?;
             serde_json::from_slice(&body).map_err(|error| ClusterError::Unreadable(error.to_string()))
         };
         self.bounded(answered).await
+    }
+
+    /// Sends a request and returns the body of a successful response. The caller applies [`Self::bounded`].
+    async fn open(
+        &self,
+        request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
+    ) -> Result<Body, ClusterError> {
+        let mut request = request.map_err(|error| ClusterError::Unreadable(error.to_string()))?;
+        request.headers_mut().insert(http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT));
+        self.impersonate(&mut request)?;
+        let (head, body) = self.client.send(request.map(Body::from)).await?.into_parts();
+        if head.status.is_client_error() || head.status.is_server_error() {
+            return Err(refusal(&head, &body.collect_bytes().await?));
+        }
+        Ok(body)
     }
 
     /// Makes a request act as the user of this port, if it has one.
@@ -133,47 +145,18 @@ impl KubernetesCluster {
         Ok(())
     }
 
-    async fn get_object(&self, target: &Target) -> Result<Option<Value>, ClusterError> {
-        let mut object = self.get_untrimmed(target).await?;
-        if let Some(object) = &mut object {
-            trim(&target.resource, object);
-        }
-        Ok(object)
+    async fn get_object(&self, target: &Target) -> Result<Option<Packed>, ClusterError> {
+        Ok(self.get_untrimmed(target).await?.map(|json| pack_live(&target.resource, json)))
     }
 
-    async fn get_untrimmed(&self, target: &Target) -> Result<Option<Value>, ClusterError> {
+    async fn get_untrimmed<T: DeserializeOwned>(&self, target: &Target) -> Result<Option<T>, ClusterError> {
         let path = collection(&target.resource, &target.namespace);
         // Nothing can have a name that is refused.
         let Ok(name) = segment(target) else { return Ok(None) };
-        match self.send::<Value>(Request::new(path).get(&name, &GetParams::default())).await {
+        match self.send(Request::new(path).get(&name, &GetParams::default())).await {
             Ok(object) => Ok(Some(object)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
-        }
-    }
-
-    /// One page after the other; the resource version is that of the last page.
-    async fn list_objects(
-        &self,
-        resource: &ResourceType,
-        namespace: &str,
-        selector: &str,
-    ) -> Result<(Vec<Value>, String), ClusterError> {
-        let mut objects = Vec::new();
-        let mut params = ListParams::default().limit(self.shared.list_page);
-        if !selector.is_empty() {
-            params = params.labels(selector);
-        }
-        loop {
-            let page: Page = self.send(Request::new(collection(resource, namespace)).list(&params)).await?;
-            for mut object in page.items.unwrap_or_default() {
-                trim(resource, &mut object);
-                objects.push(object);
-            }
-            match page.metadata.next {
-                Some(token) if !token.is_empty() => params = params.continue_token(&token),
-                _ => return Ok((objects, page.metadata.resource_version)),
-            }
         }
     }
 
@@ -181,11 +164,10 @@ impl KubernetesCluster {
     async fn list_names(&self, resource: &ResourceType, namespace: &str) -> Result<BTreeSet<String>, ClusterError> {
         let (mut names, mut params) = (BTreeSet::new(), ListParams::default().limit(NAMES_PAGE));
         loop {
-            let page: Page = self.send(Request::new(collection(resource, namespace)).list_metadata(&params)).await?;
-            names.extend(page.items.iter().flatten().map(|item| json::text(item, &["metadata", "name"]).to_owned()));
-            match page.metadata.next {
-                Some(token) if !token.is_empty() => params = params.continue_token(&token),
-                _ => return Ok(names),
+            let request = Request::new(collection(resource, namespace)).list_metadata(&params);
+            match self.read_page(request, |item| names.extend([Packed::from_json(&item).name().to_owned()])).await? {
+                PageEnd::Continue(token) => params = params.continue_token(&token),
+                PageEnd::Last { .. } => return Ok(names),
             }
         }
     }
@@ -195,22 +177,25 @@ impl KubernetesCluster {
         target: &Target,
         write: Write<'_>,
         options: WriteOptions,
-    ) -> Result<Value, ClusterError> {
+    ) -> Result<Packed, ClusterError> {
         let request = Request::new(collection(&target.resource, &target.namespace));
         let name = segment(target)?;
         let patch_params = PatchParams {
             dry_run: options.dry_run,
-            force: matches!(write, Write::Apply(_)),
+            force: matches!(write, Write::Apply(_) | Write::ApplyPacked(_)),
             field_manager: Some(FIELD_MANAGER.to_owned()),
             field_validation: match (options.strict, write) {
                 (true, _) => Some(ValidationDirective::Strict),
-                (false, Write::Apply(_)) => Some(ValidationDirective::Ignore),
+                (false, Write::Apply(_) | Write::ApplyPacked(_)) => Some(ValidationDirective::Ignore),
                 (false, _) => None,
             },
         };
         let post_params = PostParams { dry_run: options.dry_run, field_manager: Some(FIELD_MANAGER.to_owned()) };
         let request = match write {
             Write::Apply(manifest) => request.patch(&name, &patch_params, &Patch::Apply(manifest)),
+            Write::ApplyPacked(manifest) => RawValue::from_string(manifest.text().into_owned())
+                .map_err(kube::core::request::Error::SerializeBody)
+                .and_then(|manifest| request.patch(&name, &patch_params, &Patch::Apply(manifest))),
             Write::Merge(patch) => request.patch(&name, &patch_params, &Patch::Merge(patch)),
             Write::MergeStatus(patch) => {
                 request.patch_subresource("status", &name, &patch_params, &Patch::Merge(patch))
@@ -228,9 +213,7 @@ impl KubernetesCluster {
                 .replace(&name, &post_params, manifest.to_string().into_bytes())
                 .map(|request| validated(request, options)),
         };
-        let mut object = self.send(request).await?;
-        trim(&target.resource, &mut object);
-        Ok(object)
+        Ok(pack_live(&target.resource, self.send(request).await?))
     }
 
     async fn delete_object(&self, target: &Target, options: &DeleteOptions) -> Result<Deletion, ClusterError> {
@@ -249,12 +232,12 @@ impl KubernetesCluster {
         };
         let path = collection(&target.resource, &target.namespace);
         let Ok(name) = segment(target) else { return Ok(Deletion::NotThere) };
-        match self.send::<Value>(Request::new(path).delete(&name, &params)).await {
+        match self.send::<IgnoredAny>(Request::new(path).delete(&name, &params)).await {
             Ok(_) => Ok(Deletion::Accepted),
             Err(error) if error.is_not_found() => Ok(Deletion::NotThere),
             // A failed precondition and a concurrent change are both conflicts: the object itself tells them apart.
             Err(error) if error.code() == 409 && options.uid.is_some() => match self.get_object(target).await? {
-                Some(live) if options.uid.as_deref() == Some(json::text(&live, &["metadata", "uid"])) => Err(error),
+                Some(live) if options.uid.as_deref() == Some(live.uid()) => Err(error),
                 _ => Ok(Deletion::NotThere),
             },
             Err(error) => Err(error),
@@ -295,6 +278,10 @@ impl ClusterPort for KubernetesCluster {
     }
 
     fn get<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Value>, ClusterError>> {
+        Box::pin(async { Ok(self.get_object(target).await?.as_ref().map(Packed::parse)) })
+    }
+
+    fn get_packed<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Packed>, ClusterError>> {
         Box::pin(self.get_object(target))
     }
 
@@ -308,7 +295,20 @@ impl ClusterPort for KubernetesCluster {
         namespace: &'a str,
         selector: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Value>, ClusterError>> {
-        Box::pin(async move { Ok(self.list_objects(resource, namespace, selector).await?.0) })
+        Box::pin(async move {
+            let objects = self.list_objects(resource, namespace, selector, std::convert::identity).await?;
+            Ok(objects.iter().map(Packed::parse).collect())
+        })
+    }
+
+    fn list_packed<'a>(
+        &'a self,
+        resource: &'a ResourceType,
+        namespace: &'a str,
+        selector: &'a str,
+        reduce: fn(Packed) -> Packed,
+    ) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
+        Box::pin(self.list_objects(resource, namespace, selector, reduce))
     }
 
     fn write<'a>(
@@ -317,6 +317,15 @@ impl ClusterPort for KubernetesCluster {
         write: Write<'a>,
         options: WriteOptions,
     ) -> BoxFuture<'a, Result<Value, ClusterError>> {
+        Box::pin(async move { Ok(self.write_object(target, write, options).await?.parse()) })
+    }
+
+    fn write_packed<'a>(
+        &'a self,
+        target: &'a Target,
+        write: Write<'a>,
+        options: WriteOptions,
+    ) -> BoxFuture<'a, Result<Packed, ClusterError>> {
         Box::pin(self.write_object(target, write, options))
     }
 
@@ -401,16 +410,9 @@ fn segment(target: &Target) -> Result<String, ClusterError> {
     Ok(percent::encode(name))
 }
 
-/// Restores what lists leave out, and drops what nobody here asks for: which fields of the status are whose. The agent
-/// holds every managed object in memory, and managedFields are often half of one.
-fn trim(resource: &ResourceType, object: &mut Value) {
-    let Some(map) = object.as_object_mut() else { return };
-    map.entry("apiVersion").or_insert_with(|| Value::from(resource.api_version()));
-    map.entry("kind").or_insert_with(|| Value::from(resource.kind.as_str()));
-    let fields = map.get_mut("metadata").and_then(|metadata| metadata.get_mut("managedFields"));
-    if let Some(Value::Array(entries)) = fields {
-        entries.retain(|entry| json::text(entry, &["subresource"]).is_empty());
-    }
+/// Packs an object from the API server; see [`CanonicalJson::into_live_object`].
+fn pack_live(resource: &ResourceType, json: CanonicalJson) -> Packed {
+    Packed::from_json(&json.into_live_object(&resource.api_version(), &resource.kind))
 }
 
 /// Asks for the validation of whole objects, for which kube has no parameter.
@@ -483,8 +485,6 @@ fn chain(error: &dyn std::error::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -513,17 +513,6 @@ mod tests {
         for name in [".", "..", "web/status", "50%"] {
             assert_eq!(named(name).unwrap_err().code(), 422, "{name}");
         }
-    }
-
-    #[test]
-    fn owners_of_the_status_are_dropped() {
-        let resource = ResourceType { version: "v1".into(), kind: "ConfigMap".into(), ..ResourceType::default() };
-        let status = json!({"manager": "kube-controller-manager", "subresource": "status"});
-        let mut object = json!({"metadata": {"managedFields": [{"manager": "windlass"}, status]}});
-        trim(&resource, &mut object);
-        let expected = json!({"apiVersion": "v1", "kind": "ConfigMap",
-            "metadata": {"managedFields": [{"manager": "windlass"}]}});
-        assert_eq!(object, expected);
     }
 
     #[test]

@@ -5,13 +5,14 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use windlass_engine::Outcome;
+use windlass_engine::{Metadata as _, Outcome, Packed};
 use windlass_protocol::manifest::ResourceKey;
 
 use super::Key;
 use crate::cluster::ObjectFilter;
 
-type AssignmentsByObject = HashMap<ResourceKey, BTreeSet<Key>>;
+/// Nearly every object has one assignment, for which a set would allocate room for eleven.
+type AssignmentsByObject = HashMap<ResourceKey, Vec<Key>>;
 
 /// What the machines have asked for or were given. One that has lost its interest says so when it is offered a change.
 ///
@@ -41,19 +42,19 @@ impl Interest {
                 continue;
             }
             match known {
-                Some(known) => drop(known.insert(key.clone())),
-                None => drop(by_object.insert(object.clone(), BTreeSet::from([key.clone()]))),
+                Some(known) => known.push(key.clone()),
+                None => drop(by_object.insert(object.clone(), vec![key.clone()])),
             }
         }
     }
 
     /// An assignment is told of what an action has found or made.
-    pub(super) fn learn(&mut self, key: &Key, outcome: &Outcome) {
+    pub(super) fn learn(&mut self, key: &Key, outcome: &Outcome<Packed>) {
         match outcome {
             Outcome::Observed(objects) => {
-                self.add(key, &objects.iter().map(|object| ResourceKey::of(object)).collect::<Vec<_>>());
+                self.add(key, &objects.iter().map(Packed::key).collect::<Vec<_>>());
             }
-            Outcome::Applied(object) => self.add(key, [&ResourceKey::of(object)]),
+            Outcome::Applied(object) => self.add(key, [&object.key()]),
             Outcome::Done | Outcome::Deleting | Outcome::Gone | Outcome::Failed(_) => {}
         }
     }
@@ -61,13 +62,13 @@ impl Interest {
     /// An assignment is no longer worked on.
     pub(super) fn remove(&mut self, key: &Key) {
         self.lock().retain(|_, known| {
-            known.remove(key);
+            known.retain(|other| other != key);
             !known.is_empty()
         });
     }
 
     /// Who may want to hear of an object.
     pub(super) fn of(&self, object: &ResourceKey) -> BTreeSet<Key> {
-        self.lock().get(object).cloned().unwrap_or_default()
+        self.lock().get(object).into_iter().flatten().cloned().collect()
     }
 }

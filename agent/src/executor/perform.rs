@@ -8,8 +8,8 @@ use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use windlass_engine::{
-    Apply, ApplyMode, DryRun, Failure, FailureReason, Outcome, Propagation, action::Validation, diff,
-    takeover::takeover,
+    Apply, ApplyMode, DryRun, Failure, FailureReason, Metadata as _, Outcome, Packed, Propagation, action::Validation,
+    diff, takeover::takeover,
 };
 use windlass_protocol::{
     json,
@@ -18,7 +18,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{merge, rivals};
+use super::{merge, rivals, write_budget::WriteBudget};
 use crate::cluster::{
     ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ResourceType, Target, Write, WriteOptions,
 };
@@ -39,8 +39,14 @@ pub(crate) struct Performer {
 
 impl Performer {
     /// Objects of a type with this owner label, and those named besides.
-    pub(super) async fn observe(&self, resource: &ResourceType, owner: &str, keys: Vec<ResourceKey>) -> Outcome {
-        match self.try_observe(resource, owner, keys).await {
+    pub(super) async fn observe(
+        &self,
+        resource: &ResourceType,
+        owner: &str,
+        keys: Vec<ResourceKey>,
+        reduce: fn(Packed) -> Packed,
+    ) -> Outcome<Packed> {
+        match self.try_observe(resource, owner, keys, reduce).await {
             Ok(objects) => Outcome::Observed(objects),
             Err(error) => Outcome::Failed(failure(&error)),
         }
@@ -51,12 +57,11 @@ impl Performer {
         resource: &ResourceType,
         owner: &str,
         keys: Vec<ResourceKey>,
-    ) -> Result<Vec<Arc<Value>>, ClusterError> {
+        reduce: fn(Packed) -> Packed,
+    ) -> Result<Vec<Packed>, ClusterError> {
         let selector = format!("{OWNER_LABEL}={owner}");
-        let listed = self.port.list(resource, "", &selector).await?;
-        let mut objects: Vec<Arc<Value>> = listed.into_iter().map(Arc::new).collect();
-        let seen: std::collections::BTreeSet<ResourceKey> =
-            objects.iter().map(|object| ResourceKey::of(object)).collect();
+        let mut objects = self.port.list_packed(resource, "", &selector, reduce).await?;
+        let seen: std::collections::BTreeSet<ResourceKey> = objects.iter().map(Packed::key).collect();
         let unseen = keys.into_iter().filter(|key| !seen.contains(key)).collect();
         let targets: Vec<Target> = self
             .existing(resource, unseen)
@@ -64,10 +69,10 @@ impl Performer {
             .into_iter()
             .map(|key| Target { resource: resource.clone(), namespace: key.namespace, name: key.name })
             .collect();
-        let reads: Vec<_> = targets.iter().map(|target| self.port.get(target)).collect();
+        let reads: Vec<_> = targets.iter().map(|target| self.port.get_packed(target)).collect();
         let mut reads = stream::iter(reads).buffer_unordered(READS);
         while let Some(read) = reads.next().await {
-            objects.extend(read?.map(Arc::new));
+            objects.extend(read?.map(reduce));
         }
         Ok(objects)
     }
@@ -93,30 +98,48 @@ impl Performer {
         Ok(existing)
     }
 
-    pub(super) async fn apply(&self, apply: Apply) -> Outcome {
-        let applied = async {
-            let (_, version) = manifest::group_version(&apply.manifest);
-            let target = self.target(&apply.key, Some(version))?;
-            self.write(&target, &apply).await
-        };
-        match applied.await {
-            Ok(object) => Outcome::Applied(Arc::new(object)),
+    pub(super) async fn apply(&self, apply: Apply<Packed>, budget: &WriteBudget) -> Outcome<Packed> {
+        match self.try_apply(&apply, budget).await {
+            Ok(object) => Outcome::Applied(object),
             Err(error) => {
                 let mut failure = failure(&error);
                 if secrets::is_secret_key(&apply.key) {
-                    failure.message = secrets::redact(&failure.message, &[&apply.manifest]);
+                    failure.message = secrets::redact(&failure.message, &[&apply.manifest.parse()]);
                 }
                 Outcome::Failed(failure)
             }
         }
     }
 
-    async fn write(&self, target: &Target, apply: &Apply) -> Result<Value, ClusterError> {
+    /// A plain server-side apply sends the packed bytes. Only the other writes, and the remedies for a refusal, parse the manifest.
+    async fn try_apply(&self, apply: &Apply<Packed>, budget: &WriteBudget) -> Result<Packed, ClusterError> {
+        let target = self.target(&apply.key, Some(apply.manifest.group_version().1))?;
         let options =
             WriteOptions { dry_run: apply.dry_run == DryRun::Server, strict: apply.validation == Validation::Strict };
-        let scaled = if apply.may_be_scaled { self.scaled(target, &apply.manifest).await? } else { None };
-        let object = scaled.as_ref().unwrap_or(&*apply.manifest);
-        let written = self.write_as(target, apply, object, options).await;
+        let mut refusal = None;
+        if apply.mode == ApplyMode::ServerSide && !apply.takes_over && !apply.may_be_scaled {
+            let _room = budget.reserve(apply.manifest.text_len()).await;
+            match self.port.write_packed(&target, Write::ApplyPacked(&apply.manifest), options).await {
+                Err(error @ ClusterError::Refused { .. }) => refusal = Some(error),
+                written => return written,
+            }
+        }
+        let _room = budget.reserve(apply.manifest.tree_bytes()).await;
+        Ok(Packed::of(&self.write(&target, apply, options, refusal).await?))
+    }
+
+    /// `refusal` is the answer to a server-side apply of the same manifest, which is then not repeated.
+    async fn write(
+        &self,
+        target: &Target,
+        apply: &Apply<Packed>,
+        options: WriteOptions,
+        refusal: Option<ClusterError>,
+    ) -> Result<Value, ClusterError> {
+        let manifest = apply.manifest.parse();
+        let scaled = if apply.may_be_scaled { self.scaled(target, &manifest).await? } else { None };
+        let object = scaled.as_ref().unwrap_or(&manifest);
+        let written = self.write_as(target, apply, object, options, refusal).await;
         let Err(ClusterError::Refused { code: 422, message, .. }) = &written else { return written };
         if !matches!(apply.mode, ApplyMode::ServerSide | ApplyMode::ClientSide) {
             return written;
@@ -124,15 +147,16 @@ impl Performer {
         let live = self.port.get(target).await?;
         let Some(patch) = live.and_then(|live| rivals::removed(&live, object, message)) else { return written };
         let patched = self.port.write(target, Write::Operations(&patch), options).await?;
-        if options.dry_run { Ok(patched) } else { self.write_as(target, apply, object, options).await }
+        if options.dry_run { Ok(patched) } else { self.write_as(target, apply, object, options, None).await }
     }
 
     async fn write_as(
         &self,
         target: &Target,
-        apply: &Apply,
+        apply: &Apply<Packed>,
         object: &Value,
         options: WriteOptions,
+        refusal: Option<ClusterError>,
     ) -> Result<Value, ClusterError> {
         match apply.mode {
             ApplyMode::ServerSide => {
@@ -142,7 +166,10 @@ impl Performer {
                         self.port.write(target, Write::Merge(&patch), WriteOptions::default()).await?;
                     }
                 }
-                let applied = self.port.write(target, Write::Apply(object), options).await;
+                let applied = match refusal {
+                    Some(refusal) => Err(refusal),
+                    None => self.port.write(target, Write::Apply(object), options).await,
+                };
                 match applied {
                     Err(error) if is_duplicate_port(&error) || is_former_strategy(&error) => {
                         self.apply_after(target, object, options, error).await
@@ -276,7 +303,7 @@ impl Performer {
         version: Option<&str>,
         uid: Option<String>,
         propagation: Propagation,
-    ) -> Outcome {
+    ) -> Outcome<Packed> {
         let deleted = async {
             let target = self.target(key, version)?;
             self.port.delete(&target, &DeleteOptions { propagation, uid, at_once: false }).await
@@ -288,24 +315,25 @@ impl Performer {
         }
     }
 
-    /// Changes one object as it is at this moment, while its uid is this one and there is something to change.
+    /// Changes one object as it is at this moment, while its uid is this one and there is something to change. `patch` sees the
+    /// object's type and metadata.
     pub(super) async fn patch(
         &self,
         key: &ResourceKey,
         uid: Option<&str>,
         patch: impl Fn(&Value) -> Option<Value>,
-    ) -> Outcome {
+    ) -> Outcome<Packed> {
         let patched = async {
             let target = self.target(key, None)?;
-            let Some(live) = self.port.get(&target).await? else { return Ok(None) };
-            if uid.is_some_and(|uid| uid != json::text(&live, &["metadata", "uid"])) {
+            let Some(live) = self.port.get_packed(&target).await? else { return Ok(None) };
+            if uid.is_some_and(|uid| uid != live.uid()) {
                 return Ok(None);
             }
-            let Some(patch) = patch(&live) else { return Ok(None) };
-            self.port.write(&target, Write::Merge(&patch), WriteOptions::default()).await.map(Some)
+            let Some(patch) = patch(&live.parse_fields(&["apiVersion", "kind", "metadata"])) else { return Ok(None) };
+            self.port.write_packed(&target, Write::Merge(&patch), WriteOptions::default()).await.map(Some)
         };
         match patched.await {
-            Ok(Some(object)) => Outcome::Applied(Arc::new(object)),
+            Ok(Some(object)) => Outcome::Applied(object),
             Ok(None) => Outcome::Gone,
             Err(error) if error.is_not_found() => Outcome::Gone,
             Err(error) => Outcome::Failed(failure(&error)),
@@ -313,20 +341,21 @@ impl Performer {
     }
 
     /// The Pods that an object controls, or selects.
-    pub(super) async fn pods(&self, owner: &ResourceKey, uid: &str, selector: String) -> Outcome {
+    pub(super) async fn pods(&self, owner: &ResourceKey, uid: &str, selector: String) -> Outcome<Packed> {
         let is_selected = !selector.is_empty();
         let listed = async {
             let pods = self.discovery.find("", "Pod", None)?;
             // Jobs label their Pods, so that a large namespace need not be read.
             let selector = if owner.kind == "Job" { format!("controller-uid={uid}") } else { selector };
-            self.port.list(pods, &owner.namespace, &selector).await
+            self.port.list_packed(pods, &owner.namespace, &selector, std::convert::identity).await
         };
-        let controlled = |pod: &Value| {
-            let owners = json::at(pod, &["metadata", "ownerReferences"]).and_then(Value::as_array);
+        let controlled = |pod: &Packed| {
+            let pod = pod.parse_fields(&["metadata"]);
+            let owners = json::at(&pod, &["metadata", "ownerReferences"]).and_then(Value::as_array);
             is_selected || owners.is_some_and(|owners| owners.iter().any(|owner| json::text(owner, &["uid"]) == uid))
         };
         match listed.await {
-            Ok(pods) => Outcome::Observed(pods.into_iter().filter(controlled).map(Arc::new).collect()),
+            Ok(pods) => Outcome::Observed(pods.into_iter().filter(controlled).collect()),
             Err(error) => Outcome::Failed(failure(&error)),
         }
     }

@@ -6,9 +6,9 @@ mod unlabelled;
 use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::sleep;
-use windlass_engine::{ResumePoint, pair, prepare::owner_label, resume::InventoryItem};
+use windlass_engine::{Metadata as _, ResumePoint, pair, prepare::owner_label, resume::InventoryItem};
 use windlass_protocol::{
-    manifest::{OWNER_LABEL, ResourceKey},
+    manifest::OWNER_LABEL,
     message::{Assignment, Tombstone, tracking_name},
 };
 
@@ -108,7 +108,7 @@ async fn find(port: &dyn ClusterPort, discovery: &Discovery, forgotten: &[Forgot
     let selector = format!("{OWNER_LABEL} in ({})", labels.join(","));
     let mut found = Found::new();
     for resource in discovery.preferred().filter(|resource| resource.watchable) {
-        let objects = match port.list(resource, "", &selector).await {
+        let objects = match port.list_packed(resource, "", &selector, |object| object.without_content()).await {
             Ok(objects) => objects,
             Err(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => return Err(error),
             Err(error) if error.is_unauthorized() => return Err(error),
@@ -122,7 +122,7 @@ async fn find(port: &dyn ClusterPort, discovery: &Discovery, forgotten: &[Forgot
             let Some(name) = pair::tracked_by(object).filter(|name| names.iter().any(|known| known == name)) else {
                 continue;
             };
-            let item = InventoryItem { key: ResourceKey::of(object), uid: pair::uid(object).to_owned() };
+            let item = InventoryItem { key: object.key(), uid: pair::uid(object).to_owned() };
             found.entry(name.to_owned()).or_default().push(item);
         }
     }

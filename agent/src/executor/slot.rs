@@ -6,11 +6,13 @@ use std::{
 };
 
 use windlass_engine::{
-    ActionId, Environment, GroupKind, LiveChange, Outcome, Reconciler, ResumePoint, pair::names_itself,
+    ActionId, Environment, GroupKind, LiveChange, Metadata as _, Outcome, Packed, Reconciler, ResumePoint,
+    hook::{self, Role},
+    pair::names_itself,
 };
 use windlass_protocol::{
     ids::Digest,
-    manifest::{self, ResourceKey, TRACKING_ANNOTATION},
+    manifest::{ResourceKey, TRACKING_ANNOTATION},
     message::Assignment,
     rules::ApplicationRules,
     time::Millis,
@@ -32,13 +34,17 @@ pub(super) struct Slot {
     /// In which version each kind is observed.
     observed: BTreeMap<GroupKind, ResourceType>,
     /// Observations under way: changes wait for their answer, which may be older.
-    observing: BTreeMap<ActionId, (GroupKind, Vec<LiveChange>)>,
+    observing: BTreeMap<ActionId, (GroupKind, Vec<LiveChange<Packed>>)>,
     /// Bundles being read from the disk.
     pub(super) loading: BTreeSet<Digest>,
     /// Bundles that could not be read; given again after the next change of the assignment.
     pub(super) failed: BTreeSet<Digest>,
     /// How often the hub was asked for each of them.
     pub(super) repairs: BTreeMap<Digest, u8>,
+    /// The parsed size of the largest manifest of each bundle that did not fit into memory, or zero where it was not read.
+    pub(super) refused_trees: BTreeMap<Digest, u64>,
+    /// A whole bundle has fitted into memory, so there is room for the live objects.
+    pub(super) is_admitted: bool,
     /// When the status is to be reported.
     pub(super) report_at: Option<Millis>,
     pub(super) reported_at: Millis,
@@ -89,6 +95,8 @@ impl Slot {
             loading: BTreeSet::new(),
             failed: BTreeSet::new(),
             repairs: BTreeMap::new(),
+            refused_trees: BTreeMap::new(),
+            is_admitted: false,
             report_at: None,
             reported_at: Millis(0),
             report_took: Millis(0),
@@ -141,6 +149,12 @@ impl Slot {
         self.observed.values()
     }
 
+    /// Returns the function that reduces a live object to the part that this assignment keeps. An Application that never fitted into
+    /// memory can still be deleted, because that needs only the metadata of its resources.
+    pub(super) fn reducer(&self) -> fn(Packed) -> Packed {
+        if self.ending && !self.is_admitted { reduce_for_deletion } else { std::convert::identity }
+    }
+
     /// Notes that an observation of a kind, in this version, is under way.
     pub(super) fn observe(&mut self, action: ActionId, kind: GroupKind, resource: ResourceType) {
         self.observed.insert(kind.clone(), resource);
@@ -148,11 +162,11 @@ impl Slot {
     }
 
     /// Brings an outcome to the machine, then the changes that had to wait for it.
-    pub(super) fn finish(&mut self, action: ActionId, outcome: Outcome, now: Millis) {
-        self.reconciler.handle_outcome(action, outcome, now);
+    pub(super) fn finish(&mut self, action: ActionId, outcome: Outcome<Packed>, now: Millis) {
+        self.reconciler.handle_packed_outcome(action, outcome, now);
         if let Some((_, waiting)) = self.observing.remove(&action) {
             for change in waiting {
-                self.reconciler.handle_live(change);
+                self.reconciler.handle_packed_live(change);
             }
         }
     }
@@ -163,9 +177,13 @@ impl Slot {
         if self.observed.get(kind) != Some(*resource) || !self.reconciler.wants(key, *tracking) {
             return false;
         }
+        let change = match *change {
+            LiveChange::Present(object) => LiveChange::Present(self.reducer()(object.clone())),
+            gone @ LiveChange::Gone { .. } => gone.clone(),
+        };
         match self.observing.values_mut().find(|(observing, _)| observing == kind) {
-            Some((_, waiting)) => waiting.push((*change).clone()),
-            None => self.reconciler.handle_live((*change).clone()),
+            Some((_, waiting)) => waiting.push(change),
+            None => self.reconciler.handle_packed_live(change),
         }
         true
     }
@@ -187,19 +205,24 @@ impl Slot {
     }
 }
 
+/// Hooks keep their content, because their status decides when the deletion continues.
+fn reduce_for_deletion(object: Packed) -> Packed {
+    if hook::role(&object) == Role::Resource { object.without_content() } else { object }
+}
+
 /// A change of an object as all machines are asked about it: what each of them looks at is taken out once.
 pub(super) struct News<'a> {
     resource: &'a ResourceType,
     kind: GroupKind,
     key: ResourceKey,
     tracking: Option<&'a str>,
-    change: &'a LiveChange,
+    change: &'a LiveChange<Packed>,
 }
 
 impl<'a> News<'a> {
-    pub(super) fn new(resource: &'a ResourceType, change: &'a LiveChange) -> Self {
+    pub(super) fn new(resource: &'a ResourceType, change: &'a LiveChange<Packed>) -> Self {
         let (key, tracking) = match change {
-            LiveChange::Present(object) => (ResourceKey::of(object), manifest::annotation(object, TRACKING_ANNOTATION)),
+            LiveChange::Present(object) => (object.key(), object.control_annotation(TRACKING_ANNOTATION)),
             LiveChange::Gone { key, .. } => (key.clone(), None),
         };
         Self { resource, kind: GroupKind::new(&*resource.group, &*resource.kind), key, tracking, change }

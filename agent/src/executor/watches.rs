@@ -12,7 +12,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use tokio::{sync::mpsc, task::JoinSet};
-use windlass_engine::{GroupKind, LiveChange, Outage, Outcome};
+use windlass_engine::{GroupKind, LiveChange, Outage, Outcome, Packed};
 use windlass_protocol::time::Millis;
 
 use super::{Done, Executor, interest::Interest, perform};
@@ -22,7 +22,7 @@ use crate::cluster::{Change, ClusterError, ClusterPort, ResourceType, WatchGuard
 pub(super) struct Pending {
     pub(super) begin: Box<dyn FnOnce() -> BoxFuture<'static, Done> + Send>,
     /// Ends it because the type cannot be watched.
-    pub(super) fail: Box<dyn FnOnce(Outcome) -> Done + Send>,
+    pub(super) fail: Box<dyn FnOnce(Outcome<Packed>) -> Done + Send>,
 }
 
 impl std::fmt::Debug for Pending {
@@ -35,7 +35,7 @@ impl std::fmt::Debug for Pending {
 #[derive(Debug)]
 pub(super) enum WatchUpdate {
     /// An object has changed.
-    Changed(ResourceType, LiveChange),
+    Changed(ResourceType, LiveChange<Packed>),
     /// Changes to objects of this type that lack the owner label may have been missed.
     Restarted(ResourceType),
 }

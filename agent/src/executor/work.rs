@@ -5,12 +5,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde_json::Value;
 use tokio::time::sleep;
 use windlass_engine::{
-    Action, ActionId, Failure, FailureReason, GroupKind, Outcome, Work,
+    Action, ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Work,
     hook::releasing,
     neighbours::{Ignorance, Leaver, Neighbour, Wanted, are_siblings, wanted},
     pair::untracking,
 };
-use windlass_protocol::{ids::Digest, manifest::ResourceKey, rules::ActsAs, time::Millis};
+use windlass_protocol::{manifest::ResourceKey, rules::ActsAs, time::Millis};
 
 use super::{
     Done, Executor, Key,
@@ -36,7 +36,7 @@ impl Executor {
         }
         let dirty = std::mem::take(&mut self.dirty);
         for key in &dirty {
-            self.load_bundles(key);
+            self.request_bundles(key);
             for turn in 0.. {
                 let Some(slot) = self.slots.get_mut(key) else { break };
                 if turn == ACTIONS_PER_TURN {
@@ -51,6 +51,7 @@ impl Executor {
                 slot.report_at = Some(slot.report_at.map_or(due, |at| at.min(due)));
             }
         }
+        self.start_loading();
         for key in due.union(&dirty) {
             if self.slots.get(key).is_some_and(|slot| slot.report_at.is_some_and(|at| at <= now)) {
                 self.report(key, now);
@@ -83,22 +84,6 @@ impl Executor {
         if known != next {
             known.map(|at| self.wakes.remove(&(at, key.clone())));
             self.wakes.extend(next.map(|at| (at, key.clone())));
-        }
-    }
-
-    fn load_bundles(&mut self, key: &Key) {
-        let Some(slot) = self.slots.get_mut(key) else { return };
-        let missing: Vec<Digest> = slot.reconciler.missing_bundles();
-        for digest in missing {
-            if slot.failed.contains(&digest) || !slot.loading.insert(digest) {
-                continue;
-            }
-            let (checkpoint, limits, key) = (self.checkpoint.clone(), self.limits.clone(), key.clone());
-            self.tasks.spawn(async move {
-                let loaded = checkpoint.run(move |disk| Ok(disk.bundle(digest, &limits))).await;
-                let manifests = loaded.unwrap_or_else(|error| Err(error.into()));
-                Done::Bundle { key, digest, manifests }
-            });
         }
     }
 
@@ -144,7 +129,10 @@ impl Executor {
             }
             Work::RefreshKinds => self.discover(Freshness::Fresh, Some((key.clone(), id)), Duration::ZERO),
             Work::Persist(point) => self.persist(key, id, *point),
-            Work::Apply(apply) => self.perform(key, id, async move { acting.apply(apply).await }),
+            Work::Apply(apply) => {
+                let (apply, budget) = (apply.pack(), Arc::clone(&self.write_budget));
+                self.perform(key, id, async move { acting.apply(apply, &budget).await });
+            }
             Work::Delete { key: object, version, uid, propagation } => {
                 let leaver = self.leaver(key);
                 // What is made anew, as a hook is, moves nowhere.
@@ -251,7 +239,7 @@ impl Executor {
         self.perform(key, id, async move { performer.patch(&object, uid.as_deref(), patch).await });
     }
 
-    fn perform(&mut self, key: &Key, action: ActionId, work: impl Future<Output = Outcome> + Send + 'static) {
+    fn perform(&mut self, key: &Key, action: ActionId, work: impl Future<Output = Outcome<Packed>> + Send + 'static) {
         let key = key.clone();
         self.tasks.spawn(async move { Done::Outcome { key, action, outcome: work.await } });
     }
@@ -268,12 +256,13 @@ impl Executor {
         let Some(slot) = self.slots.get_mut(key) else { return };
         self.interest.add(key, &keys);
         let owner = windlass_engine::prepare::owner_label(&slot.reconciler.assignment().tracking_name);
+        let reduce = slot.reducer();
         slot.observe(id, kind, resource.clone());
         let (failed_key, begun_key, begun_resource) = (key.clone(), key.clone(), resource.clone());
         let pending = Pending {
             begin: Box::new(move || {
                 Box::pin(async move {
-                    let outcome = performer.observe(&begun_resource, &owner, keys).await;
+                    let outcome = performer.observe(&begun_resource, &owner, keys, reduce).await;
                     Done::Outcome { key: begun_key, action: id, outcome }
                 })
             }),
@@ -313,7 +302,7 @@ impl Executor {
     }
 
     /// Outcomes always come back through the loop, so that a machine is never entered while it is polled.
-    fn finish_later(&mut self, key: &Key, id: ActionId, outcome: Outcome) {
+    fn finish_later(&mut self, key: &Key, id: ActionId, outcome: Outcome<Packed>) {
         self.perform(key, id, std::future::ready(outcome));
     }
 }

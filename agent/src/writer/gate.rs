@@ -12,7 +12,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until, timeout_at},
 };
-use windlass_engine::writer::WriteBlock;
+use windlass_engine::{Packed, writer::WriteBlock};
 
 use super::{SharedWriter, describe};
 use crate::cluster::{
@@ -79,6 +79,15 @@ impl ClusterPort for GatedCluster {
         Box::pin(self.guard(async move { self.inner.write(target, write, options).await }))
     }
 
+    fn write_packed<'a>(
+        &'a self,
+        target: &'a Target,
+        write: Write<'a>,
+        options: WriteOptions,
+    ) -> BoxFuture<'a, Result<Packed, ClusterError>> {
+        Box::pin(self.guard(async move { self.inner.write_packed(target, write, options).await }))
+    }
+
     fn delete<'a>(
         &'a self,
         target: &'a Target,
@@ -105,6 +114,20 @@ impl ClusterPort for GatedCluster {
 
     fn get_whole<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Value>, ClusterError>> {
         self.inner.get_whole(target)
+    }
+
+    fn get_packed<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Packed>, ClusterError>> {
+        self.inner.get_packed(target)
+    }
+
+    fn list_packed<'a>(
+        &'a self,
+        resource: &'a ResourceType,
+        namespace: &'a str,
+        selector: &'a str,
+        reduce: fn(Packed) -> Packed,
+    ) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
+        self.inner.list_packed(resource, namespace, selector, reduce)
     }
 
     fn names<'a>(

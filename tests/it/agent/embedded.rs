@@ -23,7 +23,7 @@ use super::{
     life::{automated, config_map, deployment},
 };
 
-struct Agent {
+pub(super) struct Agent {
     task: JoinHandle<Result<()>>,
     shutdown: CancellationToken,
 }
@@ -37,7 +37,7 @@ impl Agent {
         Self::start_as(Self::config(hub, data, token), cluster)
     }
 
-    fn start_with_limits(
+    pub(super) fn start_with_limits(
         hub: &FakeHub,
         data: &Path,
         cluster: &EmbeddedCluster,
@@ -59,7 +59,7 @@ impl Agent {
         Self { task, shutdown }
     }
 
-    async fn stop(self) -> Result<()> {
+    pub(super) async fn stop(self) -> Result<()> {
         self.shutdown.cancel();
         timeout(Duration::from_secs(20), self.task).await.context("the agent does not stop")??
     }
@@ -78,18 +78,18 @@ impl Agent {
     }
 }
 
-fn key_of(name: &str) -> ResourceKey {
+pub(super) fn key_of(name: &str) -> ResourceKey {
     ResourceKey::of(&config_map(name, ""))
 }
 
-fn value_of(cluster: &EmbeddedCluster, name: &str) -> Option<String> {
+pub(super) fn value_of(cluster: &EmbeddedCluster, name: &str) -> Option<String> {
     let key = key_of(name);
     cluster.with(|cluster| {
         cluster.get(&key).map(|object| windlass_protocol::json::text(object, &["data", "key"]).to_owned())
     })
 }
 
-async fn has_value(cluster: &EmbeddedCluster, name: &str, expected: &str) -> Result<()> {
+pub(super) async fn has_value(cluster: &EmbeddedCluster, name: &str, expected: &str) -> Result<()> {
     wait_until(WAIT_DEADLINE, format!("{name} holds {expected}"), async || {
         let value = value_of(cluster, name);
         ensure!(value.as_deref() == Some(expected), "{name} holds {value:?}");

@@ -62,14 +62,17 @@ fn the_port_writes_watches_and_deletes() -> Result<()> {
         let applied = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
         ensure!(json::text(&applied, &["data", "key"]) == "a");
         let Change::Present { object, .. } = next(&mut changes).await? else { bail!("the creation is seen") };
+        let object = object.parse();
         ensure!(json::text(&object, &["kind"]) == "ConfigMap", "objects say what they are: {object}");
 
         plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"b"}}"#]).await?;
         let Change::Present { object, .. } = next(&mut changes).await? else { bail!("the drift is seen") };
+        let object = object.parse();
         ensure!(json::text(&object, &["data", "key"]) == "b");
 
         plane.kubectl(&["label", "configmap", "one", "windlass.io/owner-"]).await?;
         let Change::Present { object, .. } = next(&mut changes).await? else { bail!("a lost label is no deletion") };
+        let object = object.parse();
         ensure!(json::at(&object, &["metadata", "labels"]).is_none(), "{object}");
         let healed = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
         ensure!(json::text(&healed, &["data", "key"]) == "a", "conflicting fields are taken back");
@@ -107,6 +110,7 @@ async fn check_unlabelled_watch(plane: &ControlPlane, port: &dyn ClusterPort, ma
         plane.kubectl(&["create", "configmap", name, &format!("--from-literal=key={name}")]).await?;
     }
     let Change::Present { object, .. } = next(&mut changes).await? else { bail!("the creation is seen") };
+    let object = object.parse();
     ensure!(json::text(&object, &["data", "key"]) == map.name, "{object}");
     plane.kubectl(&["label", "configmap", &map.name, "windlass.io/owner=shop"]).await?;
     ensure!(matches!(next(&mut changes).await?, Change::Present { .. }), "a new label is no deletion");
@@ -172,7 +176,7 @@ fn watches_outlive_the_api_server() -> Result<()> {
         let seen = async {
             loop {
                 if let Change::Present { object, .. } = next(&mut changes).await?
-                    && json::text(&object, &["data", "key"]) == "b"
+                    && json::text(&object.parse(), &["data", "key"]) == "b"
                 {
                     return anyhow::Ok(());
                 }

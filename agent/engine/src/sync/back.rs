@@ -15,6 +15,7 @@ use super::{
 use crate::{
     hook,
     neighbours::may_hold_data,
+    packed::Packed,
     pair::Owner,
     prune, quantity,
     resume::{Cause, Undo},
@@ -50,8 +51,7 @@ impl Reconciler {
     }
 
     fn holds_data(&self, key: &ResourceKey) -> bool {
-        let retention = ["spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted"];
-        may_hold_data(key) || self.world.object(key).is_some_and(|live| json::text(live, &retention) == "Delete")
+        may_hold_data(key) || self.world.get(key).is_some_and(|live| live.facts.deletes_claims)
     }
 
     /// Remembers what is kept for the way back, so that it goes later also without `selfHeal`.
@@ -122,10 +122,10 @@ impl Reconciler {
 
     /// Whether the way back to a bundle deletes an object that it does not have, also without `prune`.
     pub(super) fn undoes(&self, bundle: Digest, key: &ResourceKey) -> bool {
-        let is_free = |live: &Value| prune::verdict(live, &self.sync_options()) == prune::Verdict::Allowed;
+        let is_free = |live: &Packed| prune::verdict(live, &self.sync_options()) == prune::Verdict::Allowed;
         self.record.undo.as_ref().is_some_and(|undo| undo.to == bundle && undo.created.contains(key))
             && !self.holds_data(key)
-            && self.world.object(key).is_some_and(|live| is_free(live))
+            && self.world.object(key).is_some_and(is_free)
     }
 
     /// Whether the way back to a bundle has something to do that no comparison shows.

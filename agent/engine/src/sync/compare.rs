@@ -14,10 +14,12 @@ use windlass_protocol::{
 use super::world::{Known, World};
 use crate::{
     customizations::Customizations,
-    diff::{self, Difference, IgnoreRules},
+    diff::{self, Difference, IgnoreRules, Ignored},
     discovery::GroupKind,
     extension::Extension,
+    metadata::Metadata as _,
     options::SyncOptions,
+    packed::{self, Packed},
     pair::{self, Owner},
     scope::{Item, Placed},
     takeover,
@@ -153,16 +155,12 @@ pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria:
     if is_autoscaled {
         ignored.pointers.push(diff::REPLICAS.to_owned());
     }
-    let difference = if ignored.is_empty() {
-        difference(&item.manifest, &live.object, criteria)
-    } else {
-        let (mut desired, mut live) = ((*item.manifest).clone(), (*live.object).clone());
-        if let Err(error) = ignored.strip(&mut desired, &mut live, criteria.extension) {
-            return Verdict::Unknown(error);
-        }
-        difference(&desired, &live, criteria)
+    let (desired, parsed) = match parse_pair(&item.manifest, &live.object, &ignored, criteria.extension) {
+        Ok(pair) => pair,
+        Err(error) => return Verdict::Unknown(error),
     };
-    let known = world.baselines.get(&item.key).filter(|(sent, _)| *sent == sent_digest(item));
+    let difference = difference(&desired, &parsed, criteria);
+    let known = world.baselines.get(&item.key).filter(|(sent, _)| *sent == sent_digest(&item.manifest));
     let difference = match known {
         Some((_, fields)) => difference.without(fields),
         None => difference,
@@ -178,10 +176,25 @@ pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria:
     }
     // The label finds an object after the checkpoint is lost, so it is restored. An object that we never wrote is not changed
     // just to get it.
-    if manifest::label(&live.object, manifest::OWNER_LABEL).is_none() && is_written_by_us(&live.object) {
+    if live.object.owner_label().is_none() && is_written_by_us(&live.object.parse_fields(&["metadata"])) {
         difference.fields.insert(owner, Digest::of(b""));
     }
     if difference.is_empty() { Verdict::Synced } else { Verdict::Different(difference) }
+}
+
+/// Parses a manifest and its live object for a comparison, without their ignored fields.
+pub(super) fn parse_pair(
+    desired: &Packed,
+    live: &Packed,
+    ignored: &Ignored,
+    extension: &dyn Extension,
+) -> Result<(Value, Value), String> {
+    if ignored.is_empty() {
+        return Ok(packed::parse_for_comparison(desired, live));
+    }
+    let (mut desired, mut live) = (desired.parse(), live.parse());
+    ignored.strip(&mut desired, &mut live, extension)?;
+    Ok((desired, live))
 }
 
 fn difference(desired: &Value, live: &Value, criteria: &Criteria<'_>) -> Difference {
@@ -200,6 +213,6 @@ fn is_written_by_us(live: &Value) -> bool {
 }
 
 /// Names the manifest of an item in a baseline.
-pub(super) fn sent_digest(item: &Item) -> Digest {
-    Digest::of(&manifest::canonical(&item.manifest))
+pub(super) fn sent_digest(manifest: &Packed) -> Digest {
+    Digest::of(manifest.text().as_bytes())
 }

@@ -288,7 +288,9 @@ impl Reconciler {
             return false;
         }
         let live = self.world.object(&key).filter(|_| self.creates_namespace() && !self.world.is_others(&key));
-        live.is_some_and(|live| !plan::has_metadata(live, &policy.namespace_labels, &policy.namespace_annotations))
+        live.is_some_and(|live| {
+            !plan::has_metadata(&live.parse(), &policy.namespace_labels, &policy.namespace_annotations)
+        })
     }
 
     /// Orphans that an automatic sync would delete.

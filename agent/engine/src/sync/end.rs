@@ -3,20 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
-use windlass_protocol::{
-    manifest::{self, ResourceKey},
-    message::Cascade,
-    status::HOOK_STUCK,
-    time::Millis,
-};
+use windlass_protocol::{manifest::ResourceKey, message::Cascade, status::HOOK_STUCK, time::Millis};
 
 use super::{Reconciler, outcome::Purpose};
 use crate::{
     action::{Action, FailureReason, Outcome, Propagation, Work},
     discovery::{GroupKind, Scope},
+    metadata::Metadata as _,
     options::SyncOptions,
     order::{self, Phase},
+    packed::Packed,
     pair,
     prune::{self, Verdict},
     resume::{Cause, EndStage},
@@ -231,7 +227,7 @@ impl Reconciler {
         if pair::is_terminating(live) || ending.requested.get(key) == Some(&uid) {
             return None;
         }
-        let (_, version) = manifest::group_version(live);
+        let (_, version) = live.group_version();
         Some(Work::Delete { key: key.clone(), version: Some(version.to_owned()), uid: Some(uid), propagation })
     }
 
@@ -242,7 +238,7 @@ impl Reconciler {
             return None;
         }
         let options = SyncOptions::new(&self.assignment.policy.sync_options);
-        let asks = |live: &Value| prune::delete_verdict(live, &options) == Verdict::NeedsConfirmation;
+        let asks = |live: &Packed| prune::delete_verdict(live, &options) == Verdict::NeedsConfirmation;
         let mut unconfirmed = self.world.ours().filter(|(_, live)| asks(&live.object));
         let (first, _) = unconfirmed.next()?;
         let more = match unconfirmed.count() {
@@ -260,7 +256,7 @@ impl Reconciler {
         }
         let Some(first) = stage.first() else { return End::Pending(String::new()) };
         let live = self.world.object(first);
-        let finalizers = live.map(|live| manifest::finalizers(live)).unwrap_or_default();
+        let finalizers = live.map(Packed::finalizers).unwrap_or_default();
         let reason =
             if finalizers.is_empty() { String::new() } else { format!(" (finalizers: {})", finalizers.join(", ")) };
         let more = if stage.len() > 1 { format!(" and {} more", stage.len() - 1) } else { String::new() };
@@ -268,7 +264,7 @@ impl Reconciler {
     }
 
     /// Takes in what became of an object of the end.
-    pub(super) fn settle_end(&mut self, key: &ResourceKey, outcome: Outcome, now: Millis) {
+    pub(super) fn settle_end(&mut self, key: &ResourceKey, outcome: Outcome<Packed>, now: Millis) {
         let Some(mut ending) = self.ending.take() else { return };
         match outcome {
             Outcome::Deleting => {

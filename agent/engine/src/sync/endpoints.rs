@@ -14,6 +14,7 @@ use windlass_protocol::{
 use super::{Reconciler, outcome::Purpose, pods::selected_by};
 use crate::{
     action::{Action, Work},
+    metadata::Metadata as _,
     pair,
 };
 
@@ -31,10 +32,9 @@ pub(super) struct Behind {
 impl Reconciler {
     /// Asks for the Pods of a Service whose time has come. One that has a ready Pod is not looked at again before the next resync.
     pub(super) fn poll_endpoints(&mut self, now: Millis) -> Option<Action> {
-        let services = self.world.ours().filter(|(key, live)| is_judged(key, &live.object));
-        let services: Vec<(ResourceKey, String)> = services
-            .map(|(key, live)| (key.clone(), text(&live.object, &["metadata", "resourceVersion"]).to_owned()))
-            .collect();
+        let services = self.world.ours().filter(|(_, live)| live.facts.needs_ready_pods);
+        let services: Vec<(ResourceKey, String)> =
+            services.map(|(key, live)| (key.clone(), live.object.resource_version().to_owned())).collect();
         self.behind.retain(|key, _| services.iter().any(|(known, _)| known == key));
         let (mut due, mut wake) = (None, None);
         for (key, version) in services {
@@ -57,7 +57,7 @@ impl Reconciler {
         }
         let owner = due?;
         let live = self.world.object(&owner)?;
-        let (uid, selector) = (pair::uid(live).to_owned(), selected_by(live, &["spec", "selector"]));
+        let (uid, selector) = (pair::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector"]));
         Some(self.act(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::Look(owner)))
     }
 
@@ -83,8 +83,8 @@ impl Reconciler {
 }
 
 /// A Service that says what stands behind it, and wants it to be ready.
-fn is_judged(key: &ResourceKey, live: &Value) -> bool {
-    let is_service = key.kind == "Service" && key.group.is_empty();
+pub(super) fn needs_ready_pods(live: &Value) -> bool {
+    let is_service = live.kind() == "Service" && live.group_version().0.is_empty();
     let has_selector =
         || json::at(live, &["spec", "selector"]).and_then(Value::as_object).is_some_and(|it| !it.is_empty());
     is_service

@@ -1,10 +1,8 @@
 //! What became of the objects that an operation wrote: hooks that end, objects that are judged by their health; and how hooks are
 //! cleaned up.
 
-use std::sync::Arc;
-
 use serde_json::Value;
-use windlass_protocol::{json, manifest, manifest::ResourceKey, status::HealthStatus, time::Millis};
+use windlass_protocol::{json, manifest::ResourceKey, status::HealthStatus, time::Millis};
 
 use super::{
     Reconciler,
@@ -17,7 +15,9 @@ use crate::{
     action::{Action, Propagation, Work},
     health::{self, Basis},
     hook,
+    metadata::Metadata as _,
     order::Phase,
+    packed::Packed,
     pair,
     resume::Cause,
 };
@@ -148,7 +148,7 @@ impl Reconciler {
 
     /// Whether a task's own object is the live one of this key.
     fn holds(&self, task: &Task, key: &ResourceKey) -> bool {
-        let is_own = |live: &Arc<Value>| !matches!(&task.work, TaskWork::Hook { run, .. } if !is_of(live, run));
+        let is_own = |live: &Packed| !matches!(&task.work, TaskWork::Hook { run, .. } if !is_of(live, run));
         task.key == *key && self.world.object(key).is_some_and(is_own)
     }
 
@@ -158,8 +158,8 @@ impl Reconciler {
 }
 
 /// Whether a live hook was made by this run.
-pub(super) fn is_of(live: &Value, run: &str) -> bool {
-    manifest::annotation(live, hook::RUN_ANNOTATION) == Some(run)
+pub(super) fn is_of(live: &Packed, run: &str) -> bool {
+    live.control_annotation(hook::RUN_ANNOTATION) == Some(run)
 }
 
 /// What became of a hook.
@@ -172,7 +172,7 @@ fn judge_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Exten
     let leaves = pair::is_terminating(&live.object);
     let health = if leaves {
         // Held by our finalizer: what counts is how it ended before it was told to go.
-        let mut before = (*live.object).clone();
+        let mut before = live.object.parse();
         json::remove(&mut before, &["metadata", "deletionTimestamp"]);
         health::assess(&before, extension)
     } else {
@@ -180,7 +180,7 @@ fn judge_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Exten
     };
     let Some((health, _)) = health else {
         task.state = TaskState::Done;
-        task.message = format!("{} created", manifest::name(&live.object));
+        task.message = format!("{} created", live.object.name());
         return;
     };
     task.message = health.message;
@@ -209,13 +209,14 @@ fn ends_but_for_applications(operation: &Operation, stage: Stage) -> bool {
 /// Whether an Application, or all that an ApplicationSet makes, has come to what its spec asks for: before, it may have taken nothing over
 /// from those that go. The hub shows no comparison until then.
 fn is_settled(live: &Live) -> bool {
-    if manifest::kind(&live.object) == "ApplicationSet" {
-        let conditions = json::at(&live.object, &["status", "conditions"]).and_then(Value::as_array);
+    let object = live.object.parse_fields(&["status"]);
+    if live.object.kind() == "ApplicationSet" {
+        let conditions = json::at(&object, &["status", "conditions"]).and_then(Value::as_array);
         return conditions.into_iter().flatten().any(|condition| {
             json::text(condition, &["type"]) == "ResourcesUpToDate" && json::text(condition, &["status"]) == "True"
         });
     }
-    matches!(json::text(&live.object, &["status", "sync", "status"]), "Synced" | "OutOfSync")
+    matches!(json::text(&object, &["status", "sync", "status"]), "Synced" | "OutOfSync")
 }
 
 /// Whether an applied object lets its wave go on. Kinds without a rule are done at once, and what this operation did not change is
@@ -225,7 +226,7 @@ fn judge(task: &mut Task, live: &Live) {
         task.state = TaskState::Done;
         return;
     };
-    let asks = manifest::annotation(&live.object, health::WAIT_READY_ANNOTATION) == Some("true");
+    let asks = live.object.control_annotation(health::WAIT_READY_ANNOTATION) == Some("true");
     if *basis == Basis::Conditions && !live.was_ready && !asks {
         task.state = TaskState::Done;
         return;

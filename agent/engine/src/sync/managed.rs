@@ -1,18 +1,39 @@
 //! What a person may look at: each object of the assignment as desired and as it is, and whether they differ.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt};
 
 use serde_json::Value;
-use windlass_protocol::manifest::{self, ResourceKey};
+use windlass_protocol::manifest::ResourceKey;
 
 use super::{Reconciler, compare::Verdict, plan};
 use crate::{
     diff::{self, Ignored},
     extension::Extension,
+    metadata::Metadata as _,
     normalize,
+    packed::Packed,
     pair::Owner,
-    prepare::prepare,
+    prepare::into_prepared,
 };
+
+/// A manifest that gets its tracking metadata when it is parsed, so that listing the managed objects parses none.
+#[derive(Clone, Debug)]
+pub struct DesiredManifest {
+    manifest: Packed,
+    /// The tracking name to add, or `None` for a manifest that is shown as it is.
+    tracking_name: Option<String>,
+}
+
+impl DesiredManifest {
+    /// Returns the manifest as it is applied.
+    #[must_use]
+    pub fn parse(&self) -> Value {
+        match &self.tracking_name {
+            Some(name) => into_prepared(self.manifest.parse(), &self.manifest.key(), name),
+            None => self.manifest.parse(),
+        }
+    }
+}
 
 /// One object of an assignment.
 #[derive(Clone)]
@@ -21,9 +42,9 @@ pub struct Managed {
     /// Version of the manifest, or of the live object; without the group.
     pub version: String,
     /// As it is sent when it is applied; `None` when it is not desired any more.
-    pub target: Option<Arc<Value>>,
+    pub target: Option<DesiredManifest>,
     /// As it is; `None` when it is not there, or not known.
-    pub live: Option<Arc<Value>>,
+    pub live: Option<Packed>,
     /// The live object is this assignment's.
     pub ours: bool,
     pub hook: bool,
@@ -71,24 +92,25 @@ impl Reconciler {
         for (key, item) in comparison.into_iter().flat_map(|comparison| &comparison.placed.items) {
             let verdict = comparison.and_then(|comparison| comparison.verdict(key));
             let modified = !matches!(verdict, None | Some(Verdict::Synced | Verdict::Unknown(_)));
-            let target = Arc::new(prepare(&item.manifest, key, &self.assignment.tracking_name));
+            let tracking_name = Some(self.assignment.tracking_name.clone());
+            let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
             all.insert(key.clone(), self.managed_one(key, item.version.clone(), Some(target), modified, false));
         }
         for (item, phases) in comparison.into_iter().flat_map(|comparison| &comparison.placed.hooks) {
             if !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync()) {
-                let target = Arc::clone(&item.manifest);
+                let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name: None };
                 let one = self.managed_one(&item.key, item.version.clone(), Some(target), false, true);
                 all.entry(item.key.clone()).or_insert(one);
             }
         }
         if comparison.is_some_and(|comparison| self.namespace_differs(comparison)) {
             let key = plan::namespace_key(&self.assignment.namespace);
-            let target = Arc::new(self.new_namespace().object());
+            let target = DesiredManifest { manifest: Packed::of(&self.new_namespace().object()), tracking_name: None };
             all.insert(key.clone(), self.managed_one(&key, "v1".to_owned(), Some(target), true, false));
         }
         for (key, live) in self.world.ours() {
             if !all.contains_key(key) && !comparison.is_some_and(|comparison| comparison.excludes(key)) {
-                let version = manifest::group_version(&live.object).1.to_owned();
+                let version = live.object.group_version().1.to_owned();
                 let hook = crate::hook::role(&live.object) != crate::hook::Role::Resource;
                 all.insert(key.clone(), self.managed_one(key, version, None, !hook, hook));
             }
@@ -104,7 +126,7 @@ impl Reconciler {
         &self,
         key: &ResourceKey,
         version: String,
-        target: Option<Arc<Value>>,
+        target: Option<DesiredManifest>,
         modified: bool,
         hook: bool,
     ) -> Managed {
@@ -118,7 +140,7 @@ impl Reconciler {
             key: key.clone(),
             version,
             target,
-            live: live.map(|live| Arc::clone(&live.object)),
+            live: live.map(|live| live.object.clone()),
             ours: live.is_some_and(|live| live.owner == Owner::Ours),
             hook,
             modified,

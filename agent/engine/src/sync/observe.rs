@@ -5,12 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use windlass_protocol::{
-    ids::Digest,
-    manifest::{self, OWNER_LABEL, ResourceKey},
-    message::BundleRef,
-    time::Millis,
-};
+use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::BundleRef, time::Millis};
 
 use super::{
     Reconciler,
@@ -22,6 +17,7 @@ use super::{
 use crate::{
     action::{Action, Work},
     discovery::{GroupKind, Kinds},
+    metadata::Metadata as _,
     options::SyncOptions,
     order::Phase,
     scope::{self, Item},
@@ -70,7 +66,7 @@ impl Reconciler {
                 kinds: &kinds,
                 customizations: &self.environment.customizations,
             };
-            let placed = scope::place(manifests, &place);
+            let placed = scope::place_packed(manifests, &place);
             let criteria = Criteria {
                 ignore: &self.ignore,
                 extension: &*self.environment.extension,
@@ -141,7 +137,7 @@ impl Reconciler {
 
     /// Asks for what is not known yet.
     pub(super) fn poll_observe(&mut self, now: Millis) -> Option<Action> {
-        let kinds = self.kinds.clone()?;
+        let kinds = self.kinds.clone().filter(|_| !self.is_observation_deferred)?;
         if self.refresh.wanted {
             let pending = self.in_flight.values().any(|purpose| matches!(purpose, Purpose::Refresh));
             if !pending && now >= self.refresh.not_before {
@@ -198,7 +194,7 @@ impl Reconciler {
     /// missed changes to objects without the label; an object that was missing may have been created without it.
     pub fn refresh_unlabelled(&mut self, kind: &GroupKind) {
         let Some((_, keys)) = self.needs().remove(kind) else { return };
-        let is_labelled = |key| self.world.object(key).is_some_and(|live| manifest::label(live, OWNER_LABEL).is_some());
+        let is_labelled = |key| self.world.object(key).is_some_and(|live| live.owner_label().is_some());
         if !keys.iter().all(is_labelled) {
             self.world.observe_again(kind);
         }

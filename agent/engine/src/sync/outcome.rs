@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_protocol::{manifest, manifest::ResourceKey, time::Millis};
+use windlass_protocol::{json, manifest::ResourceKey, time::Millis};
 
 use super::{
-    Reconciler,
+    Reconciler, compare,
     plan::{Task, TaskState, TaskWork, namespace_key},
     run::{LOOKS_MAX, Operation},
     world::Known,
@@ -14,10 +14,12 @@ use super::{
 use crate::{
     action::{ActionId, Apply, ApplyMode, DryRun, Failure, FailureReason, Outcome, Propagation, Validation, Work},
     diff::{self, Writing},
-    discovery::{self, GroupKind},
+    discovery::GroupKind,
     hook,
+    metadata::Metadata as _,
     options::SyncOptions,
     order::Phase,
+    packed::Packed,
     pair, prepare, prune,
     resume::Cause,
     takeover,
@@ -76,9 +78,12 @@ impl Reconciler {
             return None;
         }
         match task.work.clone() {
-            TaskWork::Namespace(manifest) => {
-                Some(Work::Apply(apply(&task.key, manifest, ApplyMode::ServerSide, Validation::Strict)))
-            }
+            TaskWork::Namespace(manifest) => Some(Work::Apply(apply(
+                &task.key,
+                Arc::new(manifest.parse()),
+                ApplyMode::ServerSide,
+                Validation::Strict,
+            ))),
             TaskWork::Apply { in_sync: true, .. } if let Some(live) = live => {
                 // Kinds without a rule have no health to wait for.
                 task.state = if live.health.is_none() { TaskState::Done } else { TaskState::Applied };
@@ -169,14 +174,15 @@ impl Reconciler {
     }
 
     /// What is written of an object, by its own options and those of the sync.
-    pub(super) fn issue_apply(&self, task: &Task, manifest: &Value) -> Apply {
+    pub(super) fn issue_apply(&self, task: &Task, manifest: &Packed) -> Apply {
         let options = self.sync_options();
         // A hook is made anew: it takes nothing over from the one before.
-        let live = self.world.object(&task.key).filter(|_| !task.is_hook());
+        let known = self.world.get(&task.key).filter(|_| !task.is_hook());
         let mode = self.mode(task, manifest, &options);
         let validation =
             if options.is(manifest, "Validate", "false") { Validation::Ignore } else { Validation::Strict };
-        let is_doubled = !diff::doubled_keys(manifest).is_empty();
+        let parsed = manifest.parse();
+        let is_doubled = !diff::doubled_keys(&parsed).is_empty();
         let writing = match mode {
             // The shell merges what the API server cannot apply.
             ApplyMode::ServerSide if is_doubled || validation == Validation::Ignore => Writing::Merge,
@@ -184,14 +190,20 @@ impl Reconciler {
             ApplyMode::ClientSide => Writing::Merge,
             ApplyMode::Replace | ApplyMode::Recreate | ApplyMode::Create => Writing::Whole,
         };
-        let mut object = prepare::prepare(manifest, &task.key, &self.assignment.tracking_name);
-        if let Some(live) = live.filter(|_| options.is(manifest, "RespectIgnoreDifferences", "true")) {
+        let mut object = prepare::into_prepared(parsed, &task.key, &self.assignment.tracking_name);
+        let respects = options.is(manifest, "RespectIgnoreDifferences", "true");
+        let is_autoscaled = self.is_autoscaled(&task.key);
+        // Most writes take no value from the live object, and do not parse it.
+        let reads_live =
+            respects || is_autoscaled || mode == ApplyMode::Replace || task.key.kind == "PersistentVolumeClaim";
+        let live = known.filter(|live| reads_live || live.facts.has_replicas).map(|live| live.object.parse());
+        let live = live.as_ref();
+        if let Some(live) = live.filter(|_| respects) {
             self.ignore.of(&task.key).respect(&mut object, live, writing, &*self.environment.extension);
         }
         if let Some(live) = live {
             self.keep_size(&task.key, &mut object, live);
         }
-        let is_autoscaled = self.is_autoscaled(&task.key);
         if let Some(live) = live.filter(|_| is_autoscaled) {
             diff::leave_replicas(&mut object, live, writing);
         }
@@ -200,14 +212,16 @@ impl Reconciler {
             (ApplyMode::Replace, Some(live)) => prepare::keep_given(&mut object, live),
             _ => {}
         }
-        let takes_over =
-            mode == ApplyMode::ServerSide && live.is_some_and(|live| takeover::is_due(live, manifest, &options));
+        let takes_over = mode == ApplyMode::ServerSide
+            && known.is_some_and(|live| live.facts.can_be_taken_over)
+            && takeover::migrates(manifest, &options)
+            && !is_doubled;
         let may_merge = !options.is(manifest, "ServerSideApply", "true");
         let may_be_scaled = !is_autoscaled && live.is_some_and(|live| diff::changes_replicas(&object, live, writing));
         Apply { may_merge, may_be_scaled, takes_over, ..apply(&task.key, Arc::new(object), mode, validation) }
     }
 
-    fn mode(&self, task: &Task, manifest: &Value, options: &SyncOptions) -> ApplyMode {
+    fn mode(&self, task: &Task, manifest: &Packed, options: &SyncOptions) -> ApplyMode {
         let replace = options.is(manifest, "Replace", "true");
         let force = options.is(manifest, "Force", "true") || self.is_forced();
         // Deleting one of these would delete everything that it holds.
@@ -236,11 +250,11 @@ impl Reconciler {
     }
 
     /// A hook runs once per attempt: the object of this very run is adopted, an earlier one goes first.
-    fn issue_hook(&mut self, task: &mut Task, manifest: &Value, run: &str, now: Millis) -> Option<Work> {
+    fn issue_hook(&mut self, task: &mut Task, manifest: &Packed, run: &str, now: Millis) -> Option<Work> {
         let Apply { manifest: prepared, validation, .. } = self.issue_apply(task, manifest);
         let write = |mode| Some(Work::Apply(apply(&task.key, prepared.clone(), mode, validation)));
         let Some(live) = self.world.object(&task.key) else { return write(ApplyMode::Create) };
-        if manifest::annotation(live, hook::RUN_ANNOTATION) == Some(run) {
+        if live.control_annotation(hook::RUN_ANNOTATION) == Some(run) {
             task.state = TaskState::Applied;
             task.was_written = true;
             return None;
@@ -251,7 +265,7 @@ impl Reconciler {
         }
         let uid = pair::uid(live).to_owned();
         if pair::is_terminating(live) || task.replacing.as_ref() == Some(&uid) {
-            if manifest::label(live, manifest::OWNER_LABEL).is_none() {
+            if live.owner_label().is_none() {
                 // Created by another tool: the wait for its deletion has a deadline.
                 self.world.doubt(&task.key);
                 self.wait(task, "an earlier object of this name is being deleted", now);
@@ -296,14 +310,14 @@ impl Reconciler {
     }
 
     /// Whether everybody agrees who has to: an object may ask for a person's consent, given after the operation began.
-    fn may_prune(&self, live: &Value) -> bool {
+    fn may_prune(&self, live: &Packed) -> bool {
         let before = self.record.running.as_ref().and_then(|running| running.consent_before);
         let agreed = self.rules.deletion_approved.is_some_and(|approved| Some(approved) != before);
         agreed || prune::verdict(live, &self.sync_options()) != prune::Verdict::NeedsConfirmation
     }
 
     /// Takes an outcome in.
-    pub(super) fn settle(&mut self, action: ActionId, outcome: Outcome, now: Millis) {
+    pub(super) fn settle(&mut self, action: ActionId, outcome: Outcome<Packed>, now: Millis) {
         let Some(purpose) = self.in_flight.remove(&action) else { return };
         if let Outcome::Failed(Failure { reason: FailureReason::Unavailable, message, pause }) = &outcome {
             self.note_unavailable(message, *pause, now);
@@ -330,7 +344,7 @@ impl Reconciler {
             }
             Purpose::Trial { sequence, index } if self.is_current(sequence) => self.settle_trial(index, outcome, now),
             Purpose::Pods { sequence, index } if self.is_current(sequence) => match outcome {
-                Outcome::Observed(pods) => self.settle_pods(index, Some(&pods), now),
+                Outcome::Observed(pods) => self.settle_pods(index, Some(&parse_pods(&pods)), now),
                 _ => self.settle_pods(index, None, now),
             },
             Purpose::Tidy { sequence, index } if self.is_current(sequence) => self.settle_tidy(index, outcome, now),
@@ -339,7 +353,7 @@ impl Reconciler {
             Purpose::End(key) => self.settle_end(&key, outcome, now),
             Purpose::Look(key) => {
                 if let Outcome::Observed(pods) = outcome {
-                    self.settle_look(&key, &pods, now);
+                    self.settle_look(&key, &parse_pods(&pods), now);
                 }
             }
         }
@@ -364,7 +378,7 @@ impl Reconciler {
         action: ActionId,
         (sequence, index): (u64, usize),
         dry_run: bool,
-        outcome: Outcome,
+        outcome: Outcome<Packed>,
         now: Millis,
     ) {
         let current = self.is_current(sequence);
@@ -416,7 +430,7 @@ impl Reconciler {
         }
     }
 
-    fn settle_applied(&mut self, task: &mut Task, object: Arc<Value>) {
+    fn settle_applied(&mut self, task: &mut Task, object: Packed) {
         task.message = applied_message(task, &object);
         task.state = TaskState::Applied;
         task.was_written = true;
@@ -431,24 +445,23 @@ impl Reconciler {
     }
 
     /// Remembers where the API server keeps something else than was sent: that is no drift.
-    fn note_baseline(&mut self, task: &Task, manifest: &Arc<Value>, object: &Arc<Value>) {
-        let (mut desired, mut live) = ((**manifest).clone(), (**object).clone());
+    fn note_baseline(&mut self, task: &Task, manifest: &Packed, object: &Packed) {
         let ignored = self.ignore.of(&task.key);
-        if ignored.strip(&mut desired, &mut live, &*self.environment.extension).is_err() {
+        let Ok((desired, live)) = compare::parse_pair(manifest, object, &ignored, &*self.environment.extension) else {
             return;
-        }
+        };
         let mut difference = diff::compare(&desired, &live, None, self.environment.settings.differences_max);
         // That these are as in Git is not left to the API server: it has no way to merge them.
         let doubled = diff::doubled_keys(&desired);
         difference.fields.retain(|pointer, _| !doubled.iter().any(|list| list.holds(pointer)));
-        if manifest::is_secret(object) {
+        if object.kind() == "Secret" && object.api_version() == "v1" {
             // Digests of secret values are not kept: they could be guessed.
             difference.fields.retain(|pointer, _| !pointer.starts_with("/data"));
         }
         if difference.is_empty() || difference.truncated {
             self.world.baselines.remove(&task.key);
         } else {
-            let sent = windlass_protocol::ids::Digest::of(&manifest::canonical(manifest));
+            let sent = compare::sent_digest(manifest);
             self.world.baselines.insert(task.key.clone(), (sent, difference.fields));
         }
     }
@@ -542,7 +555,7 @@ impl Reconciler {
     fn redefines(&self, kind: &GroupKind) -> bool {
         let defines = |task: &Task| match &task.work {
             TaskWork::Apply { manifest, .. } if task.changes => {
-                discovery::defined_by(manifest).is_some_and(|(defined, _)| defined == *kind)
+                manifest.defined_kind().is_some_and(|(defined, _)| defined == kind)
             }
             _ => false,
         };
@@ -576,7 +589,7 @@ impl Reconciler {
     }
 
     /// What became of the deletion of a hook.
-    fn settle_tidy(&mut self, index: usize, outcome: Outcome, now: Millis) {
+    fn settle_tidy(&mut self, index: usize, outcome: Outcome<Packed>, now: Millis) {
         let Some(task) = self.operation.as_mut().and_then(|operation| operation.task_mut(index)) else { return };
         match outcome {
             Outcome::Failed(failure) if failure.reason == FailureReason::Unavailable => {}
@@ -596,7 +609,7 @@ impl Reconciler {
     }
 
     /// What became of the finalizer of a hook.
-    fn settle_letting_go(&mut self, key: ResourceKey, outcome: Outcome, now: Millis) {
+    fn settle_letting_go(&mut self, key: ResourceKey, outcome: Outcome<Packed>, now: Millis) {
         match outcome {
             Outcome::Applied(object) => {
                 self.letting_go.remove(&key);
@@ -615,12 +628,22 @@ impl Reconciler {
     }
 }
 
+/// Parses the metadata and status of Pods. Their specs and field managers are most of their size, and no decision reads them.
+fn parse_pods(pods: &[Packed]) -> Vec<Arc<Value>> {
+    let parse = |pod: &Packed| {
+        let mut pod = pod.parse_fields(&["metadata", "status"]);
+        json::remove(&mut pod, &["metadata", "managedFields"]);
+        Arc::new(pod)
+    };
+    pods.iter().map(parse).collect()
+}
+
 /// kubectl's words: created, configured, unchanged; and what `--force` has done. By what was there when the task was issued: a watch may be faster than the answer.
-fn applied_message(task: &Task, object: &Value) -> String {
+fn applied_message(task: &Task, object: &Packed) -> String {
     let what = match &task.before {
         None => "created",
         Some((uid, _)) if uid != pair::uid(object) => "deleted and created anew",
-        Some((_, version)) if *version == super::version_of(object) => "unchanged",
+        Some((_, version)) if version == object.resource_version() => "unchanged",
         Some(_) => "configured",
     };
     format!("{} {what}", resource_name(&task.key))

@@ -1,9 +1,6 @@
 //! The tasks of one attempt of an operation, in order. Built once everything that matters is known; the cluster may move on.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -20,11 +17,13 @@ use super::{
 };
 use crate::{
     action::ActionId,
-    diff::{IGNORE_FAILED, IgnoreRules},
+    diff::{self, IGNORE_FAILED, IgnoreRules},
     discovery::GroupKind,
     hook,
+    metadata::Metadata as _,
     options::SyncOptions,
     order::{self, Phase},
+    packed::Packed,
     pair::{self, Owner},
     prune::{self, Verdict as PruneVerdict},
     settings::Settings,
@@ -87,14 +86,14 @@ impl Stage {
 #[derive(Clone, Debug)]
 pub(super) enum TaskWork {
     /// Make the namespace of `CreateNamespace=true`.
-    Namespace(Arc<Value>),
+    Namespace(Packed),
     /// Apply a manifest; `in_sync`: it need not be written.
     Apply {
-        manifest: Arc<Value>,
+        manifest: Packed,
         in_sync: bool,
     },
     Hook {
-        manifest: Arc<Value>,
+        manifest: Packed,
         run: String,
     },
     /// Delete what is no longer desired.
@@ -347,7 +346,7 @@ impl Scheme<'_> {
 
     /// Whether an object that is in sync is written all the same: somebody asks for a sync that replaces it, makes it anew, or also
     /// sets what the comparison ignores.
-    fn rewrites(&self, key: &ResourceKey, manifest: &Value) -> bool {
+    fn rewrites(&self, key: &ResourceKey, manifest: &Packed) -> bool {
         let Some(asked) = self.asked.filter(|_| !self.options.is(manifest, "ApplyOutOfSyncOnly", "true")) else {
             return false;
         };
@@ -356,15 +355,18 @@ impl Scheme<'_> {
     }
 
     /// Whether an object that is in sync is written all the same, because another tool wrote it and it becomes ours.
-    fn takes_over(&self, known: &Known<'_>, manifest: &Value) -> bool {
+    fn takes_over(&self, known: &Known<'_>, manifest: &Packed) -> bool {
         let Known::Live(live) = known else { return false };
         let is = |option: &str, value: &str| self.options.is(manifest, option, value);
         let applies = !is("Replace", "true") && !is("ServerSideApply", "false") && !is("ApplyOutOfSyncOnly", "true");
-        applies && takeover::is_due(&live.object, manifest, self.options)
+        applies
+            && live.facts.can_be_taken_over
+            && takeover::migrates(manifest, self.options)
+            && diff::doubled_keys(&manifest.parse()).is_empty()
     }
 
     /// `FailOnSharedResource=true`: what another application has is not taken.
-    fn object_to_sharing(&self, task: &mut Task, manifest: &Value, verdict: &Verdict) {
+    fn object_to_sharing(&self, task: &mut Task, manifest: &Packed, verdict: &Verdict) {
         if self.options.is(manifest, "FailOnSharedResource", "true")
             && let Verdict::Shared(other) = verdict
         {
@@ -391,7 +393,7 @@ impl Scheme<'_> {
             } else {
                 mirrored.get(&wave).copied().unwrap_or(wave)
             };
-            let (_, version) = manifest::group_version(&live.object);
+            let (_, version) = live.object.group_version();
             let mut task = Task::new(key.clone(), version, Phase::Sync, wave, TaskWork::Prune);
             let verdict = prune::verdict(&live.object, self.options);
             let reason = match verdict {
@@ -429,10 +431,10 @@ impl Scheme<'_> {
         if live.is_some() && self.world.is_others(&key) {
             return None;
         }
-        if live.is_some_and(|live| has_metadata(live, wanted.labels, wanted.annotations)) {
+        if live.is_some_and(|live| has_metadata(&live.parse(), wanted.labels, wanted.annotations)) {
             return None;
         }
-        let work = TaskWork::Namespace(Arc::new(wanted.object()));
+        let work = TaskWork::Namespace(Packed::of(&wanted.object()));
         let mut task = Task::new(key, "v1", Stage::FIRST.phase, Stage::FIRST.wave, work);
         object_to(&mut task, wanted.denied.as_deref());
         Some(task)
@@ -472,8 +474,8 @@ pub(super) fn hooks(comparison: &Comparison, run: &str, is_due: impl Fn(Phase) -
     for (index, (item, phases)) in comparison.placed.hooks.iter().enumerate() {
         for phase in phases.iter().filter(|phase| is_due(**phase)) {
             let run = format!("{run}/{}/{index}", phase.as_str());
-            let manifest = Arc::new(hook::instance(&item.manifest, &run));
-            let key = ResourceKey { name: manifest::name(&manifest).to_owned(), ..item.key.clone() };
+            let manifest = Packed::of(&hook::instance(&item.manifest.parse(), &run));
+            let key = ResourceKey { name: manifest.name().to_owned(), ..item.key.clone() };
             let wave = order::wave(&manifest);
             let mut task = Task::new(key, &item.version, *phase, wave, TaskWork::Hook { manifest, run });
             object_to(&mut task, item.denied.as_deref());

@@ -63,7 +63,8 @@ impl Reconciler {
         }
         let Some(owner) = due else { return self.poll_endpoints(now) };
         let live = self.world.object(&owner)?;
-        let (uid, selector) = (pair::uid(live).to_owned(), selected_by(live, &["spec", "selector", "matchLabels"]));
+        let (uid, selector) =
+            (pair::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector", "matchLabels"]));
         Some(self.act(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::Look(owner)))
     }
 
@@ -72,7 +73,7 @@ impl Reconciler {
         self.settle_endpoints(key, pods);
         let Some(seen) = self.pods.get_mut(key) else { return };
         let set = self.world.object(key).filter(|_| key.kind == "StatefulSet");
-        seen.advice = set.and_then(|set| advice(set, pods));
+        seen.advice = set.and_then(|set| advice(&set.parse(), pods));
         let found = newest(pods).into_iter().find_map(failing);
         seen.failing = found.map(|found| (seen.failing.as_ref().map_or(now, |(since, _)| *since), found));
         if let Some((since, _)) = seen.failing {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use windlass_protocol::{
-    manifest::{self, ResourceKey},
+    manifest::ResourceKey,
     message::{OperationReport, SyncResultResource},
     resource::SKIP_RECONCILE_ANNOTATION,
     secrets,
@@ -13,12 +13,14 @@ use windlass_protocol::{
 use super::{
     Reconciler,
     compare::{Comparison, Verdict},
+    facts,
     plan::{self, Task, TaskState},
     world::{Known, Live},
 };
 use crate::{
     health,
     hook::{self, Role},
+    metadata::Metadata as _,
     order, pair, prune,
     resume::{Cause, RunningPoint, Stop},
     scope::Item,
@@ -59,7 +61,7 @@ impl Reconciler {
             resources,
             sync_result: results,
             conditions,
-            images: manifest::images(self.permitted_objects().map(|(_, live)| &*live.object)),
+            images: facts::images(self.permitted_objects().map(|(_, live)| &live.facts)),
             end: self.ending.as_ref().map(|ending| match &ending.state {
                 End::Pending(_) | End::Failing(_) if self.is_skipped() => End::Failing(format!(
                     "the Application is left alone: it has the annotation {SKIP_RECONCILE_ANNOTATION}"
@@ -165,7 +167,7 @@ impl Reconciler {
                 // Its work is over.
                 continue;
             }
-            let (_, version) = manifest::group_version(&live.object);
+            let (_, version) = live.object.group_version();
             let message = messages.get(&key_parts(key)).map(|result| result.message.clone()).unwrap_or_default();
             let status = if is_hook { SyncStatus::Synced } else { SyncStatus::OutOfSync };
             let mut line = line(key, version, status, message);
@@ -199,10 +201,8 @@ impl Reconciler {
             return SyncStatus::Unknown;
         }
         let differs = resources.iter().any(|line| {
-            let ignored = || {
-                line.requires_pruning
-                    && self.world.object(&line.key()).is_some_and(|live| prune::ignores_extraneous(live))
-            };
+            let ignored =
+                || line.requires_pruning && self.world.object(&line.key()).is_some_and(prune::ignores_extraneous);
             line.status == SyncStatus::OutOfSync && !ignored()
         });
         if differs { SyncStatus::OutOfSync } else { SyncStatus::Synced }

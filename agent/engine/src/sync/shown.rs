@@ -3,23 +3,24 @@
 use serde_json::Value;
 use windlass_protocol::{ask::LiveObject, secrets};
 
-use super::managed::Managed;
-use crate::extension::Extension;
+use super::managed::{DesiredManifest, Managed};
+use crate::{extension::Extension, packed::Packed};
 
 impl Managed {
     /// `predicted`: what the API server says would become of the object. Without it, what is there stands for it.
     #[must_use]
     pub fn shown(&self, predicted: Option<&Value>, extension: &dyn Extension) -> LiveObject {
-        let normalized = self.live.as_ref().map(|live| self.normalized(live, extension));
-        let predicted = self.target.as_ref().map(|target| match (predicted, &normalized) {
+        let (target, live) = (self.target.as_ref().map(DesiredManifest::parse), self.live.as_ref().map(Packed::parse));
+        let normalized = live.as_ref().map(|live| self.normalized(live, extension));
+        let predicted = target.as_ref().map(|target| match (predicted, &normalized) {
             (Some(predicted), _) => self.normalized(predicted, extension),
             (None, Some(normalized)) => normalized.clone(),
-            (None, None) => (**target).clone(),
+            (None, None) => target.clone(),
         });
         let mut object = LiveObject {
             key: self.key.clone(),
-            target: self.target.as_ref().map(|target| (**target).clone()),
-            live: self.live.as_ref().map(|live| (**live).clone()),
+            target,
+            live,
             normalized,
             predicted,
             hook: self.hook,

@@ -1,9 +1,6 @@
 //! What was sick before a release, and what the release answers for all the same: only who has seen every object before the first change
 //! can tell. What follows for a rollout, the hub decides.
 
-use std::sync::Arc;
-
-use serde_json::Value;
 use windlass_protocol::{
     ids::Digest,
     json,
@@ -21,6 +18,7 @@ use super::{
 };
 use crate::{
     health,
+    packed::Packed,
     resume::{Excuse, Sickness},
     scope::Item,
 };
@@ -114,7 +112,8 @@ impl Reconciler {
     }
 
     fn expires(&self, key: &ResourceKey) -> bool {
-        let has_limit = |job: &Arc<Value>| json::at(job, &["spec", "ttlSecondsAfterFinished"]).is_some();
+        let has_limit =
+            |job: &Packed| json::at(&job.parse_fields(&["spec"]), &["spec", "ttlSecondsAfterFinished"]).is_some();
         key.kind == "Job" && key.group == "batch" && self.world.object(key).is_some_and(has_limit)
     }
 

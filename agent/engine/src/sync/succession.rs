@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_protocol::{manifest, status::HOOK_STUCK, time::Millis};
+use windlass_protocol::{status::HOOK_STUCK, time::Millis};
 
 use super::{
     Reconciler,
@@ -16,6 +16,7 @@ use super::{
 use crate::{
     action::Work,
     hook::{self, Start},
+    metadata::Metadata as _,
     pair,
     resume::Stop,
 };
@@ -116,8 +117,8 @@ impl Reconciler {
             let Some(task) = operation.task_mut(index) else { continue };
             let Some(live) = self.world.object(&task.key) else { continue };
             let looked = task.looked.unwrap_or(Looked { since: now, at: Millis(0), start: Start::Waiting });
-            let start = match hook::start(live, &[]) {
-                Start::Waiting if manifest::kind(live) != "Pod" => {
+            let start = match hook::start(&live.parse(), &[]) {
+                Start::Waiting if live.kind() != "Pod" => {
                     if now >= looked.at.plus(LOOK_EVERY) {
                         task.looked = Some(looked);
                         let (owner, uid) = (task.key.clone(), pair::uid(live).to_owned());
@@ -150,7 +151,9 @@ impl Reconciler {
     /// The Pods of a hook, or `None` where they cannot be read: then it is taken for one that runs.
     pub(super) fn settle_pods(&mut self, index: usize, pods: Option<&[Arc<Value>]>, now: Millis) {
         let Some(task) = self.operation.as_mut().and_then(|operation| operation.task_mut(index)) else { return };
-        let start = pods.zip(self.world.object(&task.key)).map_or(Start::Begun, |(pods, live)| hook::start(live, pods));
+        let start = pods
+            .zip(self.world.object(&task.key))
+            .map_or(Start::Begun, |(pods, live)| hook::start(&live.parse(), pods));
         let since = task.looked.map_or(now, |looked| looked.since);
         task.looked = Some(Looked { since, at: now, start });
     }

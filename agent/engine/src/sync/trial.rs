@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use windlass_protocol::{manifest::ResourceKey, time::Millis};
 
 use super::{
@@ -20,7 +19,8 @@ use super::{
 };
 use crate::{
     action::{ApplyMode, DryRun, Failure, FailureReason, Outcome, Work},
-    discovery::{self, GroupKind},
+    discovery::GroupKind,
+    packed::Packed,
     resume::Cause,
 };
 
@@ -155,13 +155,13 @@ impl Reconciler {
     pub(super) fn is_being_defined(&self, kind: &GroupKind) -> bool {
         let digest = self.record.running.as_ref().map(|running| running.bundle.digest);
         let Some(comparison) = digest.and_then(|digest| self.comparisons.get(&digest)) else { return false };
-        let defines = |manifest: &Value| discovery::defined_by(manifest).is_some_and(|(defined, _)| defined == *kind);
+        let defines = |manifest: &Packed| manifest.defined_kind().is_some_and(|(defined, _)| defined == kind);
         let mut items = comparison.placed.items.iter();
         items.any(|(key, item)| defines(&item.manifest) && comparison.verdict(key) != Some(&Verdict::Synced))
     }
 
     /// What the server said to a dry run.
-    pub(super) fn settle_trial(&mut self, index: usize, outcome: Outcome, now: Millis) {
+    pub(super) fn settle_trial(&mut self, index: usize, outcome: Outcome<Packed>, now: Millis) {
         let Some(mut operation) = self.operation.take() else { return };
         operation.trial.asked.remove(&index);
         if let (Outcome::Failed(failure), Some(mut task)) = (outcome, operation.task_mut(index).cloned()) {

@@ -1,26 +1,23 @@
 //! What is known of the cluster: live objects that concern this assignment, which kinds are watched, and whose objects they are.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
 use windlass_protocol::{
     ids::Digest,
-    json,
     manifest::ResourceKey,
     status::{Health, HealthStatus},
     time::Millis,
 };
 
-use super::{compare::Comparison, walk::beside};
+use super::{compare::Comparison, facts::LiveFacts, walk::beside};
 use crate::{
     action::ActionId,
     discovery::GroupKind,
     extension::Extension,
     health::{self, Basis},
     hook::{self, Role},
+    metadata::Metadata as _,
+    packed::Packed,
     pair::{self, Owner},
     resume::Baseline,
 };
@@ -50,7 +47,8 @@ const GONE_MAX: usize = 1_000;
 /// A live object and what was derived from it.
 #[derive(Debug)]
 pub(super) struct Live {
-    pub(super) object: Arc<Value>,
+    pub(super) object: Packed,
+    pub(super) facts: LiveFacts,
     pub(super) health: Option<(Health, Basis)>,
     pub(super) owner: Owner,
     /// It was Ready once: its generic conditions may hold a wave.
@@ -99,7 +97,7 @@ impl World {
         self.live.get(key)
     }
 
-    pub(super) fn object(&self, key: &ResourceKey) -> Option<&Arc<Value>> {
+    pub(super) fn object(&self, key: &ResourceKey) -> Option<&Packed> {
         self.live.get(key).map(|live| &live.object)
     }
 
@@ -276,7 +274,7 @@ impl World {
     }
 
     /// The complete answer about a kind.
-    pub(super) fn observed(&mut self, kind: &GroupKind, action: ActionId, objects: Vec<Arc<Value>>, lens: &Lens<'_>) {
+    pub(super) fn observed(&mut self, kind: &GroupKind, action: ActionId, objects: Vec<Packed>, lens: &Lens<'_>) {
         let Some(watch) = self.kinds.get_mut(kind) else { return };
         if watch.pending.as_ref().is_none_or(|request| request.action != action) {
             return;
@@ -288,7 +286,7 @@ impl World {
         watch.stale = false;
         watch.error = None;
         watch.attempts = 0;
-        let present: BTreeSet<ResourceKey> = objects.iter().map(|object| ResourceKey::of(object)).collect();
+        let present: BTreeSet<ResourceKey> = objects.iter().map(Packed::key).collect();
         let lost: Vec<ResourceKey> = self
             .live
             .keys()
@@ -334,8 +332,8 @@ impl World {
     }
 
     /// Takes a live object in, unless a newer version of it is known.
-    pub(super) fn insert(&mut self, object: Arc<Value>, lens: &Lens<'_>) {
-        let key = ResourceKey::of(&object);
+    pub(super) fn insert(&mut self, object: Packed, lens: &Lens<'_>) {
+        let key = object.key();
         if let Some(watch) = self.kinds.get_mut(&GroupKind::of(&key))
             && let Some(request) = &mut watch.pending
         {
@@ -348,7 +346,8 @@ impl World {
         self.gone.remove(&key);
         let known_uid = self.inventory.get(&key).map(String::as_str);
         let owner = pair::owner(&object, lens.tracking_name, known_uid);
-        let health = health::assess(&object, lens.extension);
+        let parsed = object.parse();
+        let (health, facts) = (health::assess(&parsed, lens.extension), LiveFacts::of(&parsed));
         let ready = health.as_ref().is_some_and(|(health, _)| health.status == HealthStatus::Healthy);
         let was_ready = ready || self.live.get(&key).is_some_and(|known| known.was_ready);
         match &owner {
@@ -369,13 +368,13 @@ impl World {
         } else {
             self.held.remove(&key);
         }
-        self.live.insert(key, Live { object, health, owner, was_ready });
+        self.live.insert(key, Live { object, facts, health, owner, was_ready });
     }
 
     /// The rules for health are others.
     pub(super) fn assess_again(&mut self, lens: &Lens<'_>) {
         for live in self.live.values_mut() {
-            live.health = health::assess(&live.object, lens.extension);
+            live.health = health::assess(&live.object.parse(), lens.extension);
         }
     }
 
@@ -437,7 +436,7 @@ pub(super) struct Lens<'a> {
 }
 
 /// Whether an object is an older version of the same object. Versions that are no numbers are taken as newer.
-fn is_older(object: &Value, known: &Value) -> bool {
-    let version = |object: &Value| json::text(object, &["metadata", "resourceVersion"]).parse::<u64>().ok();
+fn is_older(object: &Packed, known: &Packed) -> bool {
+    let version = |object: &Packed| object.resource_version().parse::<u64>().ok();
     pair::uid(object) == pair::uid(known) && version(object).zip(version(known)).is_some_and(|(new, old)| new < old)
 }

@@ -1,7 +1,7 @@
 //! The simulated watch of objects that lack the owner label. Like the real one, it misses changes while it is interrupted.
 
 use tokio::sync::{broadcast::error::RecvError, mpsc};
-use windlass_engine::{GroupKind, LiveChange};
+use windlass_engine::{GroupKind, LiveChange, Packed};
 use windlass_protocol::manifest::{self, OWNER_LABEL, ResourceKey};
 
 use super::{EmbeddedCluster, Event, kind_of};
@@ -34,7 +34,7 @@ pub(super) async fn watch(
                 Ok(Event::Change(LiveChange::Present(object)))
                     if manifest::label(&object, OWNER_LABEL).is_none() && accepts(&ResourceKey::of(&object)) =>
                 {
-                    Change::Present { resource: resource.clone(), object }
+                    Change::Present { resource: resource.clone(), object: Packed::of(&object) }
                 }
                 Ok(Event::Change(LiveChange::Gone { key, uid })) if accepts(&key) => {
                     Change::Gone { resource: resource.clone(), key, uid }

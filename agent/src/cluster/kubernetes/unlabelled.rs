@@ -6,7 +6,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::Arc,
 };
 
 use futures::{StreamExt as _, stream};
@@ -162,7 +161,7 @@ impl UnlabelledWatch {
         let resource = self.resource.clone();
         let target = Target { resource: resource.clone(), namespace: key.namespace.clone(), name: key.name.clone() };
         if let Some(object) = self.cluster.get_object(&target).await? {
-            self.send(Change::Present { resource, object: Arc::new(object) }).await;
+            self.send(Change::Present { resource, object }).await;
             return Ok(());
         }
         for uid in uids {

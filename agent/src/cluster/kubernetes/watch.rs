@@ -4,24 +4,21 @@
 //! A filtered watch says DELETED also when an object only lost its label. Such an event is checked by reading the
 //! object, so that a removed label is a drift and not a deletion.
 
-use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures::{Stream, StreamExt as _};
 use kube::{
     api::WatchParams,
     core::{Request, WatchEvent},
 };
-use serde_json::Value;
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout_at},
 };
-use windlass_protocol::{
-    json,
-    manifest::{OWNER_LABEL, ResourceKey},
-};
+use windlass_engine::{Metadata as _, Packed, packed::CanonicalJson};
+use windlass_protocol::manifest::{OWNER_LABEL, ResourceKey};
 
-use super::{KubernetesCluster, collection, translate, trim};
+use super::{KubernetesCluster, collection, list::PageEnd, pack_live, translate};
 use crate::cluster::{Change, ClusterError, ResourceType, Target};
 
 /// Follows one type until its receiver is gone or its guard is dropped.
@@ -54,22 +51,18 @@ impl Watch {
 
     pub(super) async fn run(mut self) {
         loop {
-            let error = match self.cluster.list_objects(&self.resource, "", OWNER_LABEL).await {
-                Ok((objects, version)) => {
-                    if self.report(objects).await.is_err() {
-                        return;
-                    }
-                    match self.follow(version).await {
-                        End::Unwanted => return,
-                        End::Failed(error) => error,
-                        End::Expired | End::Closed(_) => {
-                            self.failures = self.failures.saturating_add(1);
-                            sleep(self.pause()).await;
-                            continue;
-                        }
-                    }
+            let end = match self.list().await {
+                Ok(version) => self.follow(version).await,
+                Err(end) => end,
+            };
+            let error = match end {
+                End::Unwanted => return,
+                End::Failed(error) => error,
+                End::Expired | End::Closed(_) => {
+                    self.failures = self.failures.saturating_add(1);
+                    sleep(self.pause()).await;
+                    continue;
                 }
-                Err(error) => error,
             };
             self.failures = self.failures.saturating_add(1);
             let pause = self.pause().max(error.pause().min(PAUSE_MAX));
@@ -82,19 +75,33 @@ impl Watch {
         }
     }
 
-    /// Reports a whole list, and what it lacks of the one before.
-    async fn report(&mut self, objects: Vec<Value>) -> Result<(), mpsc::error::SendError<Change>> {
-        let mut before = std::mem::take(&mut self.known);
-        for object in objects {
-            before.remove(&ResourceKey::of(&object));
-            let change = self.present(object);
-            self.changes.send(change).await?;
-        }
+    /// Reports a whole list page by page, and then the objects that it no longer has. Returns its resource version.
+    async fn list(&mut self) -> Result<String, End> {
+        let mut before = self.known.clone();
+        let mut params = self.cluster.list_params(OWNER_LABEL);
+        let version = loop {
+            let page = self.cluster.list_page(&self.resource, "", &params, std::convert::identity).await;
+            let (objects, end) = page.map_err(End::Failed)?;
+            for object in objects {
+                before.remove(&object.key());
+                let change = self.present(object);
+                self.send(change).await?;
+            }
+            match end {
+                PageEnd::Continue(token) => params = params.continue_token(&token),
+                PageEnd::Last { version } => break version,
+            }
+        };
         for (key, uid) in before {
             let change = self.check(key, uid).await;
-            self.changes.send(change).await?;
+            self.send(change).await?;
         }
-        self.changes.send(Change::Complete { resource: self.resource.clone() }).await
+        self.send(Change::Complete { resource: self.resource.clone() }).await?;
+        Ok(version)
+    }
+
+    async fn send(&self, change: Change) -> Result<(), End> {
+        self.changes.send(change).await.map_err(|_| End::Unwanted)
     }
 
     /// Watches from a version on, again and again, until it cannot be resumed.
@@ -120,7 +127,7 @@ impl Watch {
             Ok(request) => request,
             Err(error) => return End::Failed(ClusterError::Unreadable(error.to_string())),
         };
-        let opened = self.cluster.bounded(self.cluster.client.request_events::<Value>(request)).await;
+        let opened = self.cluster.bounded(self.cluster.client.request_events::<CanonicalJson>(request)).await;
         match opened {
             Ok(events) => self.drain(events, version, Instant::now() + lifetime + GRACE).await,
             Err(error) if error.code() == 410 => End::Expired,
@@ -130,7 +137,7 @@ impl Watch {
 
     async fn drain<S>(&mut self, events: S, mut version: String, deadline: Instant) -> End
     where
-        S: Stream<Item = Result<WatchEvent<Value>, kube::Error>>,
+        S: Stream<Item = Result<WatchEvent<CanonicalJson>, kube::Error>>,
     {
         let mut events = pin!(events);
         loop {
@@ -143,15 +150,14 @@ impl Watch {
             self.failures = 0;
             let change = match event {
                 WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                    object_version(&object).clone_into(&mut version);
+                    let object = pack_live(&self.resource, object);
+                    object.resource_version().clone_into(&mut version);
                     Some(self.present(object))
                 }
                 WatchEvent::Deleted(object) => {
-                    object_version(&object).clone_into(&mut version);
-                    let mut object = object;
-                    trim(&self.resource, &mut object);
-                    let uid = json::text(&object, &["metadata", "uid"]).to_owned();
-                    Some(self.check(ResourceKey::of(&object), uid).await)
+                    let object = pack_live(&self.resource, object);
+                    object.resource_version().clone_into(&mut version);
+                    Some(self.check(object.key(), object.uid().to_owned()).await)
                 }
                 WatchEvent::Bookmark(bookmark) => {
                     version = bookmark.metadata.resource_version;
@@ -168,10 +174,9 @@ impl Watch {
         }
     }
 
-    fn present(&mut self, mut object: Value) -> Change {
-        trim(&self.resource, &mut object);
-        self.known.insert(ResourceKey::of(&object), json::text(&object, &["metadata", "uid"]).to_owned());
-        Change::Present { resource: self.resource.clone(), object: Arc::new(object) }
+    fn present(&mut self, object: Packed) -> Change {
+        self.known.insert(object.key(), object.uid().to_owned());
+        Change::Present { resource: self.resource.clone(), object }
     }
 
     /// Reads an object that left the filter: it is gone only if it is not there.
@@ -180,7 +185,7 @@ impl Watch {
         let target =
             Target { resource: self.resource.clone(), namespace: key.namespace.clone(), name: key.name.clone() };
         match self.cluster.get_object(&target).await {
-            Ok(Some(object)) => Change::Present { resource: self.resource.clone(), object: Arc::new(object) },
+            Ok(Some(object)) => Change::Present { resource: self.resource.clone(), object },
             // When it cannot be read, the event is believed: the next comparison corrects it.
             Ok(None) | Err(_) => Change::Gone { resource: self.resource.clone(), key, uid },
         }
@@ -194,10 +199,6 @@ impl Watch {
 /// Returns the wait after consecutive failures, which doubles. It needs no jitter because a cluster has one agent.
 pub(super) fn pause_after(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(PAUSE_MAX)
-}
-
-fn object_version(object: &Value) -> &str {
-    json::text(object, &["metadata", "resourceVersion"])
 }
 
 /// Before the first new attempt.

@@ -35,7 +35,7 @@ pub(super) async fn complete(
             if !seen.insert(target.key()) {
                 continue;
             }
-            match port.get(&target).await {
+            match port.get_packed(&target).await {
                 Ok(Some(live)) if pair::tracked_by(&live) == Some(assignment.tracking_name.as_str()) => {
                     items.push(InventoryItem { key: target.key(), uid: pair::uid(&live).to_owned() });
                 }

@@ -70,7 +70,7 @@ impl ApiServer {
     async fn predicted(&self, application: &NamespacedName, key: &ObjectKey, managed: &Managed) -> Option<Value> {
         let apply = Apply {
             key: managed.key.clone(),
-            manifest: Arc::clone(managed.target.as_ref()?),
+            manifest: Arc::new(managed.target.as_ref()?.parse()),
             mode: ApplyMode::ServerSide,
             dry_run: DryRun::Server,
             validation: Validation::Ignore,

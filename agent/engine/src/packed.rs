@@ -1,0 +1,139 @@
+//! Manifests and live objects as compact bytes.
+//!
+//! A parsed JSON tree takes up to 40 times the bytes of its text. Therefore no manifest and no live object is stored parsed: each is
+//! a [`Packed`], and a tree exists only while one object is being evaluated. Code that loops over all objects reads their
+//! [`Metadata`], which needs no parsing.
+
+mod canonical;
+mod compression;
+mod header;
+mod narrow;
+
+use std::{borrow::Cow, fmt, sync::Arc};
+
+use serde_json::Value;
+
+pub use self::canonical::CanonicalJson;
+use self::header::Header;
+pub(crate) use self::narrow::parse_for_comparison;
+use crate::{
+    discovery::{GroupKind, Scope},
+    metadata::Metadata as _,
+};
+
+/// Shorter texts are not compressed, because they would save few bytes for the CPU time.
+const COMPRESSED_FROM: usize = 1024;
+
+/// An immutable Kubernetes object, stored as canonical JSON and compressed if it is large. Cheap to clone.
+#[derive(Clone)]
+pub struct Packed(Arc<PackedObject>);
+
+struct PackedObject {
+    header: Header,
+    content: Content,
+}
+
+enum Content {
+    Plain(Box<str>),
+    Deflated { bytes: Box<[u8]>, text_len: usize },
+}
+
+impl Packed {
+    /// Packs a parsed object.
+    #[must_use]
+    pub fn of(object: &Value) -> Self {
+        Self::new(Header::of(object), &object.to_string())
+    }
+
+    /// Packs JSON without building its tree.
+    #[must_use]
+    pub fn from_json(json: &CanonicalJson) -> Self {
+        Self::new(Header::of(&header::outline(json.as_str())), json.as_str())
+    }
+
+    fn new(header: Header, text: &str) -> Self {
+        let content = match (text.len() >= COMPRESSED_FROM).then(|| compression::deflate(text)).flatten() {
+            Some(bytes) => Content::Deflated { bytes, text_len: text.len() },
+            None => Content::Plain(text.into()),
+        };
+        Self(Arc::new(PackedObject { header, content }))
+    }
+
+    /// Packs an edited copy of this object. If the edit changed nothing, both share their bytes.
+    pub(crate) fn repack(&self, edited: &Value) -> Self {
+        let text = edited.to_string();
+        if text.len() == self.text_len() && text == self.text() {
+            self.clone()
+        } else {
+            Self::new(Header::of(edited), &text)
+        }
+    }
+
+    /// Returns the canonical JSON: sorted keys and no whitespace.
+    #[must_use]
+    pub fn text(&self) -> Cow<'_, str> {
+        match &self.0.content {
+            Content::Plain(text) => Cow::Borrowed(text),
+            Content::Deflated { bytes, text_len } => Cow::Owned(compression::inflate(bytes, *text_len)),
+        }
+    }
+
+    /// Returns the length of [`Self::text`] without decompressing it.
+    #[must_use]
+    pub fn text_len(&self) -> usize {
+        match &self.0.content {
+            Content::Plain(text) => text.len(),
+            Content::Deflated { text_len, .. } => *text_len,
+        }
+    }
+
+    /// Returns the parsed object. Drop it before parsing the next one.
+    #[must_use]
+    pub fn parse(&self) -> Value {
+        parse_text(&self.text())
+    }
+
+    /// Returns the parsed object with only the named top-level fields.
+    #[must_use]
+    pub fn parse_fields(&self, fields: &[&str]) -> Value {
+        canonical::parse_members(&self.text(), |name| fields.contains(&name))
+    }
+
+    /// Returns an estimate of the heap bytes that [`Self::parse`] allocates.
+    #[must_use]
+    pub fn tree_bytes(&self) -> usize {
+        canonical::tree_bytes(&self.text())
+    }
+
+    /// Returns the object reduced to its [`crate::Metadata`], which is enough to delete or untrack it.
+    #[must_use]
+    pub fn without_content(&self) -> Self {
+        Self::of(&header::outline(&self.text()))
+    }
+
+    /// Returns the kind and scope that the object defines, if it is a CustomResourceDefinition.
+    pub(crate) fn defined_kind(&self) -> Option<&(GroupKind, Scope)> {
+        self.0.header.defined_kind()
+    }
+}
+
+impl PartialEq for Packed {
+    fn eq(&self, other: &Self) -> bool {
+        self.text_len() == other.text_len() && self.text() == other.text()
+    }
+}
+
+impl fmt::Debug for Packed {
+    /// Names the object and omits its content, which may be secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Packed({})", self.key())
+    }
+}
+
+/// Parses text that was validated when it was packed.
+fn parse_text(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,44 @@
+//! The facts about a live object's content that decisions need repeatedly. They are extracted while the object is parsed for its
+//! health, so that a loop over all objects parses none.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use windlass_protocol::{json, manifest};
+
+use super::endpoints;
+use crate::{diff, takeover};
+
+/// Images listed in the status of an Application, as in [`manifest::images`].
+const IMAGES_MAX: usize = 100;
+
+#[derive(Debug)]
+pub(super) struct LiveFacts {
+    images: Box<[String]>,
+    /// The object is a Service whose health depends on the Pods that it selects.
+    pub(super) needs_ready_pods: bool,
+    /// Deleting the object also deletes its PersistentVolumeClaims.
+    pub(super) deletes_claims: bool,
+    pub(super) has_replicas: bool,
+    /// Another tool owns fields that a sync would take over.
+    pub(super) can_be_taken_over: bool,
+}
+
+impl LiveFacts {
+    pub(super) fn of(live: &Value) -> Self {
+        Self {
+            images: manifest::images([live]).into(),
+            needs_ready_pods: endpoints::needs_ready_pods(live),
+            deletes_claims: json::text(live, &["spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted"])
+                == "Delete",
+            has_replicas: live.pointer(diff::REPLICAS).is_some(),
+            can_be_taken_over: takeover::is_possible(live),
+        }
+    }
+}
+
+/// Returns the sorted images of the objects.
+pub(super) fn images<'a>(objects: impl Iterator<Item = &'a LiveFacts>) -> Vec<String> {
+    let images: BTreeSet<&String> = objects.flat_map(|facts| &facts.images).collect();
+    images.into_iter().take(IMAGES_MAX).cloned().collect()
+}

@@ -1,0 +1,251 @@
+//! Loads bundles from the checkpoint, as far as they fit into [memory](super::memory).
+//!
+//! One batch is loaded at a time, in an order that does not depend on timing. After a restart, the bundles that were applied come
+//! first, so an Application that was refused before cannot displace one that was running.
+
+use std::collections::BTreeMap;
+
+use windlass_engine::{
+    Packed,
+    hook::{self, Role},
+};
+use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef};
+
+use super::{
+    Done, Executor, Key, cgroup,
+    memory::{BundleSize, MemoryExceeded, MemoryLedger},
+};
+use crate::{
+    checkpoint::{BundleError, Checkpoint, CheckpointError},
+    limits::Limits,
+};
+
+/// How often in a row one bundle has the hub send everything again: it may be one that the hub does not have either.
+const REPAIRS_MAX: u8 = 3;
+
+/// The executor's state for loading bundles.
+#[derive(Debug)]
+pub(super) struct Loader {
+    ledger: MemoryLedger,
+    queue: Vec<(Key, Digest)>,
+    is_busy: bool,
+    /// Memory may have become free, so the refused bundles are checked again.
+    should_retry: bool,
+}
+
+impl Loader {
+    pub(super) fn new(limits: &Limits) -> Self {
+        let configured = Some(limits.memory_bytes).filter(|bytes| *bytes > 0);
+        let limit = configured.or_else(cgroup::memory_limit);
+        tracing::info!(bytes = limit, "memory limit for Applications");
+        Self { ledger: MemoryLedger::new(limit), queue: Vec::new(), is_busy: false, should_retry: false }
+    }
+
+    pub(super) const fn retry_refused(&mut self) {
+        self.should_retry = true;
+    }
+}
+
+/// The order in which bundles get memory. Smaller bundles come first within each class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    /// The cluster runs this bundle.
+    Applied,
+    /// It follows a bundle that was loaded.
+    Update,
+    New,
+}
+
+#[derive(Clone, Debug)]
+struct LoadRequest {
+    key: Key,
+    digest: Digest,
+    priority: Priority,
+    /// The Application is being deleted, for which its hooks are enough.
+    is_ending: bool,
+    /// [`BundleSize::largest_tree`] as found by an earlier attempt, which saves reading the manifests again.
+    known_tree: u64,
+}
+
+#[derive(Debug)]
+enum LoadResult {
+    Whole(Vec<Packed>),
+    HooksOnly(Vec<Packed>),
+    Refused { error: MemoryExceeded, keys: Vec<ResourceKey>, largest_tree: u64 },
+    Failed(BundleError),
+}
+
+/// The results of one batch, and the ledger that includes them.
+#[derive(Debug)]
+pub(super) struct LoadedBatch {
+    ledger: MemoryLedger,
+    results: Vec<(LoadRequest, LoadResult)>,
+}
+
+impl Executor {
+    /// Queues the bundles that an assignment needs. Its live objects are not read until one of them is known to fit.
+    pub(super) fn request_bundles(&mut self, key: &Key) {
+        let Some(slot) = self.slots.get_mut(key) else { return };
+        for digest in slot.reconciler.missing_bundles() {
+            if !slot.failed.contains(&digest) && slot.loading.insert(digest) {
+                self.loader.queue.push((key.clone(), digest));
+            }
+        }
+        let is_refused = !slot.ending && slot.reconciler.oversized_bundles().next().is_some();
+        slot.reconciler.defer_observation(!slot.is_admitted && (is_refused || !slot.loading.is_empty()));
+    }
+
+    /// Starts loading the queued bundles, unless a batch is still in progress.
+    pub(super) fn start_loading(&mut self) {
+        if self.loader.is_busy {
+            return;
+        }
+        if std::mem::take(&mut self.loader.should_retry) {
+            for (key, slot) in &mut self.slots {
+                let refused = slot.reconciler.oversized_bundles().filter(|digest| slot.loading.insert(*digest));
+                self.loader.queue.extend(refused.map(|digest| (key.clone(), digest)));
+            }
+        }
+        let queue = std::mem::take(&mut self.loader.queue);
+        let requests: Vec<LoadRequest> =
+            queue.into_iter().filter_map(|(key, digest)| self.load_request(key, digest)).collect();
+        if requests.is_empty() {
+            return;
+        }
+        self.loader.is_busy = true;
+        let slots = &self.slots;
+        let is_loaded = |key: &Key, digest| slots.get(key).is_some_and(|slot| slot.reconciler.has_loaded(digest));
+        self.loader.ledger.retain(|key| slots.contains_key(key), is_loaded);
+        let (checkpoint, limits, ledger) = (self.checkpoint.clone(), self.limits.clone(), self.loader.ledger.clone());
+        self.tasks.spawn(async move {
+            let (batch, before) = (requests.clone(), ledger.clone());
+            let loaded = checkpoint.run(move |disk| Ok(load_batch(disk, &limits, ledger, batch))).await;
+            Done::Bundles(loaded.unwrap_or_else(|_| {
+                let stopping = || LoadResult::Failed(CheckpointError::Stopping.into());
+                LoadedBatch { ledger: before, results: requests.into_iter().map(|it| (it, stopping())).collect() }
+            }))
+        });
+    }
+
+    fn load_request(&self, key: Key, digest: Digest) -> Option<LoadRequest> {
+        let slot = self.slots.get(&key)?;
+        let known_tree = slot.refused_trees.get(&digest).copied();
+        let priority = if slot.reconciler.has_applied(digest) {
+            Priority::Applied
+        } else if slot.is_admitted && known_tree.is_none() {
+            Priority::Update
+        } else {
+            Priority::New
+        };
+        Some(LoadRequest { key, digest, priority, is_ending: slot.ending, known_tree: known_tree.unwrap_or(0) })
+    }
+
+    pub(super) fn handle_bundles(&mut self, batch: LoadedBatch) {
+        self.loader.ledger = batch.ledger;
+        self.loader.is_busy = false;
+        for (request, result) in batch.results {
+            self.handle_bundle(request, result);
+        }
+    }
+
+    fn handle_bundle(&mut self, LoadRequest { key, digest, .. }: LoadRequest, result: LoadResult) {
+        let Some(slot) = self.slots.get_mut(&key) else { return };
+        slot.loading.remove(&digest);
+        slot.is_admitted |= matches!(result, LoadResult::Whole(_));
+        match result {
+            LoadResult::Whole(manifests) | LoadResult::HooksOnly(manifests) => {
+                slot.repairs.remove(&digest);
+                slot.reconciler.handle_packed_desired(digest, Ok(manifests));
+            }
+            LoadResult::Refused { error, keys, largest_tree } => {
+                if slot.refused_trees.insert(digest, largest_tree).is_none() {
+                    tracing::error!(application = %key.0, bundle = %digest.short(), %error, "bundle is not loaded");
+                }
+                slot.reconciler.handle_oversized(digest, keys, error.to_string());
+            }
+            LoadResult::Failed(error) => {
+                tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "bundle cannot be used");
+                slot.failed.insert(digest);
+                let repairs = slot.repairs.entry(digest).or_default();
+                if matches!(error, BundleError::Missing(_) | BundleError::Unreadable { .. }) && *repairs < REPAIRS_MAX {
+                    *repairs += 1;
+                    self.shared.repair.notify_one();
+                }
+                slot.reconciler.handle_packed_desired(digest, Err(error.to_string()));
+            }
+        }
+        slot.refused_trees.retain(|known, _| slot.reconciler.oversized_bundles().any(|refused| refused == *known));
+        self.dirty.insert(key);
+    }
+}
+
+fn load_batch(
+    disk: &Checkpoint,
+    limits: &Limits,
+    mut ledger: MemoryLedger,
+    mut requests: Vec<LoadRequest>,
+) -> LoadedBatch {
+    // Only the sizes are kept: the indexes of all Applications together may be large.
+    let mut sizes = BTreeMap::new();
+    for LoadRequest { digest, .. } in &requests {
+        let read = || disk.bundle_index(*digest, limits).map_or(0, |resources| index_size(&resources).bytes);
+        sizes.entry(*digest).or_insert_with(read);
+    }
+    requests.sort_by_key(|request| (request.priority, sizes.get(&request.digest).copied()));
+    let results = requests.into_iter().map(|request| {
+        let result = load(disk, limits, &mut ledger, &request).unwrap_or_else(LoadResult::Failed);
+        (request, result)
+    });
+    let results = results.collect();
+    LoadedBatch { ledger, results }
+}
+
+fn load(
+    disk: &Checkpoint,
+    limits: &Limits,
+    ledger: &mut MemoryLedger,
+    request: &LoadRequest,
+) -> Result<LoadResult, BundleError> {
+    let LoadRequest { key, digest, .. } = request;
+    let resources = disk.bundle_index(*digest, limits)?;
+    let mut size = BundleSize { largest_tree: request.known_tree, ..index_size(&resources) };
+    let error = match ledger.check(key, *digest, size) {
+        Err(error) => error,
+        Ok(()) => {
+            let manifests = disk.manifests(&resources, |_| true)?;
+            size = packed_size(&manifests);
+            let Err(error) = ledger.check(key, *digest, size) else {
+                ledger.admit(key, *digest, size);
+                return Ok(LoadResult::Whole(manifests));
+            };
+            error
+        }
+    };
+    if request.is_ending {
+        let hooks = disk.manifests(&resources, |manifest| matches!(hook::role(manifest), Role::Hook(_)))?;
+        let size = packed_size(&hooks);
+        if ledger.check(key, *digest, size).is_ok() {
+            ledger.admit(key, *digest, size);
+            return Ok(LoadResult::HooksOnly(hooks));
+        }
+    }
+    let keys = resources.into_iter().map(|resource| resource.key).collect();
+    Ok(LoadResult::Refused { error, keys, largest_tree: size.largest_tree })
+}
+
+fn index_size(resources: &[ResourceRef]) -> BundleSize {
+    let bytes = resources.iter().map(|resource| u64::from(resource.size)).sum();
+    BundleSize { bytes, objects: to_u64(resources.len()), largest_tree: 0 }
+}
+
+fn packed_size(manifests: &[Packed]) -> BundleSize {
+    BundleSize {
+        bytes: to_u64(manifests.iter().map(Packed::text_len).sum()),
+        objects: to_u64(manifests.len()),
+        largest_tree: to_u64(manifests.iter().map(Packed::tree_bytes).max().unwrap_or(0)),
+    }
+}
+
+fn to_u64(count: usize) -> u64 {
+    u64::try_from(count).unwrap_or(u64::MAX)
+}

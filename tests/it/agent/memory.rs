@@ -1,0 +1,102 @@
+//! Applications that exceed the agent's memory get a condition, can be deleted, and do not stop the others.
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use windlass_agent::cluster::EmbeddedCluster;
+use windlass_engine::Propagation;
+use windlass_protocol::{
+    json,
+    message::{BundleRef, Cascade},
+    status::SyncStatus,
+};
+use windlass_tests::{Workdir, scenario};
+
+use super::{
+    embedded::{Agent, has_value, key_of, value_of},
+    hub::{FakeHub, World},
+    life::{automated, config_map},
+};
+
+/// Has room for one Application of [`large`] ConfigMaps, but not for two.
+const ROOM_FOR_ONE: u64 = 4 << 20;
+const ROOM_FOR_NONE: u64 = 1 << 20;
+
+/// Returns five ConfigMaps, named `NAME-0` to `NAME-4`, with `kib` KiB of padding each.
+fn large(name: &str, kib: usize) -> Vec<Value> {
+    let padded = |index| {
+        let mut map = config_map(&format!("{name}-{index}"), "a");
+        json::set(&mut map, &["data", "padding"], json!("x".repeat(kib << 10)));
+        map
+    };
+    (0..5).map(padded).collect()
+}
+
+fn start(hub: &FakeHub, data: &Path, cluster: &EmbeddedCluster, memory_bytes: u64) -> Agent {
+    Agent::start_with_limits(hub, data, cluster, |limits| limits.memory_bytes = memory_bytes)
+}
+
+async fn applied(world: &World, name: &str, bundle: &BundleRef) -> Result<()> {
+    world.receipt(name, "the sync", |receipt| receipt.applied == Some(bundle.digest)).await.map(drop)
+}
+
+async fn refused(world: &World, name: &str) -> Result<()> {
+    let receipt = world.receipt(name, "the refusal", |receipt| receipt.message.contains("agent's memory")).await?;
+    ensure!(receipt.sync == SyncStatus::Unknown, "{receipt:?}");
+    Ok(())
+}
+
+#[test]
+fn an_application_that_does_not_fit_displaces_no_other() -> Result<()> {
+    scenario(async {
+        let (folder, cluster, world) = (Workdir::new("agent-memory")?, EmbeddedCluster::new(31), World::new()?);
+        let hub = FakeHub::start(&world)?;
+        let running = world.assign("running", &large("running", 60), automated());
+        let agent = start(&hub, folder.path(), &cluster, ROOM_FOR_ONE);
+        applied(&world, "running", &running).await?;
+        // It is smaller and sorts first, so only its history keeps it from taking the room after a restart.
+        let late = world.assign("late", &large("late", 50), automated());
+        refused(&world, "late").await?;
+        world.told("late", "ComparisonError").await?;
+
+        agent.stop().await?;
+        cluster.with(|cluster| cluster.delete(&key_of("running-0"), None, Propagation::Background))?;
+        let agent = start(&hub, folder.path(), &cluster, ROOM_FOR_ONE);
+        has_value(&cluster, "running-0", "a").await?;
+        world.assign("small", &[config_map("small", "a")], automated());
+        has_value(&cluster, "small", "a").await?;
+        ensure!(value_of(&cluster, "late-0").is_none());
+
+        // A deletion waits for neighbours whose objects are unknown; those of the refused Application are known.
+        world.end("running", Cascade::Background);
+        world.ended("running").await?;
+        applied(&world, "late", &late).await?;
+        agent.stop().await
+    })
+}
+
+#[test]
+fn an_application_that_no_longer_fits_is_deleted_with_its_hooks() -> Result<()> {
+    scenario(async {
+        let (folder, cluster, world) = (Workdir::new("agent-memory-end")?, EmbeddedCluster::new(32), World::new()?);
+        let hub = FakeHub::start(&world)?;
+        let mut hook = config_map("farewell", "ran");
+        let annotations =
+            json!({"argocd.argoproj.io/hook": "PostDelete", "argocd.argoproj.io/hook-delete-policy": "HookFailed"});
+        json::set(&mut hook, &["metadata", "annotations"], annotations);
+        let bundle = world.assign("shop", &[large("shop", 60), vec![hook]].concat(), automated());
+        let agent = start(&hub, folder.path(), &cluster, ROOM_FOR_ONE);
+        applied(&world, "shop", &bundle).await?;
+        agent.stop().await?;
+
+        let agent = start(&hub, folder.path(), &cluster, ROOM_FOR_NONE);
+        refused(&world, "shop").await?;
+        ensure!(value_of(&cluster, "shop-0").is_some(), "a refusal prunes nothing");
+        world.end("shop", Cascade::Background);
+        world.ended("shop").await?;
+        ensure!((0..5).all(|index| value_of(&cluster, &format!("shop-{index}")).is_none()));
+        ensure!(value_of(&cluster, "farewell").as_deref() == Some("ran"));
+        agent.stop().await
+    })
+}
