@@ -37,6 +37,7 @@ mod explanation;
 mod generate;
 mod hub_backup;
 mod hub_keys;
+mod hub_problems;
 mod hub_trust;
 mod hubs;
 mod join_token;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use windlass_engine::sync::Managed;
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord,
-    generate::{self, GenerateLimits, Generated},
+    generate::{self, GenerateCause, GenerateError, Generated},
     planner::{Applications, Prepared},
     projects::SourceRules,
     validate::OBJECT_BYTES_MAX,
@@ -33,11 +33,12 @@ use crate::{
     gateway::{Answer, Questions, Registry, ScopedRequest, new_join_token},
     generator_trees::{self, Trees},
     polls::Polls,
+    previews::Previews,
     providers::Providers,
     rendering::{Named, Opened, Renderer},
     replica::{Replica, millis},
     repositories::Repositories,
-    sealing::Sealer,
+    sealing::{SealError, Sealer},
     source::{
         Authorship, CommitId, SourceError, Sources,
         webhook::{self, Event, WebhookError},
@@ -60,6 +61,7 @@ pub(crate) struct NodeBackend {
     pub(crate) hubs: Vec<String>,
     pub(crate) webhook_secret: Option<Vec<u8>>,
     pub(crate) backups: BackupDesk,
+    pub(crate) previews: Previews,
 }
 
 impl NodeBackend {
@@ -101,6 +103,26 @@ pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backen
         limits,
         addresses: config.addresses.clone(),
     })
+}
+
+fn preview_error(error: &GenerateError) -> BackendError {
+    match error.cause.innermost() {
+        GenerateCause::Interrupted(reason) => BackendError::Unavailable(reason.to_string()),
+        _ => BackendError::Invalid(error.to_string()),
+    }
+}
+
+/// Returns an `ApplicationList` as JSON. Each Application is freed once it is written, so that they never exist twice.
+fn application_list(applications: Vec<Generated>) -> String {
+    let mut list = String::from(
+        r#"{"apiVersion":"argoproj.io/v1alpha1","kind":"ApplicationList","metadata":{"resourceVersion":""},"items":["#,
+    );
+    for (index, application) in applications.into_iter().enumerate() {
+        list.extend([if index == 0 { "" } else { "," }, &application.to_application().to_string()]);
+    }
+    list.push_str("]}");
+    list.shrink_to_fit();
+    list
 }
 
 impl Backend for NodeBackend {
@@ -208,15 +230,19 @@ impl Backend for NodeBackend {
             let name = NamespacedName::new(namespace, json::text(&set, &["metadata", "name"]));
             let spec = Arc::new(spec);
             let trees = Trees::new(Arc::clone(&state), self.providers.clone());
-            let mut trees = trees.map_err(|error| BackendError::Unavailable(error.to_string()))?.patiently();
+            // This future is dropped when the client disconnects, and the guard then stops the generators' thread.
+            let (reservation, _guard) = self.previews.begin();
+            let trees = trees.map_err(|error| BackendError::Unavailable(error.to_string()))?;
+            let mut trees = trees.for_preview(Arc::clone(&reservation));
             let clusters = Applications::cluster_views(&state);
             let clusters =
                 Arc::new(windlass_hub_core::access::sets::own_clusters(&state, &set, &clusters).unwrap_or(clusters));
             let reader = repositories.reader_for_set(&self.sources, &state, &set);
             let run = loop {
                 let (name, spec, clusters) = (name.clone(), Arc::clone(&spec), Arc::clone(&clusters));
+                let (limits, turn) = (self.previews.limits, self.previews.turn().await);
                 let generating = tokio::task::spawn_blocking(move || {
-                    let limits = GenerateLimits::default();
+                    let _turn = turn;
                     (generate::generate_again(&name, &spec, &clusters, &trees, &limits, &BTreeMap::new()), trees)
                 });
                 let (run, back) = generating.await.map_err(|error| BackendError::Internal(error.to_string()))?;
@@ -238,8 +264,10 @@ impl Backend for NodeBackend {
                 }
             };
             let warnings = run.notes();
-            let generated = run.result.map_err(|error| invalid(&error))?;
-            Ok(MadeBySet { applications: generated.iter().map(Generated::to_application).collect(), warnings })
+            let generated = run.result.map_err(|error| preview_error(&error))?;
+            let writing = tokio::task::spawn_blocking(move || reservation.attach(application_list(generated)));
+            let list = writing.await.map_err(|error| BackendError::Internal(error.to_string()))?;
+            Ok(MadeBySet { list, warnings })
         })
     }
 
@@ -316,6 +344,9 @@ impl Backend for NodeBackend {
         Box::pin(async move {
             self.backups.stream().await.map_err(|error| match error {
                 BackupError::Busy { .. } => BackendError::Unavailable(error.to_string()),
+                BackupError::Seal(SealError::KeyFile(_)) => BackendError::Unavailable(format!(
+                    "no backup was made, because it might be impossible to decrypt: {error}"
+                )),
                 _ => BackendError::Internal(error.to_string()),
             })
         })

@@ -97,6 +97,8 @@ struct Shared {
     kept: Mutex<Kept>,
     waiting: Mutex<Waiting>,
     writing: Mutex<Writing>,
+    /// Bytes of bundles that may still be queued for the disk.
+    write_room: Arc<Semaphore>,
     behind: Arc<Semaphore>,
     fetches: Semaphore,
     /// Bundles that were found here with all that they name. Emptied when a blob turns out to be damaged.
@@ -155,6 +157,7 @@ impl Bundles {
             kept: Mutex::default(),
             waiting: Mutex::default(),
             writing: Mutex::default(),
+            write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
             behind: spread::behind(),
             fetches: fetch::places(),
             whole: Mutex::default(),

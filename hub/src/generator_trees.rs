@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use windlass_hub_core::{
     ObjectRecord, State,
     generate::{
-        ProviderError, Selection, SourceFile, SourceUnavailable, Sources as GeneratorSources,
+        Interruption, ProviderError, Selection, SourceFile, SourceUnavailable, Sources as GeneratorSources,
         provider::{Answer, Request},
     },
 };
@@ -24,7 +24,7 @@ use windlass_protocol::{
 };
 use windlass_render::{EntryKind, Tree};
 
-use crate::{providers::Providers, sealing::SealError};
+use crate::{previews::Reservation, providers::Providers, sealing::SealError};
 
 /// References that one set may read: each is polled.
 const REFERENCES_MAX: usize = 1_000;
@@ -38,8 +38,8 @@ pub(crate) struct Trees {
     trees: BTreeMap<Reference, Result<Arc<dyn Tree>, String>>,
     providers: Providers,
     secret: [u8; 32],
-    /// Where a person waits for the answers of providers.
-    patience: Option<Handle>,
+    /// Set for a preview: the runtime on which it waits for providers, and its share of the memory.
+    preview: Option<(Handle, Arc<Reservation>)>,
     asked: Mutex<Asked>,
 }
 
@@ -61,18 +61,18 @@ impl Trees {
     /// [`SealError`] when this hub does not hold the group's operator key: random values come from it.
     pub(crate) fn new(state: Arc<State>, providers: Providers) -> Result<Self, SealError> {
         let secret = providers.secret()?;
-        Ok(Self { state, trees: BTreeMap::new(), providers, secret, patience: None, asked: Mutex::default() })
+        Ok(Self { state, trees: BTreeMap::new(), providers, secret, preview: None, asked: Mutex::default() })
     }
 
-    /// Waits for providers that have not answered yet.
-    pub(crate) fn patiently(self) -> Self {
-        Self { patience: Some(Handle::current()), ..self }
+    /// Returns the trees of a preview, which waits for providers that have not answered yet and stops when it is cancelled.
+    pub(crate) fn for_preview(self, reservation: Arc<Reservation>) -> Self {
+        Self { preview: Some((Handle::current(), reservation)), ..self }
     }
 
     /// Adds the tree of a revision, or why there is none.
     pub(crate) fn insert(&mut self, reference: Reference, tree: Result<Arc<dyn Tree>, String>) {
         let full = self.trees.len() >= REFERENCES_MAX;
-        let tree = if full { Err(format!("the set reads more than {REFERENCES_MAX} references")) } else { tree };
+        let tree = if full { Err(too_many_references()) } else { tree };
         self.trees.insert(reference, tree);
     }
 
@@ -100,7 +100,13 @@ impl Trees {
             None => Ok(T::default()),
         };
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.references.insert(reference);
+        // Every reference that is noted here is fetched and polled.
+        let result = if asked.references.len() < REFERENCES_MAX || asked.references.contains(&reference) {
+            asked.references.insert(reference);
+            result
+        } else {
+            Err(too_many_references())
+        };
         let (repo_url, revision) = (repo_url.to_owned(), revision.to_owned());
         result.map_err(|message| SourceUnavailable { repo_url, revision, message })
     }
@@ -117,13 +123,8 @@ impl GeneratorSources for Trees {
 
     fn files(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable> {
         self.with(repo_url, revision, |tree| {
-            let mut files = Vec::new();
-            for path in Selection::files(items).find(|directory| list(tree, directory))? {
-                if let Some(content) = tree.read(&path).map_err(|error| error.to_string())? {
-                    files.push(SourceFile { path, content });
-                }
-            }
-            Ok(files)
+            let read = |path: &str| tree.read(path).map_err(|error| error.to_string());
+            Selection::files(items).read_files(|directory| list(tree, directory), read)
         })
     }
 
@@ -136,9 +137,14 @@ impl GeneratorSources for Trees {
         self.state.objects(kind, namespace).map(|(_, record)| ObjectRecord::value(record)).collect()
     }
 
+    fn reserve(&self, memory: usize) -> Result<(), Interruption> {
+        self.preview.as_ref().map_or(Ok(()), |(_, reservation)| reservation.grow_to(memory))
+    }
+
     fn provider(&self, request: &Request) -> Result<Answer, ProviderError> {
-        if let Some(runtime) = &self.patience {
-            return self.providers.now(request, runtime);
+        if let Some((runtime, reservation)) = &self.preview {
+            let answer = runtime.block_on(reservation.cancelled().run_until_cancelled(self.providers.now(request)));
+            return answer.unwrap_or(Err(ProviderError::Pending));
         }
         let (version, answer) = self.providers.last(request);
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
@@ -152,6 +158,10 @@ impl GeneratorSources for Trees {
             answer => answer,
         }
     }
+}
+
+fn too_many_references() -> String {
+    format!("the set reads more than {REFERENCES_MAX} references")
 }
 
 /// The names in a directory, and whether each is one itself.

@@ -38,6 +38,7 @@ mod outgoing;
 pub mod peer_requests;
 pub mod peers;
 mod polls;
+mod previews;
 pub mod providers;
 pub mod raft;
 pub mod rendering;

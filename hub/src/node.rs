@@ -30,6 +30,7 @@ use crate::{
         members,
     },
     peers::{Expected, PeerTls, Peers, PeersConfig},
+    previews::Previews,
     providers::{Now, Providers},
     raft::{RaftConfig, RaftNode},
     rendering::{Renderer, Surroundings},
@@ -218,13 +219,15 @@ impl Parts {
             Arc::clone(sealer),
             config.plan_period,
             config.git_wait,
-        );
+        )
+        .with_set_limits(limits.generation());
         let registry = Arc::new(Registry::default());
         let backup_source =
             BackupSource { replica: replica.clone(), bundles: bundles.clone(), sealer: Arc::clone(sealer) };
         let backups = config.backup.clone().map(|settings| Backups::new(backup_source.clone(), settings));
         let backend = Arc::new(NodeBackend {
             backups: BackupDesk::new(backup_source),
+            previews: Previews::new(limits.generation()),
             replica: replica.clone(),
             bundles: bundles.clone(),
             renderer,

@@ -21,7 +21,7 @@ use std::{
 };
 
 use serde::Deserialize;
-use tokio::{runtime::Handle, sync::Notify};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use windlass_hub_core::{
     State,
     generate::provider::{Answer, Inquiry, Objects as Lookup, ProviderError, Request},
@@ -35,6 +35,10 @@ use crate::{
 
 /// Questions that are followed at a time: a matrix over the repositories of a large organisation fits.
 const QUESTIONS_MAX: usize = 20_000;
+/// Memory of all followed questions and their answers together.
+const MEMORY_BYTES_MAX: usize = 512 << 20;
+/// A question is kept as its key, in its task, next to its task, and by the set that asks it.
+const QUESTION_COPIES: usize = 4;
 
 /// What administrators allow generators to ask.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -60,6 +64,19 @@ struct Shared {
     client: Client,
     /// An answer changed.
     changed: Notify,
+    /// One permit for each byte of [`MEMORY_BYTES_MAX`].
+    memory: Arc<Semaphore>,
+}
+
+impl Shared {
+    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ProviderError> {
+        let permit =
+            u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.memory).try_acquire_many_owned(bytes).ok());
+        permit.ok_or(ProviderError::Limit {
+            name: "bytes of requests and answers of all generators",
+            limit: MEMORY_BYTES_MAX,
+        })
+    }
 }
 
 /// The current state of the group.
@@ -75,7 +92,8 @@ impl Providers {
     pub(crate) fn new(now: Now, sealer: Arc<Sealer>, settings: ProviderSettings, addresses: Addresses) -> Self {
         let client = Client::new(settings.allowed, addresses);
         let objects = Objects { now, sealer, labelled_only: settings.labelled_secrets_only };
-        Self { shared: Arc::new(Shared { objects, client, changed: Notify::new() }), questions: Arc::default() }
+        let memory = Arc::new(Semaphore::new(MEMORY_BYTES_MAX));
+        Self { shared: Arc::new(Shared { objects, client, changed: Notify::new(), memory }), questions: Arc::default() }
     }
 
     /// See [`Sealer::templates`].
@@ -98,14 +116,21 @@ impl Providers {
         if questions.len() == QUESTIONS_MAX {
             return (0, Err(ProviderError::Limit { name: "questions to providers", limit: QUESTIONS_MAX }));
         }
-        questions.insert(key, Question::begin(Arc::clone(&self.shared), request.clone()));
+        let memory = match self.shared.reserve(key.len() * QUESTION_COPIES) {
+            Ok(memory) => memory,
+            Err(error) => return (0, Err(error)),
+        };
+        questions.insert(key, Question::begin(Arc::clone(&self.shared), request.clone(), memory));
         (0, Err(ProviderError::Pending))
     }
 
-    /// The answer as of now, for a person who waits. Blocks: not for threads of the runtime.
-    pub(crate) fn now(&self, request: &Request, runtime: &Handle) -> Result<Answer, ProviderError> {
+    /// The answer as of now, for a person who waits.
+    pub(crate) async fn now(&self, request: &Request) -> Result<Answer, ProviderError> {
         let known = self.lock().get(&request.key()).and_then(|question| question.last().1.ok());
-        known.map_or_else(|| runtime.block_on(self.shared.ask(request)).0, Ok)
+        match known {
+            Some(answer) => Ok(answer),
+            None => self.shared.ask(request).await.0,
+        }
     }
 
     /// Brings the versions of answers, by the keys of their questions, up to date.

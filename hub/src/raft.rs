@@ -22,6 +22,7 @@ mod compaction;
 mod config;
 mod contact;
 mod log;
+mod majority;
 mod members;
 #[cfg(test)]
 mod memory_network;
@@ -41,6 +42,7 @@ mod wire;
 
 pub use self::config::RaftConfig;
 pub use self::log::LogError;
+pub use self::majority::Majority;
 pub use self::members::MembersError;
 pub use self::network::{LinkError, NoPeers, PeerFuture, PeerLink, PeerNetwork, SnapshotStream};
 pub use self::node::{BootstrapError, RaftNode, ReadError, StartError};

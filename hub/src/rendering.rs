@@ -187,13 +187,12 @@ impl Renderer {
         let patience = self.patience.of(project, &name, &rendering).map_err(|put_off| wait(&put_off))?;
         let running = tokio::task::spawn_blocking(move || {
             // Held by the thread, not by the waiter: a rendering that overruns still counts.
-            let _permit = permit;
-            work.run()
+            (work.run(), permit)
         });
-        let rendered = match tokio::time::timeout(patience, running).await {
-            Ok(Ok(result)) => {
+        let (rendered, permit) = match tokio::time::timeout(patience, running).await {
+            Ok(Ok((result, permit))) => {
                 self.patience.ended(project, &name, &rendering);
-                result?
+                (result?, permit)
             }
             Ok(Err(error)) => return Err(Refusal::Hub(format!("the renderer ended: {error}"))),
             Err(_) => {
@@ -211,7 +210,7 @@ impl Renderer {
             Attempt::Known(rendering) => return Ok(*rendering),
             Attempt::New(rendered) => *rendered,
         };
-        let stored = self.bundles.save(bundle).await;
+        let stored = self.bundles.save_releasing(bundle, permit).await;
         let lease = stored.map_err(|error| Refusal::Hub(error.to_string()))?;
         let (kept, files) = (observed.clone(), Arc::clone(&unreadable));
         self.remember(key, Remembered { read: Arc::clone(&read), told, observed: kept, unreadable: files });

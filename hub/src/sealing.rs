@@ -4,6 +4,7 @@
 //! may hold several operator keys: the state says which one seals, the others only open. Names of sealed blobs are BLAKE3 keyed by
 //! what derives from the group's first key, so that nobody can guess a content from its name, and no name changes with the key.
 
+mod file;
 mod keys;
 
 use std::{
@@ -23,6 +24,7 @@ use windlass_protocol::{
     json,
 };
 
+pub use self::file::KeyFileProblem;
 pub(crate) use self::keys::{names, sealed_with};
 
 use self::keys::{Derived, Keys, OperatorKey};
@@ -69,6 +71,9 @@ pub enum SealError {
     /// The file of the operator keys.
     #[error("{0}")]
     File(String),
+    /// The file no longer contains a key that the running hub needs.
+    #[error("{0}")]
+    KeyFile(KeyFileProblem),
 }
 
 /// What becomes of names of sealed blobs, and of random values of templates, when the operator key is replaced.
@@ -153,15 +158,6 @@ impl Sealer {
     #[must_use]
     pub fn held(&self) -> Vec<KeyId> {
         self.keys().in_file()
-    }
-
-    /// Fails when the key that seals is only in memory: the next start loses it, and all that it sealed.
-    pub(crate) fn require_in_file(&self) -> Result<(), SealError> {
-        let id = self.key_id()?;
-        let lost = || {
-            SealError::File(format!("it lacks the key {id}, which seals everything: put it back before this hub stops"))
-        };
-        self.held().contains(&id).then_some(()).ok_or_else(lost)
     }
 
     /// The address of a content that must not be guessed.

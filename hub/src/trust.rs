@@ -278,7 +278,7 @@ pub fn operator_key(config: &Config, create: Option<[u8; OPERATOR_KEY_BYTES]>) -
 }
 
 /// The text of the file with the operator keys, if nobody else can read it.
-pub(crate) fn read_key_file(path: &Path) -> Result<String, TrustError> {
+fn read_key_file(path: &Path) -> Result<String, TrustError> {
     let bad = |message: String| TrustError::OperatorKey { path: path.to_owned(), message };
     let text = fs::read_to_string(path).map_err(|error| {
         bad(format!("{error}: name its file with --operator-key-file; without it nothing sealed can be read"))

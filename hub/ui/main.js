@@ -17,6 +17,11 @@ import { fleet } from "./views/fleet.js";
 const RENEW_MS = 120_000;
 /** Clocks move, and views ask again for what no watch tells. */
 const TICK_MS = 500;
+/** @type {Record<string, string | undefined>} */
+const PROBLEM_TITLES = {
+  MajorityLost: "The hubs have no majority: this data is stale",
+  OperatorKeyFile: "An operator key is missing from its file",
+};
 
 const login = lazy(async () => (await import("./views/login.js")).login);
 const applications = lazy(async () => (await import("./views/applications.js")).applications);
@@ -86,13 +91,27 @@ class Page extends View {
     const place = PLACES.find(({ path }) => path === first) ?? home;
     const [name, namespace = api.CONTROL_NAMESPACE] = rest.reverse();
     const view = name && place.one ? place.one({ namespace, name }) : place.all({});
-    const trouble = live.trouble && notice("warn", "What you see may be old", `${live.trouble} The page keeps trying.`);
     return [
       h("a.skip", { href: "#main" }, "Skip to the content"),
       sidebar(place),
-      h("main", { id: "main", tabindex: -1 }, h("div", { role: "alert" }, trouble), h("div.view", { key: location.pathname }, view)),
+      h("main", { id: "main", tabindex: -1 }, h("div", { role: "alert" }, banners()), h("div.view", { key: location.pathname }, view)),
     ];
   }
+}
+
+/** Returns the warnings that appear above every view. */
+function banners() {
+  const trouble = live.trouble && notice("warn", "What you see may be old", `${live.trouble} The page keeps trying.`);
+  const problems = (live.hubProblems ?? []).map(({ reason, message }) =>
+    notice("bad", PROBLEM_TITLES[reason] ?? "A hub has a problem", message),
+  );
+  return [trouble, problems];
+}
+
+function connection() {
+  if (live.trouble) return status("Offline", "warn");
+  if (live.isMajorityLost()) return status("No majority", "bad");
+  return live.hubProblems ? status("Live", "good") : status("Connecting", "idle");
 }
 
 /** @param {Place} place */
@@ -109,12 +128,7 @@ function sidebar(open) {
     const mark = count > 0 && h(`span.count.${tone}`, { title }, number(count));
     return h("a", { href: `/${place.path}`, "aria-current": place === open }, place.sign, place.title, mark);
   });
-  const who = h(
-    "div.who",
-    {},
-    h("strong", { title: api.session?.username }, api.session?.username),
-    live.trouble ? status("Offline", "warn") : status("Live", "good"),
-  );
+  const who = h("div.who", {}, h("strong", { title: api.session?.username }, api.session?.username), connection());
   const tools = [
     button("Theme", switchTheme, "plain"),
     button("Keys", explainKeys, "plain"),

@@ -47,3 +47,10 @@ interface App extends Listed {
   isDryRun?: boolean;
   tone: Tone;
 }
+
+/** A problem of a hub that needs an operator. */
+interface HubProblem {
+  reason: string;
+  node: number;
+  message: string;
+}

@@ -22,6 +22,7 @@ mod delivery;
 mod embedded;
 mod fleet;
 mod group;
+mod hub_problems;
 mod kubectl;
 mod nested;
 mod newcomers;

@@ -93,6 +93,20 @@ export class Fleet {
 
   killHub = () => end(this.hub);
 
+  /** Joins a second voter and kills it, which leaves the first hub without a majority. */
+  async loseMajority() {
+    const { status } = await this.api("POST", `${OWN}/hubtokens`, {});
+    const [address, peers] = [await freeAddress(), await freeAddress()];
+    const listen = `--listen-api ${address} --listen-agents ${address} --listen-peers ${peers}`;
+    const flags = `--operator-key-file hub/operator.key --join ${status.hubs[0]} --token ${status.token}`;
+    const second = this.#spawn(`windlass-hub serve --data ${this.folder}/second ${listen} ${flags}`);
+    try {
+      await until(async () => (await this.api("GET", `${OWN}/hubstatus`)).status.voters.length === 2);
+    } finally {
+      await end(second);
+    }
+  }
+
   /** Processor time and memory of the hub. */
   usage() {
     const fields = readFileSync(`/proc/${this.hub.pid}/stat`, "utf8").split(" ");

@@ -5,9 +5,11 @@
 //! deletes nothing then (a set that truly makes no Application is `Ok` and empty; the brake judges that). One that comes out wrong, or
 //! has the name of another, is refused alone. Projects are not judged here: see [`crate::policy`].
 //!
-//! Every generator gives sets of parameters as maps, in the shape that the templating of the set wants: see `engine.rs`.
+//! Every generator gives sets of parameters as maps, in the shape that the templating of the set wants: see `engine.rs`. All of them
+//! are charged to the byte budget of the run: see `budget.rs`.
 
 mod application;
+mod budget;
 mod clusters;
 mod combine;
 mod conditions;
@@ -20,6 +22,7 @@ mod list;
 mod names;
 pub mod provider;
 mod run;
+mod size;
 
 use std::{
     cell::RefCell,
@@ -27,7 +30,7 @@ use std::{
     sync::Arc,
 };
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
     json::Json,
@@ -37,16 +40,21 @@ use windlass_protocol::{
 };
 use windlass_template::Limits;
 
-use self::{application::Making, engine::Engine};
+use self::{
+    application::Making,
+    budget::{Budget, ParameterSets},
+    engine::Engine,
+};
 pub use self::{
     clusters::ClusterView,
     conditions::{ApplicationSetCondition, conditions},
-    error::{GenerateCause, GenerateError, SourceUnavailable},
+    error::{GenerateCause, GenerateError, Interruption, SizeLimit, SourceUnavailable},
     git::Selection,
     ignored::IgnoredFields,
     names::normalize,
     provider::ProviderError,
     run::GeneratorRun,
+    size::Size,
 };
 use crate::planner::sets::GeneratorCount;
 
@@ -97,6 +105,15 @@ pub trait Sources {
         let _ = request;
         Err(ProviderError::NoNetwork)
     }
+
+    /// Asks whether the run may continue with this many bytes of memory. Called for every set of parameters and every Application.
+    ///
+    /// # Errors
+    /// [`Interruption`] ends the run.
+    fn reserve(&self, memory: usize) -> Result<(), Interruption> {
+        let _ = memory;
+        Ok(())
+    }
 }
 
 /// A file of a tree.
@@ -131,6 +148,23 @@ pub struct Generated {
 }
 
 impl Generated {
+    /// Returns the JSON bytes of the spec, the labels and the annotations. The same can be measured on a stored Application.
+    #[must_use]
+    pub fn stored_bytes(&self) -> usize {
+        self.content_size().json
+    }
+
+    fn content_size(&self) -> Size {
+        Size::of(&self.spec) + Size::of_strings(&self.labels) + Size::of_strings(&self.annotations)
+    }
+
+    /// Returns the size of everything that a run keeps of this Application.
+    fn size(&self) -> Size {
+        let strings = [&self.name, &self.project].into_iter().chain(&self.finalizers).chain(&self.warnings);
+        let fixed = Size { json: 0, memory: size_of::<Self>() };
+        self.content_size() + strings.map(|text| Size::of_string(text)).sum() + fixed
+    }
+
     /// The object, as `kubectl apply` takes it.
     #[must_use]
     pub fn to_application(&self) -> Value {
@@ -155,6 +189,9 @@ pub struct GenerateLimits {
     pub paths: usize,
     /// Bytes of one parameter file: parameters are small, a larger file was selected by mistake.
     pub file_bytes: usize,
+    /// JSON bytes of all Applications of one set, and of all its parameters: `limits.applicationset_bytes` of the hub. The default
+    /// fits 100,000 Applications of 2 KB.
+    pub bytes: usize,
     /// Bounds on the rendering of each Application.
     pub template: Limits,
     /// Steps that all of a set's Go templates may take together, counted as in [`Limits::steps`]: a usual Application takes a
@@ -165,14 +202,32 @@ pub struct GenerateLimits {
 impl Default for GenerateLimits {
     fn default() -> Self {
         let template = Limits::default();
-        Self { applications: 100_000, paths: 100_000, file_bytes: 1 << 20, template, steps: template.steps * 100 }
+        Self {
+            applications: 100_000,
+            paths: 100_000,
+            file_bytes: 1 << 20,
+            bytes: 192 << 20,
+            template,
+            steps: template.steps * 100,
+        }
+    }
+}
+
+impl GenerateLimits {
+    /// Returns the memory that the parameters and Applications of one run may use. Parsed JSON is several times larger than its text.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        self.bytes.saturating_mul(4)
     }
 }
 
 /// How Argo CD reads parameters and patches: of several equal keys the last one counts. It takes the first document of a stream, as
 /// [`yaml::first_value`] does.
 const GO_YAML: yaml::Options =
-    yaml::Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::LastWins, limits: yaml::Limits::DEFAULT };
+    yaml::Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::LastWins, limits: YAML_LIMITS };
+
+/// Limits on one parameter file, `elementsYaml` or `templatePatch`. Each has at most 1 MiB, but aliases can multiply it.
+const YAML_LIMITS: yaml::Limits = yaml::Limits { nodes: 300_000, copied_bytes: 16 << 20, ..yaml::Limits::DEFAULT };
 
 /// Warnings of one run: enough to see what is wrong.
 const WARNINGS_MAX: usize = 20;
@@ -186,6 +241,7 @@ struct Inputs<'a> {
     sources: &'a dyn Sources,
     engine: Engine,
     limits: &'a GenerateLimits,
+    budget: &'a Budget<'a>,
 }
 
 /// How many sets of parameters each generator gave, and which one runs now.
@@ -245,7 +301,9 @@ pub fn generate_again(
     limits: &GenerateLimits,
     settled: &BTreeMap<Digest, String>,
 ) -> GeneratorRun {
+    let budget = Budget::new(limits, sources);
     let inputs = Inputs {
+        budget: &budget,
         counts: RefCell::default(),
         warnings: RefCell::default(),
         set: name,
@@ -299,8 +357,8 @@ fn generate_from(
             let template = application::merge_templates(template, &spec.template);
             let template = engine.template(template).map_err(|wrong| error(wrong.into()))?;
             let place = format!("{index} {kind} ");
-            for set in &sets {
-                let parameters = engine::digest(set);
+            for set in sets.into_sets() {
+                let parameters = engine::digest(&set);
                 let made_of = Digest::of(&[place.as_bytes(), &parameters.0].concat());
                 if made.names.len() + made.refused.len() == limits.applications {
                     let limit = limits.applications;
@@ -308,9 +366,14 @@ fn generate_from(
                 }
                 let (name, new) = match settled.get(&made_of) {
                     Some(name) => (name.clone(), None),
-                    None => match making.application(&template, set, parameters).map_err(error) {
-                        Ok(new) => (new.name.clone(), Some(Generated { made_of, ..new })),
+                    None => match making.application(&template, &set, parameters).map_err(error) {
+                        Ok(new) => {
+                            inputs.budget.charge_application(new.size()).map_err(error)?;
+                            (new.name.clone(), Some(Generated { made_of, ..new }))
+                        }
                         Err(refused) if refused.application().is_some() => {
+                            let size = Size::of_bytes(size::displayed_bytes(&refused));
+                            inputs.budget.charge_application(size).map_err(error)?;
                             made.refused.push(refused);
                             continue;
                         }
@@ -345,34 +408,34 @@ pub fn polling_seconds(spec: &ApplicationSetSpec) -> Option<u64> {
 }
 
 /// What one kind of one entry of `spec.generators` gives.
-struct Produced<'a> {
+struct Produced<'a, 'b> {
     kind: &'static str,
     template: Option<&'a Value>,
-    sets: Vec<Map<String, Value>>,
+    sets: ParameterSets<'b>,
 }
 
 /// Generators that combine others may be nested once, as in Argo CD.
 const COMBINED_DEPTH_MAX: usize = 1;
 
 /// Runs one entry. Like Argo CD, an entry with several kinds runs them all, in the order of the type's fields.
-fn produce<'a>(
+fn produce<'a, 'b>(
     generator: &'a Generator,
-    inputs: &Inputs<'_>,
+    inputs: &Inputs<'b>,
     depth: usize,
-) -> Result<Vec<Produced<'a>>, (&'static str, GenerateCause)> {
+) -> Result<Vec<Produced<'a, 'b>>, (&'static str, GenerateCause)> {
     let mut produced = Vec::new();
-    let mut add = |kind, template: &'a Option<Json>, sets: Result<Vec<Map<String, Value>>, GenerateCause>| {
-        let mut sets = sets.map_err(|cause| (kind, cause))?;
-        inputs.engine.select(generator.selector.as_ref(), &mut sets);
+    let mut add = |kind, template: &'a Option<Json>, sets: Result<ParameterSets<'b>, GenerateCause>| {
+        let selected = sets.and_then(|sets| inputs.engine.select(generator.selector.as_ref(), sets, inputs.budget));
+        let sets = selected.map_err(|cause| (kind, cause))?;
         inputs.count(kind, sets.len());
         produced.push(Produced { kind, template: template.as_ref().map(|template| &template.0), sets });
         Ok(())
     };
     if let Some(one) = &generator.list {
-        add("list", &one.template, list::sets(one, &inputs.engine))?;
+        add("list", &one.template, list::sets(one, inputs))?;
     }
     if let Some(one) = &generator.clusters {
-        add("clusters", &one.template, clusters::sets(one, inputs.clusters, &inputs.engine))?;
+        add("clusters", &one.template, clusters::sets(one, inputs))?;
     }
     if let Some(one) = &generator.git {
         add("git", &one.template, git::sets(one, inputs))?;

@@ -20,8 +20,11 @@ const fn only(fields: &'static [&'static str]) -> Pick {
 const USUAL_BYTES: usize = 512;
 const NAMES: &[&str] = &["name", "namespace", "labels", "resourceVersion", "creationTimestamp", "deletionTimestamp"];
 const METADATA: (&str, Pick) = ("metadata", only(NAMES));
+/// The Kubernetes version, and the facts by which an agent reports a problem.
+const CLUSTER_FACTS: Pick =
+    only(&["kubernetesVersion", "apiServerError", "diskError", "writesBlocked", "leaseWarning", "clockSkewSeconds"]);
 const CLUSTER_STATUS: Pick =
-    Pick(&["phase", "silentSince", "assignments", "generation", "hub"], &[("facts", only(&["kubernetesVersion"]))]);
+    Pick(&["phase", "message", "silentSince", "assignments", "generation", "hub"], &[("facts", CLUSTER_FACTS)]);
 const CLUSTER: Pick = Pick(&["spec"], &[METADATA, ("status", CLUSTER_STATUS)]);
 const ROLLOUT: Pick = Pick(&["status"], &[METADATA, ("spec", only(&["ownerKind", "owner", "cause", "revision"]))]);
 const SET_METADATA: Pick = Pick(NAMES, &[("annotations", only(&[WITHHELD_ANNOTATION]))]);

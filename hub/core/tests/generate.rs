@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+#[path = "generate/limits.rs"]
+mod limits;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};

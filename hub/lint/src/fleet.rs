@@ -4,11 +4,15 @@
 //! protocols), so the path is looked for: from the root first, then from the directories above the Application's own file, for
 //! repositories that lie inside of another one.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use windlass_hub_core::{
-    generate::{ClusterView, GenerateLimits, Generated, Selection, SourceFile, SourceUnavailable, Sources, generate},
+    generate::{
+        ClusterView, GenerateLimits, Generated, GeneratorRun, Selection, SourceFile, SourceUnavailable, Sources,
+        generate,
+    },
+    planner::sets::capacity,
     projects::ResolvedDestination,
 };
 use windlass_protocol::{
@@ -89,8 +93,9 @@ impl<'r> Fleet<'r> {
             repository.of_kind("argoproj.io", "Application").filter_map(written).collect();
         let mut failed_sets = Vec::new();
         let clusters = clusters(repository);
+        let mut generated_bytes = 0;
         for set in repository.of_kind("argoproj.io", "ApplicationSet") {
-            match made_by(repository.tree, set, &clusters) {
+            match made_by(repository.tree, set, &clusters, &mut generated_bytes) {
                 Ok(made) => applications.extend(made),
                 Err(message) => failed_sets.push((set, message)),
             }
@@ -238,7 +243,13 @@ fn written(document: Document<'_>) -> Option<Application<'_>> {
 }
 
 /// The Applications of a set. The repository's root may be any directory above the set's file: the first that gives some wins.
-fn made_by<'r>(tree: &dyn Tree, set: Document<'r>, clusters: &[ClusterView]) -> Result<Vec<Application<'r>>, String> {
+/// `total` is the size of the Applications of all sets so far, which the hub limits.
+fn made_by<'r>(
+    tree: &dyn Tree,
+    set: Document<'r>,
+    clusters: &[ClusterView],
+    total: &mut usize,
+) -> Result<Vec<Application<'r>>, String> {
     let spec = set.value.get("spec").unwrap_or(&Value::Null);
     // A wrong type is told by the rule that checks schemas; what a network would answer is not known here.
     let (Ok(spec), false) = (parse::<ApplicationSetSpec>("spec", spec), asks_network(set)) else {
@@ -250,8 +261,12 @@ fn made_by<'r>(tree: &dyn Tree, set: Document<'r>, clusters: &[ClusterView]) -> 
     let mut result = Ok(Vec::new());
     for root in above(&set.file.path) {
         let sources = Folder { tree, root };
-        match generate(&name, &spec.value, clusters, &sources, &GenerateLimits::default()) {
+        let limits = GenerateLimits::default();
+        let mut run = GeneratorRun::from(generate(&name, &spec.value, clusters, &sources, &limits));
+        let growth = capacity::enforce(&mut run, *total, |_| None, &limits);
+        match run.result {
             Ok(made) if !made.is_empty() => {
+                *total += growth;
                 return Ok(made.into_iter().filter_map(|one| application(set, one)).collect());
             }
             Ok(_) => {}
@@ -352,28 +367,26 @@ struct Folder<'t> {
 }
 
 impl Folder<'_> {
-    fn find(&self, selection: &Selection, repo_url: &str, revision: &str) -> Result<Vec<String>, SourceUnavailable> {
-        let found = selection.find(|directory| {
-            let entries = self.tree.list(&join(self.root, directory)).map_err(|error| error.to_string())?;
-            let entries = entries.unwrap_or_default().into_iter().filter(|entry| entry.name != ".git");
-            Ok(entries.map(|entry| (entry.name, entry.kind == EntryKind::Directory)).collect())
-        });
-        let (repo_url, revision) = (repo_url.to_owned(), revision.to_owned());
-        found.map_err(|message| SourceUnavailable { repo_url, revision, message })
+    fn list(&self, directory: &str) -> Result<Vec<(String, bool)>, String> {
+        let entries = self.tree.list(&join(self.root, directory)).map_err(|error| error.to_string())?;
+        let entries = entries.unwrap_or_default().into_iter().filter(|entry| entry.name != ".git");
+        Ok(entries.map(|entry| (entry.name, entry.kind == EntryKind::Directory)).collect())
     }
 }
 
 impl Sources for Folder<'_> {
     fn files(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable> {
-        let paths = self.find(&Selection::files(items), repo_url, revision)?.into_iter();
-        let read = |path: String| {
-            let content: Arc<[u8]> = self.tree.read(&join(self.root, &path)).ok().flatten()?;
-            Some(SourceFile { path, content })
-        };
-        Ok(paths.filter_map(read).collect())
+        let read = |path: &str| Ok(self.tree.read(&join(self.root, path)).ok().flatten());
+        let files = Selection::files(items).read_files(|directory| self.list(directory), read);
+        files.map_err(|message| unavailable(repo_url, revision, message))
     }
 
     fn directories(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<String>, SourceUnavailable> {
-        self.find(&Selection::directories(items), repo_url, revision)
+        let found = Selection::directories(items).find(|directory| self.list(directory));
+        found.map_err(|message| unavailable(repo_url, revision, message))
     }
+}
+
+fn unavailable(repo_url: &str, revision: &str, message: String) -> SourceUnavailable {
+    SourceUnavailable { repo_url: repo_url.to_owned(), revision: revision.to_owned(), message }
 }

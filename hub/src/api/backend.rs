@@ -116,7 +116,8 @@ pub enum BackendError {
 /// What an ApplicationSet would make.
 #[derive(Clone, Debug, Default)]
 pub struct MadeBySet {
-    pub applications: Vec<Value>,
+    /// An `ApplicationList` as JSON. It occupies memory of the previews until it is dropped.
+    pub list: Bytes,
     /// Which Applications are refused, and what its author may have meant otherwise.
     pub warnings: Vec<String>,
 }

@@ -30,6 +30,8 @@ enum Cell {
     EventObject,
     /// Kind and name of a Rollout's owner.
     RolloutOwner,
+    /// Phase of a Cluster, marked if it is stale.
+    ClusterPhase,
 }
 
 const fn column(name: &'static str, kind: &'static str, priority: u8, cell: Cell, description: &'static str) -> Column {
@@ -49,7 +51,7 @@ const APPLICATIONS: &[Column] = &[
 ];
 const CLUSTERS: &[Column] = &[
     NAME,
-    column("Phase", "string", 0, Cell::At(&["status", "phase"]), "Where the cluster stands."),
+    column("Phase", "string", 0, Cell::ClusterPhase, "Where the cluster stands."),
     column("Assignments", "integer", 0, Cell::At(&["status", "assignments"]), "Number of assignments."),
     AGE,
     column("Generation", "integer", 1, Cell::At(&["status", "generation"]), "Generation on the agent's disk."),
@@ -128,6 +130,11 @@ impl Cell {
                 json!(list.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","))
             }
             Self::Since(path) => json!(age(json::text(value, path), now)),
+            Self::ClusterPhase => {
+                let is_stale = json::at(value, &["status", "stale"]) == Some(&Value::Bool(true));
+                let mark = if is_stale { " (stale)" } else { "" };
+                json!(format!("{}{mark}", json::text(value, &["status", "phase"])))
+            }
             Self::EventObject => {
                 let kind = json::text(value, &["involvedObject", "kind"]).to_lowercase();
                 json!(format!("{kind}/{}", json::text(value, &["involvedObject", "name"])))

@@ -44,6 +44,10 @@ impl ApiServer {
         if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
             drop_detail(&mut value);
         }
+        if key.kind == Kind::Cluster {
+            // It describes one response, and is never stored.
+            json::remove(&mut value, &["status", "stale"]);
+        }
         let mut sealed = None;
         if key.kind == Kind::Secret {
             let fresh = sealer.split_secret(&mut value)?;

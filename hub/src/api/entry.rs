@@ -22,6 +22,7 @@ use super::{
     door::{self, ForArgo, Policies},
     encoded_events::EncodedEvents,
     error::ApiError,
+    hub_problems::MAJORITY_LOST,
     openapi,
     paging::Pins,
     query::Query,
@@ -29,6 +30,7 @@ use super::{
     route::{Public, Route, Target, TargetPart},
     serve::Remote,
 };
+use crate::raft::Majority;
 
 /// The resource API over one replica.
 pub struct ApiServer {
@@ -135,8 +137,9 @@ impl ApiServer {
     fn unready(&self) -> Option<&'static str> {
         let status = self.context.replica.raft().status();
         let status = status.borrow();
+        let majority = self.context.replica.raft().majority();
         if status.leader.is_none() {
-            return Some("no leader is known");
+            return Some(if majority == Majority::Lost { MAJORITY_LOST } else { "no leader is known" });
         }
         let is_member = status.voters.contains_key(&status.node) || status.learners.contains_key(&status.node);
         if !is_member {
@@ -147,7 +150,15 @@ impl ApiServer {
                 "this hub is joining its group"
             });
         }
-        self.context.sealer.key_id().err().map(|_| "this hub does not hold the operator key of its group")
+        match majority {
+            Majority::Lost => Some(MAJORITY_LOST),
+            Majority::Pending => {
+                Some("this hub has just started, and no majority of the voting hubs has confirmed it yet")
+            }
+            Majority::Confirmed => {
+                self.context.sealer.key_id().err().map(|_| "this hub does not hold the operator key of its group")
+            }
+        }
     }
 
     /// A request that this hub makes of itself for a client carries who that is; nothing from outside has extensions.

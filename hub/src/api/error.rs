@@ -316,7 +316,7 @@ impl From<SealError> for ApiError {
         match error {
             SealError::Content(message) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message),
             // Another hub may hold the key.
-            SealError::WrongKey { .. } => Self::unavailable(error.to_string()),
+            SealError::WrongKey { .. } | SealError::KeyFile(_) => Self::unavailable(error.to_string()),
             other => Self::internal(other.to_string()),
         }
     }

@@ -33,11 +33,7 @@ impl ApiServer {
         json::set(&mut set, &["metadata", "namespace"], json!(namespace));
         confine(asked, &mut set);
         let made = self.context.backend.generate(namespace, set).await?;
-        let list = json!({
-            "apiVersion": info.api_version(), "kind": "ApplicationList", "metadata": {"resourceVersion": ""},
-            "items": made.applications,
-        });
-        let mut response = answer::json(StatusCode::OK, &list);
+        let mut response = answer::json_text(StatusCode::OK, made.list);
         answer::warn(&mut response, &made.warnings);
         Ok(response)
     }

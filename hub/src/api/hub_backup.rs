@@ -14,6 +14,7 @@ impl ApiServer {
         require_method(asked, &Method::GET)?;
         // Everything acknowledged before the request is in it, or the answer says that it may not be.
         let (_, freshness) = self.read_state(None).await?;
+        self.read_key_file();
         let backup = self.context.backend.backup().await?;
         tracing::info!(account = asked.account, source = asked.source, name = backup.name, "backup taken");
         let mut response = Response::new(Body::from_stream(backup.pieces));

@@ -28,8 +28,7 @@ impl ApiServer {
     /// `GET .../hubkeys`
     pub(super) async fn hub_keys(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::GET)?;
-        // The log says why a file cannot be read; what is held stands all the same.
-        self.read_key_file().ok();
+        self.read_key_file();
         self.keys_as_of_now().await
     }
 
@@ -42,7 +41,10 @@ impl ApiServer {
         let is_set = |flag: &str| json::at(&question, &["spec", flag]).and_then(Value::as_bool).unwrap_or_default();
         let names = if is_set("afterTheft") { Names::Renewed } else { Names::Stay };
         let (replica, sealer) = (&self.context.replica, &self.context.sealer);
-        self.read_key_file()?;
+        self.read_key_file();
+        if sealer.held().is_empty() {
+            sealer.require_in_file()?;
+        }
         replica.read_barrier().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
         let present = sealer.key_id()?;
         let newest = sealer.held().last().copied().unwrap_or(present);
@@ -62,11 +64,9 @@ impl ApiServer {
         self.keys_as_of_now().await
     }
 
-    /// Whoever has just added a key means that one.
-    fn read_key_file(&self) -> Result<(), ApiError> {
-        let text = trust::read_key_file(&self.context.operator_key_file);
-        let text = text.map_err(|error| ApiError::internal(error.to_string()))?;
-        Ok(self.context.sealer.reload(&text)?)
+    /// Reads the key file now, so that a response reflects a change that was just made to it.
+    pub(super) fn read_key_file(&self) {
+        self.context.sealer.refresh(&self.context.operator_key_file);
     }
 
     /// Gives hubs the time to read their files and to say that they hold a key.
@@ -113,7 +113,7 @@ impl ApiServer {
             "apiVersion": "windlass.io/v1alpha1", "kind": "HubKeys", "metadata": {},
             "status": {
                 "keyId": key.to_string(), "held": texts(&self.context.sealer.held()), "secretsLeft": secrets,
-                "done": done, "hubs": hubs.collect::<Vec<_>>(),
+                "done": done, "problems": self.context.key_file_problems(), "hubs": hubs.collect::<Vec<_>>(),
             },
         });
         Ok(answer::json(StatusCode::OK, &answer))

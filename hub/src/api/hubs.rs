@@ -27,6 +27,7 @@ impl ApiServer {
     /// `GET .../hubstatus`
     pub(super) async fn hub_status(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::GET)?;
+        self.read_key_file();
         let status = self.context.replica.raft().status().borrow().clone();
         let hubs = self.hubs(&status).await;
         let state = self.context.replica.state();
@@ -43,7 +44,7 @@ impl ApiServer {
                 "node": status.node, "role": role(status.role), "leader": status.leader, "term": status.term,
                 "lastLog": status.last_log, "applied": status.applied, "snapshot": status.snapshot,
                 "purged": status.purged, "voters": members(true), "learners": members(false), "hubs": hubs,
-                "quorumAgeMilliseconds": age, "failure": status.failure,
+                "quorumAgeMilliseconds": age, "failure": status.failure, "problems": self.context.problems(),
                 "revision": meta.revision, "epoch": meta.epoch, "stateVersion": meta.version,
                 "trustVersion": state.trust().version,
                 "sessions": self.context.backend.sessions(),

@@ -41,6 +41,8 @@ pub(super) struct View {
     pub(super) backend: Arc<dyn Backend>,
     /// What Rollouts say of changes that are held; found once for all of a list.
     held: Arc<OnceLock<BTreeMap<NamespacedName, Held>>>,
+    /// No majority of the hubs confirms the state, so Clusters are shown with `status.stale`.
+    is_stale: bool,
 }
 
 impl fmt::Debug for View {
@@ -51,7 +53,12 @@ impl fmt::Debug for View {
 
 impl View {
     pub(super) fn new(state: Arc<State>, rights: Arc<Rights>, sealer: Arc<Sealer>, backend: Arc<dyn Backend>) -> Self {
-        Self { state, rights, sealer, backend, held: Arc::default() }
+        Self { state, rights, sealer, backend, held: Arc::default(), is_stale: false }
+    }
+
+    /// Returns the view, marked as stale or not.
+    pub(super) fn stale_if(self, is_stale: bool) -> Self {
+        Self { is_stale, ..self }
     }
 
     /// The same of another state.
@@ -103,6 +110,7 @@ impl View {
                 let is_at_rest = self.state.gates(&key.name).is_some_and(GatesRecord::is_at_rest);
                 !is_at_rest && self.held(&key.name).is_none()
             }
+            Kind::Cluster if self.is_stale => false,
             Kind::Namespace | Kind::ApplicationSet => false,
             _ => true,
         };
@@ -151,6 +159,7 @@ impl View {
             }
             Kind::ApplicationSet => status::application_set(&mut value, &self.state, key, record),
             Kind::Rollout => status::rollout(&mut value, &self.state, &key.name, self.held(&key.name)),
+            Kind::Cluster if self.is_stale => json::set(&mut value, &["status", "stale"], json!(true)),
             Kind::Namespace => {
                 let phase = if record.deleting { "Terminating" } else { "Active" };
                 json::set(&mut value, &["status", "phase"], json!(phase));

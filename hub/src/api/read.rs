@@ -22,10 +22,15 @@ use super::{
     selector::Selector,
     table::{Header, Presentation},
 };
-use crate::{raft::ReadError, replica::wall_clock};
+use crate::{
+    raft::{Majority, ReadError},
+    replica::wall_clock,
+};
 
 /// How long a read waits for the leader's word before it is answered from here and labelled.
 const BARRIER_TIME_MAX: Duration = Duration::from_secs(2);
+/// The same once the majority is known to be lost: one request reads several times, and must not wait long for each.
+const LOST_BARRIER_TIME_MAX: Duration = Duration::from_millis(250);
 /// How long a read waits for a revision that this node has not seen.
 const REVISION_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -73,7 +78,7 @@ impl ApiServer {
         let form = media::form(&asked.headers)?;
         let presentation = Presentation::new(key.kind, form, &asked.query, wall_clock())?;
         let (state, freshness) = self.read_state(asked.query.revision()?).await?;
-        let view = self.view_of(asked, state);
+        let view = self.view_of(asked, state).stale_if(freshness == Freshness::Stale);
         let key = key.clone();
         let text = blocking(key.kind, move || {
             let record = view.state.object(&key).filter(|record| view.shows(&key, record));
@@ -107,7 +112,7 @@ impl ApiServer {
         };
         self.pin(&page, &state);
         let lister = ListStream {
-            view: self.view_of(asked, state),
+            view: self.view_of(asked, state).stale_if(freshness == Freshness::Stale),
             presentation,
             selector,
             namespace,
@@ -137,10 +142,12 @@ impl ApiServer {
             // Equal revisions are equal objects, whatever hub gave out the token.
             if now.meta().revision == revision { Some(now) } else { self.pins.find(revision, Instant::now()) }
         };
+        let is_lost = self.context.replica.raft().majority() == Majority::Lost;
+        let pinned = if is_lost { Freshness::Stale } else { Freshness::AsAsked };
         if let Some(token) = &paging.token {
             let Some(revision) = token.revision else { return self.read_state(None).await };
             let state = at(revision).ok_or_else(|| token.expired())?;
-            return Ok((state, Freshness::AsAsked));
+            return Ok((state, pinned));
         }
         match paging.version {
             Match::Newest => self.read_state(None).await,
@@ -148,7 +155,7 @@ impl ApiServer {
             Match::Exact(revision) => {
                 self.wait_for(revision).await?;
                 let expired = || ApiError::expired("The resourceVersion for the provided list is too old.");
-                at(revision).map(|state| (state, Freshness::AsAsked)).ok_or_else(expired)
+                at(revision).map(|state| (state, pinned)).ok_or_else(expired)
             }
         }
     }
@@ -156,19 +163,22 @@ impl ApiServer {
     /// A state that is new enough for `resourceVersion`.
     pub(super) async fn read_state(&self, asked: Option<StateRevision>) -> Result<(Arc<State>, Freshness), ApiError> {
         let replica = &self.context.replica;
+        let is_lost = replica.raft().majority() == Majority::Lost;
+        let barrier_time = if is_lost { LOST_BARRIER_TIME_MAX } else { BARRIER_TIME_MAX };
         let freshness = match asked {
             Some(StateRevision::ZERO) => Freshness::AsAsked,
             Some(revision) => {
                 self.wait_for(revision).await?;
                 Freshness::AsAsked
             }
-            None => match tokio::time::timeout(BARRIER_TIME_MAX, replica.read_barrier()).await {
+            None => match tokio::time::timeout(barrier_time, replica.read_barrier()).await {
                 Ok(Ok(())) => Freshness::Linearizable,
                 Ok(Err(ReadError::NotLeader { leader: Some(_), .. })) => Freshness::Follower,
                 Ok(Err(_)) | Err(_) => Freshness::Stale,
             },
         };
-        Ok((replica.state(), freshness))
+        let is_stale = is_lost && freshness != Freshness::Linearizable;
+        Ok((replica.state(), if is_stale { Freshness::Stale } else { freshness }))
     }
 
     /// A state that holds everything acknowledged before: a request is refused for what an object is, or is not, only by

@@ -79,7 +79,7 @@ pub(super) enum Public {
     Version,
     /// `/healthz` and `/livez`
     Health,
-    /// The node knows a leader: writes and fresh reads can be served.
+    /// The node has a leader and a majority: writes and fresh reads can be served.
     Ready,
     Webhook,
     Badge,

@@ -182,7 +182,9 @@ impl Presentation {
         // Few cells need more than the stored text.
         let mut value = match (self.included, key.kind) {
             (Included::Summary, _) => return summary::row(view, key, record, text),
-            (Included::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout) => view.value(key, record)?,
+            (Included::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout | Kind::Cluster) => {
+                view.value(key, record)?
+            }
             _ => record.value(),
         };
         let cells = cells(self.kind, &value, self.now);

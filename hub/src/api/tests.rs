@@ -7,6 +7,7 @@ mod argo;
 mod ask;
 mod deletes;
 mod fixture;
+mod hub_problems;
 mod objects;
 mod page;
 mod reading;

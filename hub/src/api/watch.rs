@@ -53,6 +53,8 @@ const STALLED_TIME_MAX: Duration = Duration::from_secs(60);
 const PIECES: usize = 2;
 /// Initial objects that are written in one go.
 const INITIAL_BATCH: usize = 500;
+/// Bytes of stored objects after which a batch ends, however few objects it has.
+const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Shortest and longest time of a watch that names none: spread, so that clients do not come back together.
 const DEFAULT_SECONDS: std::ops::Range<u64> = 1_800..3_600;
 
@@ -260,7 +262,7 @@ impl Watch {
     async fn step(&mut self) -> Result<Option<Bytes>, ApiError> {
         if !self.pending.is_empty() {
             self.follow_rights()?;
-            let count = self.pending.len().min(INITIAL_BATCH);
+            let count = batch_length(self.pending.iter().take(INITIAL_BATCH).map(|(_, record)| &**record));
             let batch = self
                 .pending
                 .drain(..count)
@@ -274,9 +276,11 @@ impl Watch {
         self.pace.wait().await;
         // Marked as seen before the ring is read: a change in between wakes the wait below at once.
         self.changes.borrow_and_update();
-        let (changes, now) = self.read_ring()?;
+        let (mut changes, now) = self.read_ring()?;
         self.follow_rights()?;
-        self.pace.is_behind = changes.len() == BATCH;
+        let count = batch_length(changes.iter().map(|change| &*change.object));
+        self.pace.is_behind = changes.len() == BATCH || count < changes.len();
+        changes.truncate(count);
         if changes.is_empty() {
             self.cursor = self.cursor.max(now);
             return self.wait().await;
@@ -418,6 +422,17 @@ impl Watch {
         let object = self.presentation.bookmark(self.cursor, annotations, header);
         line("BOOKMARK", &object.to_string()).into()
     }
+}
+
+/// Returns how many of the records go into the next batch: at least one, if there is any.
+fn batch_length<'a>(records: impl Iterator<Item = &'a ObjectRecord>) -> usize {
+    let mut bytes = 0;
+    let fits = |record: &&ObjectRecord| {
+        let before = bytes;
+        bytes += record.body.len() + record.sealed.as_ref().map_or(0, Vec::len);
+        before < BATCH_BYTES_MAX
+    };
+    records.take_while(fits).count()
 }
 
 /// Without the uid by which newer details are found.

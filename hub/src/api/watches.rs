@@ -2,6 +2,7 @@
 //!
 //! Each path is an ordinary watch, sent through the same door as a client's, so nothing here knows who may see what. Its events get its
 //! number as `watch`. One that is forbidden says so and leaves the others running; when any other ends, all do.
+//! With `hubProblems=true`, the problems of the hubs follow as one more watch.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -53,10 +54,12 @@ impl ApiServer {
     async fn watch_several(&self, asked: &Asked, mut parts: Parts) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::GET)?;
         let addresses = asked.query.all("path").map(address).collect::<Result<Vec<_>, _>>()?;
-        if !(1..=PATHS_MAX).contains(&addresses.len()) {
+        let (paths, with_problems) = (addresses.len(), asked.query.flag("hubProblems"));
+        if paths > PATHS_MAX || paths == 0 && !with_problems {
             return Err(ApiError::bad_request(format!("path: name 1 to {PATHS_MAX} collections to watch")));
         }
-        parts.extensions.insert(self.place_of_watch(asked)?);
+        let place = self.place_of_watch(asked)?;
+        parts.extensions.insert(Arc::clone(&place));
         let mut watches: Vec<Pieces> = Vec::new();
         for (number, uri) in addresses.into_iter().enumerate() {
             parts.uri = uri;
@@ -71,6 +74,15 @@ impl ApiServer {
                 }
                 Err(error) => return Err(error),
             });
+        }
+        if with_problems {
+            // They end with the server, and keep the place even if there is no other watch.
+            let events = self.context.clone().follow_problems().take_until(asked.stopping.clone().cancelled_owned());
+            let events = events.map(move |event| {
+                let _place = &place;
+                Some((paths, event))
+            });
+            watches.push(events.chain(stream::iter([None])).boxed());
         }
         let all = stream::select_all(watches).scan((), |(), piece| std::future::ready(piece)).fuse();
         let all = stream::unfold(all, async |mut all| Some((Ok::<_, Infallible>(together(&mut all).await?), all)));

@@ -75,3 +75,20 @@ fn limits_name_the_manifest() {
     assert!(error.contains("ConfigMap big") && error.contains("limits.manifest_bytes"), "{error}");
     assert!(bundles.put(&vec![json!({}); 4]).unwrap_err().to_string().contains("limits.bundle_resources"));
 }
+
+#[tokio::test]
+async fn a_worker_is_kept_while_the_queue_for_the_disk_is_full() {
+    let folder = tempfile::tempdir().unwrap();
+    let bundles = bundles(folder.path());
+    let bundle =
+        bundles.encode(&[json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}})]).unwrap();
+    let room = &bundles.shared.write_room;
+    let full = room.try_acquire_many(u32::try_from(write::QUEUED_BYTES_MAX).unwrap()).unwrap();
+    let workers = Semaphore::new(1);
+    let mut saving = Box::pin(bundles.save_releasing(bundle, workers.try_acquire().unwrap()));
+    assert!(futures::FutureExt::now_or_never(&mut saving).is_none());
+    assert_eq!(workers.available_permits(), 0);
+    drop(full);
+    saving.await.unwrap();
+    assert_eq!((workers.available_permits(), room.available_permits()), (1, write::QUEUED_BYTES_MAX));
+}

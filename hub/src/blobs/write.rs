@@ -1,13 +1,16 @@
 //! What is stored at the same time shares one file and one sync: a commit for a whole fleet is thousands of small bundles.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use windlass_protocol::ids::Digest;
 
 use super::{BundleError, Bundles, blocking};
 use crate::store::blobs::{BlobDigest, BlobLease};
+
+/// Bytes of all bundles that wait for the disk. A larger bundle waits alone.
+pub(super) const QUEUED_BYTES_MAX: usize = 128 << 20;
 
 /// A bundle, ready to be stored.
 #[derive(Debug)]
@@ -30,6 +33,7 @@ pub(super) struct Writing {
 struct Waiting {
     blobs: Vec<(BlobDigest, Bytes)>,
     done: oneshot::Sender<Result<BlobLease, BundleError>>,
+    room: OwnedSemaphorePermit,
 }
 
 impl Bundles {
@@ -38,10 +42,21 @@ impl Bundles {
     /// # Errors
     /// [`BundleError`] when the store fails.
     pub async fn save(&self, bundle: Encoded) -> Result<BlobLease, BundleError> {
+        self.save_releasing(bundle, ()).await
+    }
+
+    /// As [`Self::save`], and drops `worker` once the bundle is queued. While the queue is full, the worker therefore renders no further
+    /// bundle, which limits the memory of all bundles in flight.
+    pub(crate) async fn save_releasing(&self, bundle: Encoded, worker: impl Send) -> Result<BlobLease, BundleError> {
+        let bytes: usize = bundle.blobs.iter().map(|(_, content)| content.len()).sum();
+        let bytes = u32::try_from(bytes.min(QUEUED_BYTES_MAX)).unwrap_or(u32::MAX);
+        let room = Arc::clone(&self.shared.write_room).acquire_many_owned(bytes).await;
+        let room = room.map_err(|error| BundleError::Worker(error.to_string()))?;
+        drop(worker);
         let (done, stored) = oneshot::channel();
         let begin = {
             let mut writing = self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
-            writing.waiting.push(Waiting { blobs: bundle.blobs, done });
+            writing.waiting.push(Waiting { blobs: bundle.blobs, done, room });
             !std::mem::replace(&mut writing.busy, true)
         };
         if begin {
@@ -84,12 +99,13 @@ impl Bundles {
     fn write_group(&self, group: Vec<Waiting>) {
         let all = group.iter().flat_map(|one| one.blobs.iter().cloned()).collect();
         let whole = self.blobs.put_batch(all);
-        for Waiting { blobs, done } in group {
+        for Waiting { blobs, done, room } in group {
             let stored = match &whole {
                 Ok(_) => Ok(self.blobs.lease(blobs.into_iter().map(|(digest, _)| digest).collect())),
                 // Each for itself: one that is refused must not take the others along.
                 Err(_) => self.blobs.put_batch(blobs).map_err(BundleError::from),
             };
+            drop(room);
             // Whoever gave up needs no lease.
             let _ = done.send(stored);
         }

@@ -1,6 +1,7 @@
 //! The section `[limits]`: what one hub takes on.
 
 use serde::Deserialize;
+use windlass_hub_core::generate::GenerateLimits;
 
 use super::ConfigError;
 
@@ -22,6 +23,8 @@ pub struct Limits {
     pub bundle_bytes: usize,
     /// Bytes of one manifest, 3 MiB: twice what etcd takes.
     pub manifest_bytes: usize,
+    /// JSON bytes of the Applications of one ApplicationSet, 192 MiB. All sets together may have twice as much.
+    pub applicationset_bytes: usize,
     /// Renderings at a time; as many as there are processors when unset.
     pub renderers: usize,
     /// Bytes of an API object, 1 MiB: an entry of the log.
@@ -46,6 +49,7 @@ impl Default for Limits {
             bundle_resources: 10_000,
             bundle_bytes: 64 << 20,
             manifest_bytes: 3 << 20,
+            applicationset_bytes: GenerateLimits::default().bytes,
             renderers: std::thread::available_parallelism().map_or(2, usize::from),
             object_bytes: 1 << 20,
             watches: 2_000,
@@ -57,6 +61,11 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Returns the limits of ApplicationSets and their previews.
+    pub(crate) fn generation(&self) -> GenerateLimits {
+        GenerateLimits { bytes: self.applicationset_bytes, ..GenerateLimits::default() }
+    }
+
     /// Refuses limits that would refuse everything.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let zero = |name: &'static str, is_zero: bool| {
@@ -70,6 +79,7 @@ impl Limits {
         zero("limits.bundle_resources", self.bundle_resources == 0)?;
         zero("limits.bundle_bytes", self.bundle_bytes == 0)?;
         zero("limits.manifest_bytes", self.manifest_bytes == 0)?;
+        zero("limits.applicationset_bytes", self.applicationset_bytes == 0)?;
         zero("limits.renderers", self.renderers == 0)?;
         zero("limits.object_bytes", self.object_bytes == 0)?;
         zero("limits.watches", self.watches == 0)?;

@@ -7,6 +7,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use anyhow::Context as _;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
@@ -21,7 +22,7 @@ use crate::{
     blobs::Bundles,
     replica::Replica,
     sealing::{Sealer, sealed_with},
-    trust::{Trust, read_key_file},
+    trust::Trust,
 };
 
 /// Between two looks.
@@ -70,12 +71,11 @@ pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
 
 impl KeyKeeper {
     async fn look(&self, renewal: &mut Option<Renewal>) -> anyhow::Result<()> {
-        let read = read_key_file(&self.file).map_err(anyhow::Error::from);
-        let read = read.and_then(|text| Ok(self.sealer.reload(&text)?));
+        self.sealer.refresh(&self.file);
         let followed = self.follow(renewal).await;
         self.tell().await?;
-        read.and(followed)?;
-        Ok(self.sealer.require_in_file()?)
+        followed?;
+        self.sealer.require_in_file().with_context(|| self.file.display().to_string())
     }
 
     async fn follow(&self, renewal: &mut Option<Renewal>) -> anyhow::Result<()> {

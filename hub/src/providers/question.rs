@@ -9,11 +9,14 @@ use std::{
 };
 
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, OwnedSemaphorePermit, watch},
     task::AbortHandle,
     time::{Instant, sleep, sleep_until},
 };
-use windlass_hub_core::generate::provider::{Answer, Inquiry, ProviderError, Request, Reset};
+use windlass_hub_core::generate::{
+    Size,
+    provider::{Answer, Inquiry, ProviderError, Request, Reset},
+};
 
 use super::{Shared, objects::Seen};
 use crate::replica::wall_clock;
@@ -39,6 +42,7 @@ pub(super) struct Question {
     known: watch::Receiver<Known>,
     signals: Arc<Signals>,
     task: AbortHandle,
+    _memory: OwnedSemaphorePermit,
 }
 
 /// The newest answer; version 0 before the first.
@@ -58,11 +62,11 @@ impl Drop for Question {
 }
 
 impl Question {
-    pub(super) fn begin(shared: Arc<Shared>, request: Request) -> Self {
+    pub(super) fn begin(shared: Arc<Shared>, request: Request, memory: OwnedSemaphorePermit) -> Self {
         let (known, last) = watch::channel((0, Err(ProviderError::Pending)));
         let signals = Arc::new(Signals { wake: Notify::new(), answered_at: AtomicU64::new(0) });
         let task = tokio::spawn(follow(shared, request.clone(), known, Arc::clone(&signals))).abort_handle();
-        Self { request, known: last, signals, task }
+        Self { request, known: last, signals, task, _memory: memory }
     }
 
     pub(super) fn last(&self) -> Known {
@@ -95,6 +99,7 @@ impl Shared {
 
 async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Known>, signals: Arc<Signals>) {
     let (mut failures, mut entries, mut woken) = (0, 0, false);
+    let mut memory = None;
     loop {
         let began = Instant::now();
         let (mut answer, mut seen) = shared.ask(&request).await;
@@ -103,6 +108,12 @@ async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Know
         if answer.as_ref().is_ok_and(|answer| answer.len() < entries) {
             (answer, seen) = shared.ask(&request).await;
         }
+        // The new answer replaces the previous one.
+        drop(memory.take());
+        let answer = answer.and_then(|answer| {
+            memory = Some(shared.reserve(answer.iter().map(Size::of_map).sum::<Size>().memory)?);
+            Ok(answer)
+        });
         match &answer {
             Ok(answer) => (failures, entries) = (0, answer.len()),
             Err(error) => {

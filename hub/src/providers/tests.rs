@@ -149,8 +149,7 @@ async fn soon<T>(what: impl Future<Output = T>) -> T {
 
 /// Asks once, as for a person.
 async fn ask(providers: &Providers, request: &Request) -> Result<Answer, ProviderError> {
-    let (providers, request, runtime) = (providers.clone(), request.clone(), Handle::current());
-    soon(tokio::task::spawn_blocking(move || providers.now(&request, &runtime))).await.unwrap()
+    soon(providers.now(request)).await
 }
 
 fn numbers(answer: &Answer) -> Vec<&str> {

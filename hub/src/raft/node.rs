@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use openraft::error::{CheckIsLeaderError, InitializeError, RaftError};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::compaction::Compaction;
 use super::config::RaftConfig;
 use super::log::{LogError, LogStore};
+use super::majority::{Majority, MajorityTracker};
 use super::network::{Factory, PeerNetwork};
 use super::propose::{ProposeError, Proposer, at_leader, leader_of, stopped};
 use super::replicated::Replicated;
@@ -86,6 +88,7 @@ struct Inner {
     folder: Arc<SnapshotFolder>,
     proposer: Proposer,
     status: watch::Receiver<Status>,
+    majority: Arc<Mutex<MajorityTracker>>,
     receiving: tokio::sync::Mutex<()>,
     gate: RwLock<Option<Arc<dyn SnapshotGate>>>,
     stop: CancellationToken,
@@ -139,10 +142,13 @@ impl RaftNode {
         let compaction =
             Compaction { raft: raft.clone(), log, folder: Arc::clone(&folder), bytes_max: config.compact_bytes };
         let (publish, status) = watch::channel(Status::of(&raft.metrics().borrow()));
+        let mut majority = MajorityTracker::new(Instant::now());
+        majority.observe(Instant::now(), &status.borrow());
+        let majority = Arc::new(Mutex::new(majority));
         let tasks = vec![
             tokio::spawn(writing),
             tokio::spawn(compaction.run(stop.clone())),
-            tokio::spawn(publish_status(raft.clone(), publish)),
+            tokio::spawn(publish_status(raft.clone(), publish, Arc::clone(&majority))),
         ];
         let inner = Inner {
             identity: store.identity(),
@@ -152,6 +158,7 @@ impl RaftNode {
             folder,
             proposer,
             status,
+            majority,
             receiving: tokio::sync::Mutex::default(),
             gate: RwLock::default(),
             stop,
@@ -208,6 +215,12 @@ impl RaftNode {
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
+    }
+
+    /// Returns whether a majority of the voters has recently confirmed this node.
+    #[must_use]
+    pub fn majority(&self) -> Majority {
+        self.inner.majority.lock().unwrap_or_else(PoisonError::into_inner).majority(Instant::now())
     }
 
     #[must_use]
@@ -289,12 +302,13 @@ impl fmt::Debug for RaftNode {
     }
 }
 
-async fn publish_status(raft: Raft, publish: watch::Sender<Status>) {
+async fn publish_status(raft: Raft, publish: watch::Sender<Status>, majority: Arc<Mutex<MajorityTracker>>) {
     let mut metrics = raft.metrics();
     drop(raft);
     // Ends with the node: the last change says that it stopped.
     while metrics.changed().await.is_ok() {
         let status = Status::of(&metrics.borrow_and_update());
+        majority.lock().unwrap_or_else(PoisonError::into_inner).observe(Instant::now(), &status);
         publish.send_if_modified(|published| {
             let changed = *published != status;
             *published = status;

@@ -60,6 +60,8 @@ impl Derived {
 pub(super) struct Keys {
     keys: Vec<Arc<OperatorKey>>,
     in_file: usize,
+    /// Why the file could not be used when it was last read.
+    file_error: Option<String>,
 }
 
 impl Keys {
@@ -83,11 +85,20 @@ impl Keys {
             let count = keys.len();
             return Err(SealError::File(format!("it holds {count} keys; expected one to {HELD_KEYS_MAX}")));
         }
-        Ok(Self { in_file: keys.len(), keys })
+        Ok(Self { in_file: keys.len(), keys, file_error: None })
     }
 
     pub(super) fn one(key: OperatorKey) -> Self {
-        Self { keys: vec![Arc::new(key)], in_file: 1 }
+        Self { keys: vec![Arc::new(key)], in_file: 1, file_error: None }
+    }
+
+    /// Returns the same keys for a file that cannot be used: they are now only in memory.
+    pub(super) fn without_file(&self, cause: String) -> Self {
+        Self { keys: self.keys.clone(), in_file: 0, file_error: Some(cause) }
+    }
+
+    pub(super) fn file_error(&self) -> Option<&str> {
+        self.file_error.as_deref()
     }
 
     /// Keeps what `before` knew: it may still be needed until the next start.
@@ -110,7 +121,7 @@ impl Keys {
     }
 
     fn lacks(&self, found: String) -> SealError {
-        SealError::WrongKey { found, ours: names(&self.in_file()) }
+        SealError::WrongKey { found, ours: if self.in_file == 0 { "none".to_owned() } else { names(&self.in_file()) } }
     }
 
     /// Those that the file holds, the newest last.

@@ -29,7 +29,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use windlass_hub_core::{Command, Effect, ObjectKey, ObjectRecord};
+use windlass_hub_core::{Command, Effect, ObjectKey, ObjectRecord, generate::GenerateLimits};
 use windlass_protocol::{
     ids::{Digest, NamespacedName, StateRevision},
     resource::Kind,
@@ -90,6 +90,9 @@ pub struct Planner {
     shared: Shared,
     waiting: Waiting,
     sets: BTreeMap<ObjectKey, sets::SetSeen>,
+    set_limits: GenerateLimits,
+    /// Size of all generated Applications, including those that this pass has written.
+    generated_bytes: usize,
     known: Known,
     noticed: Noticed,
     /// Cluster Secrets that were looked at.
@@ -136,11 +139,18 @@ impl Planner {
             shared: Shared::default(),
             waiting: Waiting::new(git_wait),
             sets: BTreeMap::new(),
+            set_limits: GenerateLimits::default(),
+            generated_bytes: 0,
             known: Known::default(),
             noticed: Noticed::default(),
             cluster_secrets: BTreeMap::new(),
             unrendered: BTreeMap::new(),
         }
+    }
+
+    /// Returns the planner with these limits on ApplicationSets.
+    pub(crate) fn with_set_limits(self, set_limits: GenerateLimits) -> Self {
+        Self { set_limits, ..self }
     }
 
     /// Plans until shutdown.

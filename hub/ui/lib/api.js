@@ -187,13 +187,16 @@ export const generate = (set) =>
 /** @param {Kind} kind */
 export const summaries = (kind) => call("GET", pathOf(kind), { query: { includeObject: "Summary" }, accept: TABLE });
 
-/** Changes of summaries; `watch` of an event is the index of its list. @param {{kind: Kind, version: string}[]} lists @param {AbortSignal} signal */
+/**
+ * Changes of summaries; `watch` of an event is the index of its list. Events of the type `HUB` list the problems of the hubs.
+ * @param {{kind: Kind, version: string}[]} lists @param {AbortSignal} signal
+ */
 export async function watch(lists, signal) {
   const paths = lists.map(({ kind, version }) => [
     "path",
     `${pathOf(kind)}?includeObject=Summary&allowWatchBookmarks=true&gatherMilliseconds=${GATHER_MS}&resourceVersion=${version}`,
   ]);
-  return lines(await send("GET", `${OWN}/watches?${new URLSearchParams(paths)}`, { accept: TABLE, signal }));
+  return lines(await send("GET", `${OWN}/watches?${new URLSearchParams(paths)}`, { query: { hubProblems: true }, accept: TABLE, signal }));
 }
 
 /** @param {Named} app @param {Query} query @param {AbortSignal} signal */

@@ -91,9 +91,16 @@ const LISTS = [applications, clusters, rollouts, sets];
 
 /** Why the lists are not current; empty while they are. */
 export let trouble = "";
+/** The problems that the hub reports; undefined until its first report. @type {HubProblem[] | undefined} */
+export let hubProblems;
 let isFollowing = false;
 let drawnAt = 0;
 let isGathering = false;
+
+export const isMajorityLost = () => hubProblems?.some(({ reason }) => reason === "MajorityLost") ?? false;
+
+/** Whether the lists show states that the hubs cannot confirm at present. */
+export const isStale = () => Boolean(trouble) || isMajorityLost();
 
 /** Keeps the lists current for as long as the tab is open. */
 export async function follow() {
@@ -134,11 +141,6 @@ function startOver() {
 
 /** @param {typeof LISTS} lists */
 async function watch(lists) {
-  if (lists.length === 0) {
-    // Nothing tells of rights that are given later: the lists are asked for again.
-    trouble = "";
-    return forgetRights();
-  }
   const connection = new AbortController();
   let silence = setTimeout(() => connection.abort(), SILENCE_MS);
   try {
@@ -153,9 +155,14 @@ async function watch(lists) {
       for (const { watch: index, type, object } of events) {
         // Too far behind, or the account's rights have changed.
         if (type === "ERROR") return startOver();
-        lists[index].take(type, object);
+        if (type === "HUB") hubProblems = object.problems;
+        else lists[index].take(type, object);
       }
+      // A hub of an older version reports no problems.
+      hubProblems ??= [];
       redrawSoon();
+      // Nothing tells of rights that are given later: the lists are asked for again.
+      if (lists.length === 0) return;
     }
   } finally {
     clearTimeout(silence);

@@ -1,5 +1,7 @@
 // What the hub's words mean to the eye: each has one of six tones, and of several the worst shows.
 
+import { number } from "./words.js";
+
 /** The worst first. @type {Record<Tone, string[]>} */
 const WORDS = {
   bad: ["Degraded", "Failed", "Error", "SyncFailed", "SyncError", "InvalidSpecError", "Stopped", "Outside", "denied"],
@@ -76,6 +78,29 @@ export function appOf({ cells }) {
 /** @param {Summary} cluster @returns {string} */
 export function phaseOf({ object: { status } }) {
   return status?.silentSince && status.phase !== "Revoked" ? "Silent" : (status?.phase ?? "Pending");
+}
+
+/**
+ * Returns the problems that the agent of a cluster reports, the worst first, in the words of `windlass cluster list`.
+ * @param {Summary} cluster @returns {{tone: Tone, message: string}[]}
+ */
+export function agentProblems({ object: { status } }) {
+  const { diskError, apiServerError, writesBlocked, leaseWarning, clockSkewSeconds: skew } = status?.facts ?? {};
+  const isConnected = status?.phase === "Connected";
+  /** @type {{tone: Tone, message: string}[]} */
+  const found = [];
+  if (diskError && (isConnected || status.phase === "Disconnected"))
+    found.push({ tone: "bad", message: `its agent cannot keep what it is to deploy: ${diskError}` });
+  if (status?.message) found.push({ tone: "silent", message: status.message });
+  if (!isConnected) return found;
+  if (apiServerError) found.push({ tone: "silent", message: `its agent cannot reach the API server: ${apiServerError}` });
+  if (writesBlocked) found.push({ tone: "warn", message: writesBlocked });
+  if (leaseWarning) found.push({ tone: "warn", message: leaseWarning });
+  if (skew) {
+    const amount = `${number(Math.abs(skew))} s ${skew > 0 ? "ahead of" : "behind"}`;
+    found.push({ tone: "warn", message: `clock skew: the agent's clock is ${amount} the hub's; check NTP on its host` });
+  }
+  return found;
 }
 
 /** @param {Summary} rollout */

@@ -5,7 +5,7 @@ import { deleteButton, editButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
 import { answered, button, facts, heading, labels, missing, notice, section, status, tags, time } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { list, phaseOf } from "../lib/status.js";
+import { agentProblems, list, phaseOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { appTable } from "./application-table.js";
 import { rejoin } from "./join.js";
@@ -24,25 +24,28 @@ class Cluster extends View {
     const found = live.clusters.find(this.props);
     if (!found) return missing(live.clusters, this.props.name);
     const phase = phaseOf(found);
+    const isStale = live.isStale();
+    const inSession = isStale ? "unknown: this state is stale" : "in session now";
     const apps = live.applications.all.filter((app) => app.cluster === found.name);
     const effect =
       "Its agent is shut out, and ApplicationSets take away the Applications that they made for it. Nothing in the cluster is deleted, and the agent heals it until you stop it.";
     return [
       heading(
         found.name,
-        status(phase),
+        isStale ? status(`${phase} (stale)`, "silent") : status(phase),
         may("update", "clusters", found) && button("Join command", () => rejoin(found)),
         editButton("clusters", found),
         deleteButton("clusters", found, effect),
       ),
       ADVICE[phase] && notice("silent", "Nothing is heard of this cluster", ADVICE[phase]),
+      agentProblems(found).map(({ tone, message }) => notice(tone, "This cluster needs attention", message)),
       answered(
         this.ask("cluster", () => api.get("clusters", found), found.version),
         ({ spec = {}, status: said = {} }) =>
           facts([
             [
               "Last word",
-              phase === "Connected" ? "in session now" : phase === "Pending" ? "never" : time(said.silentSince ?? said.lastTransitionTime),
+              phase === "Connected" ? inSession : phase === "Pending" ? "never" : time(said.silentSince ?? said.lastTransitionTime),
             ],
             ["Connected", phase === "Connected" && [time(said.lastTransitionTime), ` to hub ${said.hub}`]],
             ["Agent", said.facts?.agentVersion],

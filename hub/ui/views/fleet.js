@@ -5,7 +5,7 @@ import { cellsOf } from "../lib/cells.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { actions, choice, empty, heading, loading, row, search, section, status, tally, unavailable } from "../lib/parts.js";
-import { isOpen, phaseOf, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
+import { agentProblems, isOpen, phaseOf, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { count, matching, number, pairs } from "../lib/words.js";
 import { appTable } from "./application-table.js";
@@ -32,14 +32,17 @@ const TITLES = {
 
 /** Address and words are made only for those few of thousands that somebody points at. */
 class ClusterCell {
-  /** @param {Summary} cluster @param {App[]} apps */
-  constructor(cluster, apps) {
+  /** @param {Summary} cluster @param {App[]} apps @param {boolean} isStale */
+  constructor(cluster, apps, isStale) {
     this.name = cluster.name;
     this.labels = cluster.labels;
     this.apps = apps;
     this.phase = phaseOf(cluster);
+    this.isStale = isStale;
+    this.problem = agentProblems(cluster).at(0);
+    const own = isStale ? "silent" : worst([toneOf(this.phase), this.problem?.tone ?? "idle"]);
     /** @type {Tone} */
-    this.tone = this.phase === "Pending" ? "idle" : worst([toneOf(this.phase), ...apps.map((app) => app.tone)]);
+    this.tone = this.phase === "Pending" ? "idle" : worst([own, ...apps.map((app) => app.tone)]);
   }
 
   get href() {
@@ -48,15 +51,17 @@ class ClusterCell {
 
   get note() {
     const { phase, tone, apps } = this;
+    if (this.isStale) return `${phase} (stale)`;
     if (phase !== "Connected") return phase;
+    if (this.problem && this.problem.tone === tone) return this.problem.message;
     if (tone === "good") return count(apps.length, "application");
     return `${tally(apps)[tone]} of ${apps.length} ${tone === "silent" ? "unknown" : TITLES[tone].toLowerCase()}`;
   }
 }
 
-const survey = memo((/** @type {Summary[]} */ clusters, /** @type {App[]} */ apps) => {
+const survey = memo((/** @type {Summary[]} */ clusters, /** @type {App[]} */ apps, /** @type {boolean} */ isStale) => {
   const byCluster = Map.groupBy(apps, (app) => app.cluster);
-  const cells = clusters.map((cluster) => new ClusterCell(cluster, byCluster.get(cluster.name) ?? []));
+  const cells = clusters.map((cluster) => new ClusterCell(cluster, byCluster.get(cluster.name) ?? [], isStale));
   return {
     cells,
     counts: tally(cells),
@@ -88,7 +93,7 @@ const groups = memo(grouped);
 
 function overview() {
   if (!live.applications.isLoaded) return loading();
-  const { cells, counts, keys, unwell } = survey(live.clusters.all, live.applications.unsorted);
+  const { cells, counts, keys, unwell } = survey(live.clusters.all, live.applications.unsorted, live.isStale());
   if (cells.length === 0 && live.applications.all.length > 0)
     return [h("p.dim", {}, "This account sees no cluster."), section("Applications", appTable(live.applications.all.toSorted(worstFirst)))];
   if (cells.length === 0)

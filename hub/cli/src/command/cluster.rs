@@ -76,7 +76,7 @@ fn row(cluster: &Value) -> Vec<String> {
         servers(cluster),
         list::plain_name(cluster),
         json::text(cluster, &["status", "facts", "kubernetesVersion"]).to_owned(),
-        phase(cluster).to_owned(),
+        shown_phase(cluster),
         message(cluster),
         json::text(cluster, &["spec", "project"]).to_owned(),
         number(cluster, "assignments"),
@@ -93,7 +93,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
         return output.document(format, &cluster);
     }
     output.field("Name", &list::plain_name(&cluster))?;
-    output.field("Status", phase(&cluster))?;
+    output.field("Status", &shown_phase(&cluster))?;
     output.field("Since", json::text(&cluster, &["status", "lastTransitionTime"]))?;
     output.field("Project", json::text(&cluster, &["spec", "project"]))?;
     output.field("Server", &servers(&cluster))?;
@@ -173,6 +173,12 @@ fn describe_skew(cluster: &Value) -> Option<String> {
 fn phase(cluster: &Value) -> &str {
     let phase = json::text(cluster, &["status", "phase"]);
     if phase.is_empty() { "Pending" } else { phase }
+}
+
+/// Returns the phase, marked if the hub cannot confirm it.
+fn shown_phase(cluster: &Value) -> String {
+    let is_stale = json::at(cluster, &["status", "stale"]) == Some(&Value::Bool(true));
+    format!("{}{}", phase(cluster), if is_stale { " (stale)" } else { "" })
 }
 
 fn servers(cluster: &Value) -> String {

@@ -14,7 +14,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Hub {
-    /// Show members, leader and log of the hub; ends 1 when there is no leader
+    /// Show members, leader and log of the hub; exits 1 without a leader or a majority, or if an operator key file is unusable
     Status(Status),
     /// Show the hubs of the group
     Members(Members),
@@ -27,7 +27,7 @@ pub(crate) enum Hub {
     TransferLeader(TransferLeader),
     /// Replace the root of all certificates, in two steps: begin, and --finish once every agent has the new one
     RotateRoot(RotateRoot),
-    /// Show which operator key seals what is stored, and which hubs hold it
+    /// Show which operator key encrypts stored data and which hubs have it; exits 1 if a key file lacks a needed key
     OperatorKey(OperatorKey),
     /// Seal everything with the newest operator key, the last line of each hub's file; again to see how far it is
     RotateOperatorKey(RotateOperatorKey),
@@ -117,14 +117,17 @@ pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> R
         Hub::OperatorKey(options) => {
             let object = client.get(KEYS).await?;
             match options.output {
-                Some(format) => output.document(format, &object),
-                None => operator_keys(&object, output),
+                Some(format) => output.document(format, &object)?,
+                None => operator_keys(&object, output)?,
             }
+            require_no_problems(&object)
         }
         Hub::RotateOperatorKey(options) => {
             let question = json!({"spec": {"force": options.force, "afterTheft": options.after_theft}});
             let object = client.create(&format!("{KEYS}/rotate"), &question).await?;
-            operator_keys(&object, output)
+            operator_keys(&object, output)?;
+            problems(&object).for_each(|problem| output.say(format!("Warning: {problem}")));
+            Ok(())
         }
         Hub::TransferLeader(options) => {
             let path = format!("{HUBS}/{}/lead", options.node);
@@ -142,10 +145,21 @@ async fn status(client: &Client, options: &Status, output: &mut Output) -> Resul
         Some(format) => output.document(format, &object)?,
         None => print(client, status, output)?,
     }
+    require_no_problems(&object)?;
     if status.get("leader").is_none_or(Value::is_null) {
         return Err(Failure::new("the hub has no leader: writes wait until a majority of voters is up").into());
     }
     Ok(())
+}
+
+/// Returns the messages of the problems that the hub reports in a status.
+fn problems(object: &Value) -> impl Iterator<Item = &str> {
+    view::items(object, &["status", "problems"]).map(|problem| json::text(problem, &["message"]))
+}
+
+fn require_no_problems(object: &Value) -> Result<()> {
+    let problems: Vec<&str> = problems(object).collect();
+    if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join(". Also, ")).into()) }
 }
 
 async fn members(client: &Client, options: &Members, output: &mut Output) -> Result<()> {
@@ -220,6 +234,10 @@ fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
         table.row(vec![text("node"), text("name"), text("disk"), held(hub).join(", ")]);
     }
     output.table(&table)?;
+    // The advice below assumes that every file contains the keys that its hub needs.
+    if problems(object).next().is_some() {
+        return Ok(());
+    }
     let newest = held(status).pop().unwrap_or_default();
     let is_done = status.get("done") == Some(&Value::Bool(true));
     output.say(match (newest == key, is_done) {

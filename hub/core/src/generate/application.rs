@@ -16,7 +16,7 @@ use super::{
     engine::{Template, is_zero},
     names::check_name,
 };
-use crate::validate::{Scope, prune};
+use crate::validate::{OBJECT_BYTES_MAX, Scope, prune};
 
 /// The generator's template over the set's, as `mergo.Merge` does it in Argo CD: what the generator leaves out or empty comes
 /// from the set; maps are merged, lists are not.
@@ -69,7 +69,15 @@ impl Making<'_> {
             Some(patch) => self.patch(patch, params, &mut rendered)?,
             None => Vec::new(),
         };
-        self.read(rendered, warnings)
+        let application = self.read(rendered, warnings)?;
+        let bytes = application.stored_bytes();
+        if bytes > OBJECT_BYTES_MAX {
+            let message = format!(
+                "the Application has {bytes} bytes, which exceeds the limit of {OBJECT_BYTES_MAX} for one object"
+            );
+            return Err(Reader { name: &application.name }.error("spec", message));
+        }
+        Ok(application)
     }
 
     /// `templatePatch`: one text, rendered as a whole; the project stays. Gives warnings.

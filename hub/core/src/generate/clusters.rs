@@ -15,7 +15,7 @@ use windlass_protocol::{
     },
 };
 
-use super::{Engine, GenerateCause, normalize};
+use super::{Engine, GenerateCause, Inputs, ParameterSets, Size, normalize};
 
 /// What the cluster generator sees of a registered Cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,11 +91,8 @@ const OWN_ANNOTATIONS: [&str; 7] = [
     "kubectl.kubernetes.io/last-applied-configuration",
 ];
 
-pub(super) fn sets(
-    generator: &ClusterGenerator,
-    clusters: &[ClusterView],
-    engine: &Engine,
-) -> Result<Vec<Map<String, Value>>, GenerateCause> {
+pub(super) fn sets<'a>(generator: &ClusterGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
+    let Inputs { clusters, engine, budget, .. } = inputs;
     let selector = generator.selector.clone().unwrap_or_default();
     let selects = !selector.match_labels.is_empty() || !selector.match_expressions.is_empty();
     let is_selected =
@@ -103,17 +100,19 @@ pub(super) fn sets(
     // Of several clusters with one name the last counts, as in Argo CD: it happens while one moves, or was registered twice.
     let selected: BTreeMap<&str, &ClusterView> =
         clusters.iter().filter(is_selected).map(|cluster| (cluster.name.as_str(), cluster)).collect();
-    let mut result = Vec::with_capacity(selected.len());
+    let mut result = ParameterSets::new(budget);
     for cluster in selected.into_values() {
         let mut set = cluster_set(cluster, engine);
-        engine.append_values(&generator.values, &mut set)?;
-        result.push(set);
+        engine.append_values(&generator.values, &mut set, budget)?;
+        result.push(set)?;
     }
     if generator.flat_list {
         let mut set = Map::new();
-        let list = result.into_iter().map(Value::Object).collect();
+        budget.check_parameter_set(result.iter().map(Size::of_map).sum())?;
+        let list = result.into_sets().map(Value::Object).collect();
         engine.insert(&mut set, &["clusters"], Value::Array(list));
-        result = vec![set];
+        result = ParameterSets::new(budget);
+        result.push(set)?;
     }
     Ok(result)
 }

@@ -6,10 +6,13 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use windlass_protocol::resource::{Generator, MatrixGenerator, MergeGenerator, parse};
+use windlass_protocol::{
+    ids::Digest,
+    resource::{Generator, MatrixGenerator, MergeGenerator, parse},
+};
 
 use super::{
-    Engine, GenerateCause, Inputs,
+    Engine, GenerateCause, Inputs, ParameterSets, Size,
     engine::{Template, digest},
     produce,
 };
@@ -21,11 +24,11 @@ const WITH_VALUES: [&str; 6] = ["clusterDecisionResource", "clusters", "git", "p
 const NESTING: [&str; 2] = ["matrix", "merge"];
 
 /// Every set of the first child with every one of the second.
-pub(super) fn matrix(
+pub(super) fn matrix<'a>(
     generator: &MatrixGenerator,
-    inputs: &Inputs<'_>,
+    inputs: &Inputs<'a>,
     depth: usize,
-) -> Result<Vec<Map<String, Value>>, GenerateCause> {
+) -> Result<ParameterSets<'a>, GenerateCause> {
     let [first, second] = generator.generators.as_slice() else {
         let few = generator.generators.len() < 2;
         return Err(GenerateCause::Children { problem: if few { FEW_IN_MATRIX } else { MANY_IN_MATRIX } });
@@ -40,8 +43,8 @@ pub(super) fn matrix(
             once = Some(child("matrix", 1, second, inputs, depth)?);
         }
     }
-    let mut result = Vec::new();
-    for set in &first {
+    let mut result = ParameterSets::new(inputs.budget);
+    for set in first.iter() {
         let rendered = match &template {
             Some(template) => {
                 let generator = template.render(set, inputs).map_err(at)?;
@@ -49,12 +52,12 @@ pub(super) fn matrix(
             }
             None => None,
         };
-        for other in rendered.as_ref().or(once.as_ref()).into_iter().flatten() {
+        for other in rendered.as_ref().or(once.as_ref()).into_iter().flat_map(ParameterSets::iter) {
             if result.len() == inputs.limits.applications {
                 let limit = inputs.limits.applications;
                 return Err(GenerateCause::Limit { name: "Applications", limit });
             }
-            result.push(inputs.engine.multiply(set, other)?);
+            result.push(inputs.engine.multiply(set, other)?)?;
         }
     }
     Ok(result)
@@ -66,11 +69,11 @@ const FEW_IN_MERGE: &str = "found less than two generators, Merge requires two o
 const NO_MERGE_KEYS: &str = "no merge keys were specified, Merge requires at least one";
 
 /// The sets of the first child, in their order, each overridden by the set of every other child that has the same merge keys.
-pub(super) fn merge(
+pub(super) fn merge<'a>(
     generator: &MergeGenerator,
-    inputs: &Inputs<'_>,
+    inputs: &Inputs<'a>,
     depth: usize,
-) -> Result<Vec<Map<String, Value>>, GenerateCause> {
+) -> Result<ParameterSets<'a>, GenerateCause> {
     let [first, others @ ..] = generator.generators.as_slice() else {
         return Err(GenerateCause::Children { problem: FEW_IN_MERGE });
     };
@@ -81,13 +84,12 @@ pub(super) fn merge(
         return Err(GenerateCause::Children { problem: NO_MERGE_KEYS });
     }
     let mut result = child("merge", 0, first, inputs, depth)?;
-    let places = by_key(&result, &generator.merge_keys, &inputs.engine)?;
+    let places = by_key(&result, &generator.merge_keys, inputs)?;
     for (index, other) in others.iter().enumerate() {
         let sets = child("merge", index + 1, other, inputs, depth)?;
-        for (key, place) in by_key(&sets, &generator.merge_keys, &inputs.engine)? {
-            let found = places.get(&key).and_then(|place| result.get_mut(*place));
-            if let (Some(base), Some(set)) = (found, sets.get(place)) {
-                inputs.engine.override_with(base, set);
+        for (key, place) in by_key(&sets, &generator.merge_keys, inputs)? {
+            if let (Some(base), Some(set)) = (places.get(&key), sets.get(place)) {
+                result.update(*base, |base| inputs.engine.override_with(base, set))?;
             }
         }
     }
@@ -96,16 +98,19 @@ pub(super) fn merge(
 
 /// Where each combination of merge keys is; it must be there once.
 fn by_key(
-    sets: &[Map<String, Value>],
+    sets: &ParameterSets<'_>,
     keys: &[String],
-    engine: &Engine,
-) -> Result<BTreeMap<String, usize>, GenerateCause> {
+    inputs: &Inputs<'_>,
+) -> Result<BTreeMap<Digest, usize>, GenerateCause> {
     let mut places = BTreeMap::new();
     for (index, set) in sets.iter().enumerate() {
         let key: BTreeMap<&str, Option<&Value>> =
-            keys.iter().map(|key| (key.as_str(), engine.lookup(set, key))).collect();
+            keys.iter().map(|key| (key.as_str(), inputs.engine.lookup(set, key))).collect();
         let key = json!(key).to_string();
-        if places.insert(key.clone(), index).is_some() {
+        inputs.budget.check_parameter_set(Size::of_bytes(key.len()))?;
+        inputs.budget.charge_work(Size::of_bytes(key.len()))?;
+        // Every key repeats the names of all merge keys, so only its digest is kept.
+        if places.insert(Digest::of(key.as_bytes()), index).is_some() {
             return Err(GenerateCause::MergeKeyTwice { key });
         }
     }
@@ -113,13 +118,13 @@ fn by_key(
 }
 
 /// The parameters of a nested generator; its own `template` is not used, as in Argo CD.
-fn child(
+fn child<'a>(
     parent: &'static str,
     index: usize,
     generator: &Value,
-    inputs: &Inputs<'_>,
+    inputs: &Inputs<'a>,
     depth: usize,
-) -> Result<Vec<Map<String, Value>>, GenerateCause> {
+) -> Result<ParameterSets<'a>, GenerateCause> {
     let at = |cause| GenerateCause::child(parent, index, cause);
     let parsed = parse::<Generator>("", generator)
         .map_err(|error| at(GenerateCause::Element { path: error.path, message: error.message }))?;
@@ -128,7 +133,7 @@ fn child(
     if produced.len() > 1 {
         return Err(at(GenerateCause::Children { problem: "found more than one generator in one entry" }));
     }
-    Ok(produced.pop().map(|one| one.sets).unwrap_or_default())
+    Ok(produced.pop().map_or_else(|| ParameterSets::new(inputs.budget), |one| one.sets))
 }
 
 /// A generator whose texts hold tags of another one.
@@ -151,8 +156,11 @@ impl Child {
 
     fn render(&self, set: &Map<String, Value>, inputs: &Inputs<'_>) -> Result<Value, GenerateCause> {
         let mut generator = self.template.render(set, digest(set), &inputs.limits.template)?;
+        let mut size = Size::of(&generator);
         for (path, text) in &self.values {
             let text = inputs.engine.render_known(text, set, &inputs.limits.template)?;
+            size = size + Size::of_bytes(text.len());
+            inputs.budget.check_parameter_set(size)?;
             let place = path.iter().try_fold(&mut generator, |place, key| match place {
                 Value::Object(map) => Some(map.entry(key.clone()).or_insert_with(|| json!({}))),
                 Value::Array(items) => items.get_mut(key.parse::<usize>().ok()?),
@@ -162,6 +170,7 @@ impl Child {
                 *place = Value::String(text);
             }
         }
+        inputs.budget.charge_work(size)?;
         if let (Some(selector), Value::Object(map)) = (&self.selector, &mut generator) {
             map.insert("selector".to_owned(), selector.clone());
         }

@@ -15,15 +15,12 @@ use windlass_protocol::{
 };
 use windlass_template::{Params, flatten};
 
-use super::{ClusterView, GenerateCause, Inputs};
+use super::{ClusterView, GenerateCause, Inputs, ParameterSets};
 
 /// Where the list is when the ConfigMap does not say it.
 const DEFAULT_LIST: &str = "clusters";
 
-pub(super) fn sets(
-    generator: &DecisionGenerator,
-    inputs: &Inputs<'_>,
-) -> Result<Vec<Map<String, Value>>, GenerateCause> {
+pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
     let selector = generator.label_selector.as_ref();
     if generator.name.is_empty() == selector.is_none() {
         return Err(decision("exactly one of `name` and `labelSelector` is required"));
@@ -59,7 +56,7 @@ pub(super) fn sets(
     // Of several with one name the first counts, as in Argo CD.
     let clusters: BTreeMap<&str, &ClusterView> =
         inputs.clusters.iter().rev().map(|cluster| (cluster.name.as_str(), cluster)).collect();
-    let mut result = Vec::new();
+    let mut result = ParameterSets::new(inputs.budget);
     for object in &objects {
         for entry in decisions(kind, object, list)? {
             let Value::Object(entry) = entry else {
@@ -67,7 +64,7 @@ pub(super) fn sets(
             };
             // A cluster that is not registered (any longer) is left out, as in Argo CD.
             if let Some(cluster) = entry.get(key).and_then(|name| clusters.get(text(name).as_str())) {
-                result.push(set(generator, cluster, &entry, inputs));
+                result.push(set(generator, cluster, &entry, inputs))?;
             }
         }
     }
@@ -124,6 +121,9 @@ fn shown(object: &Value) -> String {
 }
 
 fn text(value: &Value) -> String {
+    if value.is_object() || value.is_array() {
+        return value.to_string();
+    }
     let mut texts = Params::new();
     flatten("", &json!({ "value": value }), &mut texts);
     texts.remove("value").unwrap_or_else(|| value.to_string())

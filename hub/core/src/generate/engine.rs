@@ -14,7 +14,7 @@ use windlass_template::{
     GoTemplate, Limits, Params, TemplateError, TemplateErrorKind, flatten, go, render_str, render_value,
 };
 
-use super::{GenerateCause, GenerateLimits, Sources};
+use super::{Budget, GenerateCause, GenerateLimits, ParameterSets, Size, Sources};
 
 /// The templating of one set.
 #[derive(Clone, Debug)]
@@ -64,15 +64,20 @@ impl Engine {
     }
 
     /// A map as a set of parameters.
-    pub(super) fn set_of(&self, map: &Map<String, Value>) -> Map<String, Value> {
+    pub(super) fn set_of(
+        &self,
+        map: &Map<String, Value>,
+        budget: &Budget<'_>,
+    ) -> Result<Map<String, Value>, GenerateCause> {
         if self.is_go() {
-            return map.clone();
+            return Ok(map.clone());
         }
+        budget.check_parameter_set(Size::flattened(map))?;
         let mut set = Map::new();
         for (key, value) in map {
             self.insert(&mut set, &[key], value.clone());
         }
-        set
+        Ok(set)
     }
 
     /// Adds a value under a path of one name or two.
@@ -96,13 +101,16 @@ impl Engine {
         &self,
         values: &BTreeMap<String, String>,
         set: &mut Map<String, Value>,
+        budget: &Budget<'_>,
     ) -> Result<(), GenerateCause> {
-        let mut rendered = Map::new();
+        let (mut rendered, mut size) = (Map::new(), Size::default());
         for (key, text) in values {
             let text = self.render_text(text, set, &Limits::default()).map_err(|error| GenerateCause::Parameter {
                 name: format!("values.{key}"),
                 message: error.to_string(),
             })?;
+            size = size + Size::of_bytes(text.len());
+            budget.check_parameter_set(size)?;
             rendered.insert(key.clone(), Value::String(text));
         }
         if !rendered.is_empty() {
@@ -148,16 +156,31 @@ impl Engine {
     }
 
     /// Keeps the sets of parameters that match a selector, by their flat names.
-    pub(super) fn select(&self, selector: Option<&LabelSelector>, sets: &mut Vec<Map<String, Value>>) {
-        let Some(selector) = selector else { return };
-        sets.retain(|set| match self {
-            Self::Flat => selector.matches(|key| set.get(key).and_then(Value::as_str)),
-            Self::Go(..) => {
-                let mut texts = Params::new();
-                set.iter().for_each(|(key, value)| flatten(key, value, &mut texts));
-                selector.matches(|key| texts.get(key).map(String::as_str))
+    pub(super) fn select<'a>(
+        &self,
+        selector: Option<&LabelSelector>,
+        sets: ParameterSets<'a>,
+        budget: &'a Budget<'a>,
+    ) -> Result<ParameterSets<'a>, GenerateCause> {
+        let Some(selector) = selector else { return Ok(sets) };
+        let mut selected = ParameterSets::new(budget);
+        for set in sets.into_sets() {
+            let is_selected = match self {
+                Self::Flat => selector.matches(|key| set.get(key).and_then(Value::as_str)),
+                Self::Go(..) => {
+                    let size = Size::flattened(&set);
+                    budget.check_parameter_set(size)?;
+                    budget.charge_work(size)?;
+                    let mut texts = Params::new();
+                    set.iter().for_each(|(key, value)| flatten(key, value, &mut texts));
+                    selector.matches(|key| texts.get(key).map(String::as_str))
+                }
+            };
+            if is_selected {
+                selected.push(set)?;
             }
-        });
+        }
+        Ok(selected)
     }
 
     /// What a merge key names: a parameter, or for Go templates a place in the tree, as Argo CD's documentation has it.

@@ -177,9 +177,80 @@ pub enum GenerateCause {
         name: &'static str,
         limit: usize,
     },
+    /// A limit that derives from [`super::GenerateLimits::bytes`].
+    #[error("{} the limit of {limit} bytes (limits.applicationset_bytes = {configured}): {}", .kind.subject(), .kind.advice())]
+    TooLarge {
+        kind: SizeLimit,
+        /// The limit that was exceeded.
+        limit: usize,
+        /// The setting that it derives from.
+        configured: usize,
+    },
+    /// The caller ended the run.
+    #[error("{0}")]
+    Interrupted(#[from] Interruption),
+}
+
+/// The quantity that exceeded its byte limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SizeLimit {
+    /// Memory of the parameters of one Application.
+    ParameterSet,
+    /// JSON bytes of all parameters and parameter files.
+    Parameters,
+    /// JSON bytes of all Applications of the set.
+    Applications,
+    /// Memory of parameters and Applications together.
+    Memory,
+    /// Memory of everything that the generators produced, discarded parameters included.
+    Work,
+    /// JSON bytes of the Applications of all sets.
+    AllSets,
+}
+
+impl SizeLimit {
+    const fn subject(self) -> &'static str {
+        match self {
+            Self::ParameterSet => "the parameters of one Application exceed",
+            Self::Parameters => "the generator parameters of the ApplicationSet together exceed",
+            Self::Applications => "the Applications of the ApplicationSet together exceed",
+            Self::Memory => "the memory for the parameters and Applications of the ApplicationSet exceeds",
+            Self::Work => "the parameters that the generators produce, including discarded ones, exceed",
+            Self::AllSets => "the Applications of all ApplicationSets together would exceed",
+        }
+    }
+
+    const fn advice(self) -> &'static str {
+        match self {
+            Self::ParameterSet | Self::Parameters | Self::Work => "generate fewer or smaller parameters",
+            Self::Applications | Self::Memory => {
+                "generate fewer Applications, or move large inline values to files in Git"
+            }
+            Self::AllSets => "delete or shrink generated Applications, or ask an operator to raise the limit",
+        }
+    }
+}
+
+/// The reason why the caller ends a run early: see [`super::Sources::reserve`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Interruption {
+    /// The client no longer waits for the result.
+    #[error("the request was cancelled")]
+    Cancelled,
+    /// Concurrent runs share one memory limit.
+    #[error(
+        "concurrent previews together exceed their memory limit (see limits.applicationset_bytes): try again later"
+    )]
+    Busy,
 }
 
 impl GenerateCause {
+    /// Returns the cause inside of any nested generators.
+    #[must_use]
+    pub fn innermost(&self) -> &Self {
+        if let Self::Child { cause, .. } = self { cause.innermost() } else { self }
+    }
+
     pub(super) fn child(parent: &'static str, index: usize, cause: impl Into<Self>) -> Self {
         Self::Child { parent, index, cause: Box::new(cause.into()) }
     }

@@ -7,7 +7,7 @@
 //! Git cleans its pathspecs, so `./clusters/*` and `clusters//*` are what `clusters/*` is. Nobody cleans the others: `./apps/*` matches no
 //! directory, and excludes none.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 use serde_json::{Map, Value, json};
 use windlass_protocol::{
@@ -16,10 +16,13 @@ use windlass_protocol::{
     yaml::{self, ValueDocument},
 };
 
-use super::{Engine, GO_YAML, GenerateCause, GenerateLimits, Inputs, SourceFile, normalize};
+use super::{Engine, GO_YAML, GenerateCause, GenerateLimits, Inputs, ParameterSets, Size, SourceFile, normalize};
 
 /// Directories that a generator may descend.
 const DEPTH_MAX: usize = 64;
+
+/// Bytes of all parameter files of one generator: 100,000 files of more than 1 KB.
+const FILES_BYTES_MAX: usize = 128 << 20;
 
 /// What the items of a generator select, read once for many paths. Globs that cannot be read select nothing.
 #[derive(Clone, Debug)]
@@ -101,6 +104,29 @@ impl Selection {
         Ok(found)
     }
 
+    /// Returns the selected files of a tree with their contents. `list` is as for [`Self::find`].
+    ///
+    /// # Errors
+    /// The first error of `list` or `read`, or files that are too large together. Reading stops there.
+    pub fn read_files(
+        &self,
+        list: impl FnMut(&str) -> Result<Vec<(String, bool)>, String>,
+        mut read: impl FnMut(&str) -> Result<Option<Arc<[u8]>>, String>,
+    ) -> Result<Vec<SourceFile>, String> {
+        let (mut files, mut bytes) = (Vec::new(), 0);
+        for path in self.find(list)? {
+            let Some(content) = read(&path)? else { continue };
+            bytes += content.len();
+            if bytes > FILES_BYTES_MAX {
+                return Err(format!(
+                    "the selected parameter files together exceed the limit of {FILES_BYTES_MAX} bytes: select fewer files"
+                ));
+            }
+            files.push(SourceFile { path, content });
+        }
+        Ok(files)
+    }
+
     /// Whether something inside of a directory may be selected.
     fn may_be_in(&self, directory: &str) -> Result<bool, String> {
         let inside = format!("{directory}/");
@@ -113,10 +139,12 @@ impl Selection {
     }
 }
 
-pub(super) fn sets(generator: &GitGenerator, inputs: &Inputs<'_>) -> Result<Vec<Map<String, Value>>, GenerateCause> {
-    let Inputs { sources, engine, limits, .. } = inputs;
+pub(super) fn sets<'a>(generator: &GitGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
+    let Inputs { sources, engine, limits, budget, .. } = inputs;
     let revision = if generator.revision.is_empty() { "HEAD" } else { generator.revision.as_str() };
-    let mut result = Vec::new();
+    // The caller remembers every reference that a run reads, so this is never released.
+    budget.charge(Size::of_bytes(generator.repo_url.len() + revision.len()))?;
+    let mut result = ParameterSets::new(budget);
     if !generator.directories.is_empty() {
         let globs = compile(&generator.directories, Dialect::GoPath)?;
         for item in generator.directories.iter().filter(|item| clean(&item.path).as_deref() != Some(item.path.as_str()))
@@ -135,8 +163,8 @@ pub(super) fn sets(generator: &GitGenerator, inputs: &Inputs<'_>) -> Result<Vec<
         for path in &paths {
             let mut set = Map::new();
             insert_path(engine, &generator.path_param_prefix, path, None, &mut set);
-            engine.append_values(&generator.values, &mut set)?;
-            result.push(set);
+            engine.append_values(&generator.values, &mut set, budget)?;
+            result.push(set)?;
         }
     } else if !generator.files.is_empty() {
         let globs = compile(&generator.files, Dialect::Pathspec)?;
@@ -145,8 +173,10 @@ pub(super) fn sets(generator: &GitGenerator, inputs: &Inputs<'_>) -> Result<Vec<
         files.sort_by(|left, right| left.path.cmp(&right.path));
         files.dedup_by(|left, right| left.path == right.path);
         check_count(files.len(), limits)?;
-        for file in &files {
-            file_sets(generator, file, inputs, &mut result)?;
+        budget.charge(files.iter().map(|file| Size::of_bytes(file.content.len())).sum())?;
+        for file in files {
+            budget.release(Size::of_bytes(file.content.len()));
+            file_sets(generator, &file, inputs, &mut result)?;
         }
     } else {
         return Err(GenerateCause::NoPaths);
@@ -218,9 +248,9 @@ fn file_sets(
     generator: &GitGenerator,
     file: &SourceFile,
     inputs: &Inputs<'_>,
-    result: &mut Vec<Map<String, Value>>,
+    result: &mut ParameterSets<'_>,
 ) -> Result<(), GenerateCause> {
-    let Inputs { engine, limits, .. } = inputs;
+    let Inputs { engine, limits, budget, .. } = inputs;
     let bad = |line: Option<u32>, message: String| GenerateCause::File { path: file.path.clone(), line, message };
     if file.content.len() > limits.file_bytes {
         let message =
@@ -251,11 +281,11 @@ fn file_sets(
         if result.len() == limits.applications {
             return Err(GenerateCause::Limit { name: "Applications", limit: limits.applications });
         }
-        let mut set = engine.set_of(map);
+        let mut set = engine.set_of(map, budget)?;
         let (directory, name) = file.path.rsplit_once('/').unwrap_or((".", &file.path));
         insert_path(engine, &generator.path_param_prefix, directory, Some(name), &mut set);
-        engine.append_values(&generator.values, &mut set)?;
-        result.push(set);
+        engine.append_values(&generator.values, &mut set, budget)?;
+        result.push(set)?;
     }
     Ok(())
 }

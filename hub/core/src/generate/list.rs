@@ -6,20 +6,21 @@
 use serde_json::{Map, Value};
 use windlass_protocol::{resource::ListGenerator, yaml};
 
-use super::{Engine, GO_YAML, GenerateCause};
+use super::{GO_YAML, GenerateCause, Inputs, ParameterSets};
 
-pub(super) fn sets(generator: &ListGenerator, engine: &Engine) -> Result<Vec<Map<String, Value>>, GenerateCause> {
-    let mut result = Vec::with_capacity(generator.elements.len());
+pub(super) fn sets<'a>(generator: &ListGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
+    let Inputs { engine, budget, .. } = inputs;
+    let mut result = ParameterSets::new(budget);
     for (index, element) in generator.elements.iter().enumerate() {
         let path = format!("elements[{index}]");
         let Value::Object(map) = &element.0 else { return Err(bad(path, "must be a map")) };
         if !engine.is_go() {
             check_texts(&path, map)?;
         }
-        result.push(engine.set_of(map));
+        result.push(engine.set_of(map, budget)?)?;
     }
     if !generator.elements_yaml.is_empty() {
-        yaml_sets(&generator.elements_yaml, engine, &mut result)?;
+        yaml_sets(&generator.elements_yaml, inputs, &mut result)?;
     }
     Ok(result)
 }
@@ -41,7 +42,7 @@ fn check_texts(path: &str, element: &Map<String, Value>) -> Result<(), GenerateC
     Ok(())
 }
 
-fn yaml_sets(text: &str, engine: &Engine, result: &mut Vec<Map<String, Value>>) -> Result<(), GenerateCause> {
+fn yaml_sets(text: &str, inputs: &Inputs<'_>, result: &mut ParameterSets<'_>) -> Result<(), GenerateCause> {
     const PATH: &str = "elementsYaml";
     let read = yaml::first_value(text.as_bytes(), &GO_YAML);
     let elements = match read.map_err(|wrong| bad(PATH.to_owned(), &wrong.to_string()))?.value {
@@ -51,8 +52,8 @@ fn yaml_sets(text: &str, engine: &Engine, result: &mut Vec<Map<String, Value>>) 
     };
     for (index, element) in elements.iter().enumerate() {
         match element {
-            Value::Object(map) => result.push(engine.set_of(map)),
-            Value::Null => result.push(Map::new()),
+            Value::Object(map) => result.push(inputs.engine.set_of(map, inputs.budget)?)?,
+            Value::Null => result.push(Map::new())?,
             _ => return Err(bad(format!("{PATH}[{index}]"), "must be a map")),
         }
     }

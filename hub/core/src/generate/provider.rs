@@ -38,12 +38,14 @@ pub use self::{
 };
 use self::{app::Login, plugin::Plugin, pulls::Pulls, repositories::Repositories};
 
-use super::{GenerateCause, Inputs};
+use super::{GenerateCause, Inputs, ParameterSets, Size};
 
 /// Seconds between two questions where the generator names none.
 const PERIOD_SECONDS: u64 = 1_800;
 /// The longest period, 30 days: beyond it nobody could tell it from never.
 const PERIOD_SECONDS_MAX: u64 = 30 * 86_400;
+/// Bytes of all responses to one question: 10,000 repositories with their branches fit.
+const RESPONSES_BYTES_MAX: usize = 256 << 20;
 
 /// Sets of parameters as Argo CD gives them to Go templates, without `values`.
 pub type Answer = Arc<Vec<Map<String, Value>>>;
@@ -258,6 +260,8 @@ fn missing(others: &[(&'static str, bool)]) -> ProviderError {
 pub struct Inquiry {
     dialogue: Dialogue,
     connection: Connection,
+    /// Bytes of all responses so far.
+    received: usize,
 }
 
 #[derive(Debug)]
@@ -289,7 +293,7 @@ impl Inquiry {
             Some(secret) => Dialogue::Login(Box::new(Login::new(request.question.clone(), secret, objects)?)),
             None => Dialogue::new(&request.question, &access)?,
         };
-        Ok(Self { dialogue, connection })
+        Ok(Self { dialogue, connection, received: 0 })
     }
 
     /// How all of its requests are to be sent.
@@ -313,6 +317,10 @@ impl Inquiry {
     /// # Errors
     /// What the server refuses, or what cannot be read.
     pub fn handle(&mut self, id: usize, response: &Response) -> Result<(), ProviderError> {
+        self.received += response.body.len();
+        if self.received > RESPONSES_BYTES_MAX {
+            return Err(ProviderError::Limit { name: "bytes in all responses together", limit: RESPONSES_BYTES_MAX });
+        }
         match &mut self.dialogue {
             Dialogue::Login(one) => {
                 if let Some((question, token)) = one.handle(id, response)? {
@@ -355,22 +363,24 @@ impl Inquiry {
 }
 
 /// The sets of parameters of a generator.
-pub(super) fn sets(
+pub(super) fn sets<'a>(
     request: &Request,
     values: &BTreeMap<String, String>,
-    inputs: &Inputs<'_>,
-) -> Result<Vec<Map<String, Value>>, GenerateCause> {
-    let sets = inputs.sources.provider(request)?;
-    let sets = sets.iter().map(|parameters| {
-        let mut set = inputs.engine.set_of(parameters);
+    inputs: &Inputs<'a>,
+) -> Result<ParameterSets<'a>, GenerateCause> {
+    // The caller remembers every question that a run asks, so this is never released.
+    inputs.budget.charge(Size::of_bytes(request.key().len()))?;
+    let mut sets = ParameterSets::new(inputs.budget);
+    for parameters in inputs.sources.provider(request)?.iter() {
+        let mut set = inputs.engine.set_of(parameters, inputs.budget)?;
         // Argo CD gives them to Go templates only; the `labels` of a repository are one text.
         if !inputs.engine.is_go() && matches!(request.question, Question::PullRequests(_)) {
             set.retain(|name, _| !name.starts_with("labels."));
         }
-        inputs.engine.append_values(values, &mut set)?;
-        Ok(set)
-    });
-    sets.collect()
+        inputs.engine.append_values(values, &mut set, inputs.budget)?;
+        sets.push(set)?;
+    }
+    Ok(sets)
 }
 
 /// The first characters of a commit id.

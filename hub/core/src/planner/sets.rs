@@ -2,6 +2,7 @@
 //! changes and deletes nothing; an Application that comes out wrong is told, and holds up none of the others; what takes Applications
 //! away stays within the brake, or waits for an approval as a whole.
 
+pub mod capacity;
 mod content;
 mod report;
 mod withdrawals;
@@ -27,6 +28,9 @@ use crate::{
     generate::{GenerateError, Generated, GeneratorRun},
     state::{ObjectKey, ObjectRecord, State},
 };
+
+/// Problems that a condition lists. One for every Application would make the status too large to store.
+const PROBLEMS_MAX: usize = 20;
 
 /// How many sets of parameters one generator gave. One that gave some and gives none now has turned empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +74,11 @@ pub fn plan(
     let difference = Difference::of(state, (key, set), spec, (generated, run), new_uid);
     let withdrawals = Withdrawals::new(state, key, set, difference.withdrawn, report.emptied(counts));
     report.problems = difference.problems;
+    if report.problems.len() > PROBLEMS_MAX {
+        let more = report.problems.len() - PROBLEMS_MAX;
+        report.problems.truncate(PROBLEMS_MAX);
+        report.problems.push(format!("and {more} more"));
+    }
     let mut plan = SetPlan { settled: difference.settled, ..SetPlan::default() };
     if !difference.made_again.is_empty() {
         plan.first.push(Command::Undelete {

@@ -82,15 +82,24 @@ fn shown(cluster: &Value) -> Value {
     let server = json::at(cluster, &["spec", "servers", "0"]).or_else(|| cluster.pointer("/spec/servers/0"));
     let server = server.and_then(Value::as_str).map_or_else(|| own_server(name), str::to_owned);
     let status = |path: &[&str]| json::at(cluster, path).cloned().unwrap_or_default();
+    let is_stale = status(&["status", "stale"]) == true;
     let connection = match json::text(cluster, &["status", "phase"]) {
+        _ if is_stale => "Unknown",
         "Connected" => "Successful",
         "Disconnected" | "Revoked" => "Failed",
         _ => "Unknown",
     };
     let phase = json::text(cluster, &["status", "phase"]);
+    let message = match connection {
+        _ if is_stale => {
+            format!("stale: the hub cannot reach a majority of the hubs; the agent was last known as {phase}")
+        }
+        "Successful" => String::new(),
+        _ => format!("the agent is {phase}"),
+    };
     let connection = json!({
         "status": connection,
-        "message": if connection == "Successful" { String::new() } else { format!("the agent is {phase}") },
+        "message": message,
         "attemptedAt": status(&["status", "lastTransitionTime"]),
     });
     let version = json::text(cluster, &["status", "facts", "kubernetesVersion"]);

@@ -1,13 +1,19 @@
 //! ApplicationSets of the gateway.
 
+use std::convert::Infallible;
+
 use axum::body::Body;
-use serde_json::{Value, json};
+use bytes::Bytes;
+use http::Method;
+use http_body_util::BodyExt as _;
+use serde::Deserialize;
+use serde_json::{Value, json, value::RawValue};
 use windlass_protocol::{json, resource::Kind};
 
 use super::{
     Answered,
     applications::{labels, take_over},
-    error::ArgoError,
+    error::{ArgoError, Code},
     gate::{self, Gate, collection, object, or_control},
 };
 
@@ -81,8 +87,23 @@ async fn generate(gate: &Gate<'_>, question: &Value) -> Answered {
     let info = Kind::ApplicationSet.info();
     json::set(&mut set, &["kind"], json!(info.name));
     json::set(&mut set, &["apiVersion"], json!(info.api_version()));
-    let mut list = gate.post(&format!("{}/generate", collection(Kind::ApplicationSet, &namespace)), &set).await?;
-    Ok(gate::json(&json!({"applications": gate::items(&mut list)})))
+    let path = format!("{}/generate", collection(Kind::ApplicationSet, &namespace));
+    let response = gate.send(Method::POST, &path, "application/json", set.to_string()).await?;
+    let unreadable = |error: String| ArgoError::new(Code::Internal, format!("the preview could not be read: {error}"));
+    let list = response.into_body().collect().await.map_err(|error| unreadable(error.to_string()))?.to_bytes();
+    // The items are passed on without a copy, so they stay within the memory limit of previews.
+    let RawList { items } = serde_json::from_slice(&list).map_err(|error| unreadable(error.to_string()))?;
+    let pieces =
+        [Bytes::from_static(b"{\"applications\":"), list.slice_ref(items.get().as_bytes()), Bytes::from_static(b"}")];
+    let body = Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, Infallible>)));
+    Ok(gate::json(&Value::Null).map(|_| body))
+}
+
+/// A list whose items are not parsed.
+#[derive(Deserialize)]
+struct RawList<'a> {
+    #[serde(borrow)]
+    items: &'a RawValue,
 }
 
 /// The Applications that a set has made.

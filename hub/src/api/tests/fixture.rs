@@ -46,6 +46,7 @@ pub(super) struct Hub {
     pub(super) router: Router,
     pub(super) replica: Replica,
     pub(super) live: Arc<LiveState>,
+    pub(super) operator_key_file: PathBuf,
     _directory: TempDir,
 }
 
@@ -88,16 +89,17 @@ impl Hub {
         tokio::spawn(crate::tasks::collect_owned(replica.clone(), CancellationToken::new()));
         tokio::spawn(crate::tasks::write_events(replica.clone(), CancellationToken::new()));
         tokio::spawn(crate::accounts::sweep(replica.clone(), Arc::clone(&sealer), CancellationToken::new()));
-        let operator_key_file = PathBuf::default();
+        let operator_key_file = directory.path().join("operator.key");
+        crate::trust::write_private(&operator_key_file, "09".repeat(32).as_bytes()).unwrap();
         let context = ApiContext {
             replica: replica.clone(),
             sealer,
-            operator_key_file,
+            operator_key_file: operator_key_file.clone(),
             backend: Arc::new(Stub),
             limits,
             addresses: Addresses::default(),
         };
-        Self { router: ApiServer::new(context).router(), replica, live, _directory: directory }
+        Self { router: ApiServer::new(context).router(), replica, live, operator_key_file, _directory: directory }
     }
 
     /// Sends a request as it is.
@@ -211,7 +213,8 @@ impl Backend for Stub {
     }
 
     fn generate<'a>(&'a self, _: &'a str, set: Value) -> BoxFuture<'a, Result<MadeBySet, BackendError>> {
-        Box::pin(async { Ok(MadeBySet { applications: vec![set], warnings: vec!["one is refused".to_owned()] }) })
+        let list = json!({"items": [set]}).to_string().into();
+        Box::pin(async { Ok(MadeBySet { list, warnings: vec!["one is refused".to_owned()] }) })
     }
 
     fn check_repository<'a>(

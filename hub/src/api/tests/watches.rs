@@ -174,3 +174,20 @@ async fn a_watch_of_a_table_says_its_columns_once() {
     assert_eq!(second["object"]["columnDefinitions"], json!([]));
     assert_eq!(second["object"]["rows"][0]["cells"][0], "b");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_objects_are_sent_in_several_batches() {
+    let hub = Hub::start().await;
+    let before = hub.make(CONFIG_MAPS, &config_map("0")).await["metadata"]["resourceVersion"].take();
+    for name in 1..=5 {
+        let large = json!({"metadata": {"name": name.to_string()}, "data": {"a": "x".repeat(600_000)}});
+        hub.make(CONFIG_MAPS, &large).await;
+    }
+    for (first, from) in [(0, "0"), (1, before.as_str().unwrap())] {
+        let mut lines = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&resourceVersion={from}")).await;
+        for name in first..=5 {
+            lines.expect("ADDED", &name.to_string(), "").await;
+            assert!(lines.rest.len() < 1_500_000, "one piece has {} more bytes", lines.rest.len());
+        }
+    }
+}

@@ -7,7 +7,12 @@ use std::{
 };
 
 use serde::Deserialize;
-use windlass_hub_core::{ObjectKey, ObjectRecord, State, planner};
+use serde_json::value::RawValue;
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State,
+    generate::Size,
+    planner::{self, sets::capacity},
+};
 use windlass_protocol::{
     ids::{NamespacedName, StateRevision},
     resource::Kind,
@@ -19,6 +24,8 @@ pub(super) struct Noticed {
     applications: HashMap<NamespacedName, Application>,
     /// By uid of the owner: sums over what it owns.
     owned: HashMap<String, u64>,
+    /// Size of all Applications that have an owner, as the hub-wide limit charges it.
+    generated_bytes: usize,
     asking: BTreeSet<NamespacedName>,
     /// New, other or gone since they were last taken.
     changed: BTreeSet<NamespacedName>,
@@ -26,8 +33,11 @@ pub(super) struct Noticed {
 
 /// What of an Application's text an ApplicationSet writes, but for the spec, which has its generation.
 #[derive(Debug, Default, Deserialize)]
-struct Object {
+struct Object<'a> {
     metadata: Metadata,
+    /// Only measured.
+    #[serde(borrow, default)]
+    spec: Option<&'a RawValue>,
 }
 
 #[derive(Debug, Default, Deserialize, Hash)]
@@ -53,6 +63,14 @@ struct Application {
     revision: StateRevision,
     owners: Vec<String>,
     print: u64,
+    /// JSON bytes of spec, labels and annotations.
+    bytes: usize,
+}
+
+impl Application {
+    fn generated_bytes(&self) -> usize {
+        if self.owners.is_empty() { 0 } else { capacity::charged_bytes(self.bytes) }
+    }
 }
 
 impl Noticed {
@@ -90,6 +108,16 @@ impl Noticed {
         self.applications.get(application).map(|known| known.print)
     }
 
+    /// Returns the size of all generated Applications, as the hub-wide limit charges it.
+    pub(super) const fn generated_bytes(&self) -> usize {
+        self.generated_bytes
+    }
+
+    /// Returns the JSON bytes of an Application's spec, labels and annotations.
+    pub(super) fn stored_bytes(&self, application: &NamespacedName) -> Option<usize> {
+        self.applications.get(application).map(|known| known.bytes)
+    }
+
     /// Applications of which something may be asked.
     pub(super) fn asking(&self) -> Vec<NamespacedName> {
         self.asking.iter().cloned().collect()
@@ -106,7 +134,7 @@ impl Noticed {
         }
         self.forget(name);
         self.changed.insert(name.clone());
-        let print = print(name, &record.body);
+        let (print, bytes) = measure(name, &record.body);
         for owner in &record.owners {
             let sum = self.owned.entry(owner.clone()).or_default();
             *sum = sum.wrapping_add(print);
@@ -114,13 +142,15 @@ impl Noticed {
         if planner::may_ask(record) {
             self.asking.insert(name.clone());
         }
-        let known = Application { revision: record.revision, owners: record.owners.clone(), print };
+        let known = Application { revision: record.revision, owners: record.owners.clone(), print, bytes };
+        self.generated_bytes += known.generated_bytes();
         self.applications.insert(name.clone(), known);
     }
 
     fn forget(&mut self, name: &NamespacedName) {
         self.asking.remove(name);
         let Some(known) = self.applications.remove(name) else { return };
+        self.generated_bytes -= known.generated_bytes();
         for owner in known.owners {
             let left = self.owned.get(&owner).map_or(0, |sum| sum.wrapping_sub(known.print));
             match left {
@@ -133,8 +163,14 @@ impl Noticed {
 
 /// Tells how an ApplicationSet finds an Application. Only ever compared within this process.
 pub(super) fn print(name: &NamespacedName, body: &str) -> u64 {
-    let Object { metadata } = serde_json::from_str(body).unwrap_or_default();
+    measure(name, body).0
+}
+
+/// Returns the [`print()`] of an Application and its size.
+fn measure(name: &NamespacedName, body: &str) -> (u64, usize) {
+    let Object { metadata, spec } = serde_json::from_str(body).unwrap_or_default();
+    let strings = Size::of_strings(&metadata.labels) + Size::of_strings(&metadata.annotations);
     let mut hasher = DefaultHasher::new();
     (name, metadata).hash(&mut hasher);
-    hasher.finish()
+    (hasher.finish(), strings.json + spec.map_or(0, |spec| spec.get().len()))
 }

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State, access, brake,
     command::{ENVELOPE_BYTES_MAX, Part, Write},
-    generate::{self, ClusterView, GenerateLimits, GeneratorRun},
-    planner::sets,
+    generate::{self, ClusterView, GeneratorRun},
+    planner::sets::{self, capacity},
 };
 use windlass_protocol::{
-    ids::Digest,
+    ids::{Digest, NamespacedName},
     json,
     resource::{APPROVED_ANNOTATION, ApplicationSetSpec, Kind, WITHHELD_ANNOTATION, parse},
 };
@@ -53,6 +53,8 @@ pub(super) struct SetSeen {
     fresh: Option<Instant>,
     /// Applications that it cannot make while somebody else has them.
     taken: Vec<ObjectKey>,
+    /// Bytes that the last run would have added, if the hub had no room for them.
+    awaited_bytes: Option<usize>,
 }
 
 impl Planner {
@@ -69,6 +71,7 @@ impl Planner {
             return false;
         }
         let mut wrote = false;
+        self.generated_bytes = self.noticed.generated_bytes();
         let (clusters, version) = self.known.views();
         let known: BTreeSet<&ObjectKey> = sets.iter().map(|(key, _)| key).collect();
         self.sets.retain(|key, _| known.contains(key));
@@ -85,7 +88,9 @@ impl Planner {
             let stands =
                 |key: &ObjectKey| state.object(key).map_or('-', |record| if record.deleting { 'd' } else { 't' });
             let free: String = seen.taken.iter().map(stands).collect();
-            let text = format!("{} {} {version} {brake} {free} {names:?} {access}", record.uid, record.generation);
+            let fits = seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes));
+            let text =
+                format!("{} {} {version} {brake} {free} {names:?} {access} {fits}", record.uid, record.generation);
             let clusters = own.map_or_else(|| Arc::clone(&clusters), Arc::new);
             wrote |= self.plan_set(state, (key, record), (&clusters, &text, owned), &mut seen, repositories).await;
             self.sets.insert(key.clone(), seen);
@@ -130,12 +135,12 @@ impl Planner {
         let mut settled = seen.made.settled(&self.noticed, record);
         for _ in 0..ROUNDS_MAX {
             let (name, shared, clusters) = (key.name.clone(), Arc::clone(&spec), Arc::clone(clusters));
+            let limits = self.set_limits;
             let generating = tokio::task::spawn_blocking(move || {
-                let limits = GenerateLimits::default();
                 let run = generate::generate_again(&name, &shared, &clusters, &trees, &limits, &settled);
                 (run, trees, settled)
             });
-            let Ok((run, back, still)) = generating.await else {
+            let Ok((mut run, back, still)) = generating.await else {
                 tracing::error!(set = %key, "the generator ended");
                 return false;
             };
@@ -146,6 +151,7 @@ impl Planner {
                 return false;
             }
             if missing.is_empty() {
+                seen.awaited_bytes = self.reserve_room(key, &mut run);
                 let taken = self.propose_set(state, (key, record), &spec, run, &mut seen.taken).await;
                 seen.fingerprint =
                     taken.as_ref().map(|(_, more)| fingerprint(&commits, &seen.asked, owned.wrapping_add(*more)));
@@ -163,6 +169,21 @@ impl Planner {
         }
         tracing::error!(set = %key, "the generators name new sources each time");
         false
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        capacity::has_room(self.generated_bytes, bytes, &self.set_limits)
+    }
+
+    /// Fails a run whose Applications do not fit into the state. Returns the bytes that it needs if other sets could free them.
+    fn reserve_room(&mut self, set: &ObjectKey, run: &mut GeneratorRun) -> Option<usize> {
+        let stored = |name: &str| self.noticed.stored_bytes(&NamespacedName::new(set.name.namespace.as_str(), name));
+        let growth = capacity::enforce(run, self.generated_bytes, stored, &self.set_limits);
+        if run.result.is_err() {
+            return Some(growth).filter(|growth| !self.has_room(*growth));
+        }
+        self.generated_bytes += growth;
+        None
     }
 
     /// Proposes the difference; if everything was taken, gives what was made, and by how much that changes [`Noticed::owned`].

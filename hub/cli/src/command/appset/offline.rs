@@ -144,13 +144,8 @@ impl Sources for Offline {
 
     fn files(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable> {
         self.repositories.with(repo_url, revision, |tree, root| {
-            let mut files = Vec::new();
-            for path in Selection::files(items).find(|directory| list(tree, root, directory))? {
-                if let Some(content) = tree.read(&join(root, &path)).map_err(|error| error.to_string())? {
-                    files.push(SourceFile { path, content });
-                }
-            }
-            Ok(files)
+            let read = |path: &str| tree.read(&join(root, path)).map_err(|error| error.to_string());
+            Selection::files(items).read_files(|directory| list(tree, root, directory), read)
         })
     }
 

@@ -11,6 +11,7 @@ use super::{
     call::{Authorization, Call, Calls, Method, Reads, Response},
     service::check_url,
 };
+use crate::generate::Size;
 
 /// Secret of a token that names no other.
 const DEFAULT_SECRET: &str = "argocd-secret";
@@ -18,6 +19,8 @@ const DEFAULT_SECRET: &str = "argocd-secret";
 const TIMEOUT_SECONDS: u64 = 30;
 /// The longest that a plugin may be waited for.
 const TIMEOUT_SECONDS_MAX: u64 = 600;
+/// Memory of the copies of the input: every set of parameters in an answer gets one.
+const INPUT_COPIES_BYTES_MAX: usize = 256 << 20;
 
 /// The ConfigMap of a plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +98,10 @@ impl Plugin {
     pub(super) fn handle(&mut self, id: usize, response: &Response) -> Result<(), ProviderError> {
         if let Some((call, ())) = self.calls.take(id) {
             self.parameters = response.read::<Answer>(&call)?.output.parameters;
+            if Size::of(&self.input).memory.saturating_mul(self.parameters.len()) > INPUT_COPIES_BYTES_MAX {
+                let name = "bytes for copying the plugin's input into every set of parameters";
+                return Err(ProviderError::Limit { name, limit: INPUT_COPIES_BYTES_MAX });
+            }
         }
         Ok(())
     }

@@ -1,0 +1,106 @@
+//! Whether a majority of the voters has recently confirmed this node's view of the log.
+//!
+//! Knowing a leader is no evidence: a leader that has lost its majority keeps its role, and keeps sending heartbeats to the followers
+//! that remain. The evidence is an acknowledgement by a quorum (on the leader) or a newly committed entry (on other nodes). The leader
+//! commits an entry every two seconds even when it is idle.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{Role, Status};
+
+/// A majority is lost after this time without evidence. It covers one idle period and an election.
+const LOST_AFTER: Duration = Duration::from_secs(6);
+
+/// What a node knows about the majority of the voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Majority {
+    /// A majority has answered recently.
+    Confirmed,
+    /// The node has just started and has no evidence yet.
+    Pending,
+    /// There has been no evidence for several seconds.
+    Lost,
+}
+
+/// The time of the newest evidence of a majority.
+#[derive(Debug)]
+pub(super) struct MajorityTracker {
+    started: Instant,
+    confirmed: Option<Instant>,
+    applied: Option<u64>,
+    /// This node is the only voter, and therefore always its own majority.
+    is_alone: bool,
+}
+
+impl MajorityTracker {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { started: now, confirmed: None, applied: None, is_alone: false }
+    }
+
+    pub(super) fn observe(&mut self, now: Instant, status: &Status) {
+        let before = std::mem::replace(&mut self.applied, status.applied);
+        let evidence = match status.role {
+            Role::Leader => status.quorum_age.and_then(|age| now.checked_sub(age)),
+            // The first index comes from this node's own disk.
+            Role::Follower | Role::Learner => (before.is_some() && status.applied > before).then_some(now),
+            Role::Candidate | Role::Stopped => None,
+        };
+        let was_alone = self.is_alone.then_some(now);
+        self.confirmed = self.confirmed.max(evidence).max(was_alone);
+        self.is_alone = status.role == Role::Leader && status.quorums == [BTreeSet::from([status.node])];
+    }
+
+    pub(super) fn majority(&self, now: Instant) -> Majority {
+        if self.is_alone {
+            Majority::Confirmed
+        } else if now.saturating_duration_since(self.confirmed.unwrap_or(self.started)) >= LOST_AFTER {
+            Majority::Lost
+        } else if self.confirmed.is_some() {
+            Majority::Confirmed
+        } else {
+            Majority::Pending
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Feeds one status for each second, and returns the first letter of the result after each.
+    fn results(voters: u64, role: Role, seconds: impl Iterator<Item = (u64, Option<u64>)>) -> String {
+        let start = Instant::now();
+        let mut tracker = MajorityTracker::new(start);
+        let result = |(second, (applied, age)): (u64, (u64, Option<u64>))| {
+            let status = Status {
+                node: 1,
+                leader: Some(if role == Role::Leader { 1 } else { 2 }),
+                role,
+                applied: Some(applied),
+                quorums: vec![(1..=voters).collect()],
+                quorum_age: age.map(Duration::from_secs),
+                ..Status::default()
+            };
+            let now = start + Duration::from_secs(second);
+            tracker.observe(now, &status);
+            format!("{:?}", tracker.majority(now)).remove(0)
+        };
+        (0..).zip(seconds).map(result).collect()
+    }
+
+    #[test]
+    fn a_leader_depends_on_the_acknowledgements_of_its_quorum() {
+        let ages = [0, 1, 2, 3, 4, 5, 6, 7, 0];
+        assert_eq!(results(3, Role::Leader, ages.into_iter().map(|age| (9, Some(age)))), "CCCCCCLLC");
+        assert_eq!(results(3, Role::Leader, (0..8).map(|_| (9, None))), "PPPPPPLL", "restarted without its followers");
+        assert_eq!(results(1, Role::Leader, (0..8).map(|_| (9, None))), "CCCCCCCC", "the only voter");
+    }
+
+    #[test]
+    fn a_follower_depends_on_commits_and_not_on_knowing_a_leader() {
+        let applied = [4, 4, 5, 5, 5, 5, 5, 5, 5, 5, 6];
+        assert_eq!(results(5, Role::Follower, applied.into_iter().map(|index| (index, None))), "PPCCCCCCLLC");
+    }
+}

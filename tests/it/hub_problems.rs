@@ -1,0 +1,148 @@
+//! Real hubs report what they cannot do: a lost majority, a lost operator key file, and ApplicationSets that are too large.
+
+use std::{fs, os::unix::fs::PermissionsExt as _};
+
+use anyhow::{Result, ensure};
+use reqwest::Method;
+use serde_json::{Value, json};
+use windlass_chaos::cluster::group::Group;
+use windlass_tests::{WAIT_DEADLINE, scenario, wait_until};
+
+use crate::backup::{group, run, text};
+
+const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
+const ARGO: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd";
+
+/// The remaining follower still gets heartbeats from its leader, so it must not rely on them.
+#[test]
+fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
+    scenario(async {
+        let mut group = group(4).await?;
+        let kubeconfig = group.data(0).join("admin.kubeconfig");
+        let cluster =
+            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "edge"}, "spec": {}});
+        group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
+        let leader = group.leader_other_than(None, WAIT_DEADLINE).await?;
+        // The kubeconfig names the first hub.
+        let lost: Vec<usize> = (1..4).filter(|hub| *hub != leader).take(2).collect();
+        for hub in &lost {
+            group.kill(*hub)?;
+        }
+        for hub in (0..4).filter(|hub| !lost.contains(hub)) {
+            wait_until(WAIT_DEADLINE, "a hub that reports the lost majority", async || {
+                let status = group.api().status(hub).await?;
+                Ok((status["problems"][0]["reason"] == "MajorityLost").then_some(()))
+            })
+            .await?;
+            ensure!(group.api().ready(hub).await.is_err(), "hub {hub} is ready without a majority");
+            let list = group.api().get(hub, &format!("{CLUSTERS}?resourceVersion=0")).await?;
+            ensure!(list["items"][0]["status"]["stale"] == true, "{list}");
+            let list = group.api().get(hub, "/api/v1/clusters").await?;
+            ensure!(list.to_string().contains("stale: "), "{list}");
+        }
+        run("windlass", &kubeconfig, &["hub", "status"])?.badly(&["majority", "windlass admin backup"])?;
+        let listed = run("windlass", &kubeconfig, &["cluster", "list"])?.well()?;
+        ensure!(listed.contains("Pending (stale)"), "{listed}");
+        run("windlass", &kubeconfig, &["admin", "backup", text(&group.folder().join("survivor.backup"))?])?.well()?;
+
+        group.restart(lost[0])?;
+        group.ready(0).await?;
+        wait_until(WAIT_DEADLINE, "a Cluster that is no longer stale", async || {
+            let cluster = group.api().get(0, &format!("{CLUSTERS}/edge")).await?;
+            Ok(cluster["status"].get("stale").is_none().then_some(()))
+        })
+        .await
+    })
+}
+
+#[test]
+fn a_hub_without_its_key_file_reports_it_and_takes_a_new_key() -> Result<()> {
+    scenario(async {
+        let group = group(1).await?;
+        let kubeconfig = group.data(0).join("admin.kubeconfig");
+        let (file, backup) = (group.folder().join("operator.key"), group.folder().join("hub.backup"));
+        let windlass = |arguments: &[&str]| run("windlass", &kubeconfig, arguments);
+        fs::remove_file(&file)?;
+        for command in [&["hub", "status"][..], &["hub", "operator-key"], &["admin", "backup", text(&backup)?]] {
+            windlass(command)?.badly(&["operator key file", "is missing", "rotate-operator-key"])?;
+        }
+        ensure!(!backup.exists(), "a backup was written");
+        // Other hubs learn of the problem from the replicated state.
+        wait_until(WAIT_DEADLINE, "a hub that has announced an empty key file", async || {
+            let keys = group.api().get(0, "/apis/windlass.io/v1alpha1/hubkeys").await?;
+            Ok((keys["status"]["hubs"][0]["held"] == json!([])).then_some(()))
+        })
+        .await?;
+
+        fs::write(&file, "5a".repeat(32))?;
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o600))?;
+        let rotated = windlass(&["hub", "rotate-operator-key"])?;
+        ensure!(rotated.err.contains("Do not stop the hub until"), "{rotated:?}");
+        rotated.well()?;
+        windlass(&["admin", "backup", text(&backup)?])?.well()?;
+        windlass(&["admin", "backup", "verify", text(&backup)?, "--operator-key-file", text(&file)?])?.well().map(drop)
+    })
+}
+
+/// Returns a set of Applications that have 20 KB each.
+fn set(name: &str, applications: usize) -> Value {
+    let elements: Vec<Value> = (0..applications).map(|index| json!({"index": index})).collect();
+    let source = json!({"repoURL": "file:///nowhere", "path": ".", "helm": {"values": "{{ repeat 20000 \"x\" }}"}});
+    json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": name, "namespace": "argocd"},
+        "spec": {
+            "goTemplate": true, "generators": [{"list": {"elements": elements}}],
+            "template": {
+                "metadata": {"name": format!("{name}-{{{{ .index }}}}")},
+                "spec": {"project": "default", "source": source, "destination": {"name": "edge"}},
+            },
+        },
+    })
+}
+
+async fn wait_for_condition(group: &Group, set: &str, words: &str) -> Result<()> {
+    wait_until(WAIT_DEADLINE, "the condition of an ApplicationSet", async || {
+        let set = group.api().get(0, &format!("{ARGO}/applicationsets/{set}")).await?;
+        ensure!(set["status"]["conditions"].to_string().contains(words), "{}", set["status"]);
+        Ok(Some(()))
+    })
+    .await
+}
+
+#[test]
+fn sets_beyond_the_byte_limits_get_a_condition_and_keep_their_applications() -> Result<()> {
+    scenario(async {
+        let mut group = group(1).await?;
+        let config = fs::read_to_string(group.config(0)?)?;
+        fs::write(group.config(0)?, format!("{config}\n[limits]\napplicationset_bytes = 100000\n"))?;
+        group.terminate(0).await?;
+        group.restart(0)?;
+        group.ready(0).await?;
+        let sets = format!("{ARGO}/applicationsets");
+        for name in ["a", "b", "c"] {
+            group.must(Method::POST, &sets, Some(&set(name, 4))).await?;
+        }
+        wait_for_condition(&group, "c", "all ApplicationSets together would exceed the limit of 200000 bytes").await?;
+
+        let mut grown = group.api().get(0, &format!("{sets}/a")).await?;
+        grown["spec"] = set("a", 6)["spec"].take();
+        group.must(Method::PUT, &format!("{sets}/a"), Some(&grown)).await?;
+        wait_for_condition(&group, "a", "limits.applicationset_bytes = 100000").await?;
+        let applications = group.api().get(0, &format!("{ARGO}/applications")).await?;
+        ensure!(applications["items"].as_array().map(Vec::len) == Some(8), "Applications were added or removed");
+
+        let preview = async |applications| {
+            let body = json!({"applicationSet": set("d", applications)});
+            group.api().send(0, Method::POST, "/api/v1/applicationsets/generate", Some(&body)).await
+        };
+        ensure!(preview(2).await.ok()?["applications"][1]["metadata"]["name"] == "d-1", "the preview is wrong");
+        let refused = format!("{:?}", preview(6).await);
+        ensure!(refused.contains("limits.applicationset_bytes"), "{refused}");
+
+        // Room that another set frees is used without a change of the waiting set.
+        let mut shrunk = group.api().get(0, &format!("{sets}/b")).await?;
+        shrunk["spec"]["template"]["spec"]["source"]["helm"]["values"] = json!("small");
+        group.must(Method::PUT, &format!("{sets}/b"), Some(&shrunk)).await?;
+        wait_for_condition(&group, "c", "All applications have been generated successfully").await
+    })
+}
