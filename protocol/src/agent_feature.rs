@@ -2,7 +2,13 @@
 
 use serde_json::Value;
 
-use crate::{checks::COMPLETE_RESULTS_CAPABILITY, message::Hello, session};
+use crate::{
+    ask::SCOPE_CAPABILITY,
+    checks::COMPLETE_RESULTS_CAPABILITY,
+    clock::TIME_CAPABILITY,
+    message::{DISMISSAL_CAPABILITY, Hello},
+    session,
+};
 
 /// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
 pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
@@ -14,26 +20,40 @@ pub enum AgentFeature {
     ApplicationRules,
     /// The agent rejects partial query results and NaN series in checks.
     CompleteCheckResults,
+    /// The agent limits the requests of users to their project, and makes them as its service account.
+    ScopedRequests,
+    /// The agent uses a Lease, and stops writing when it is superseded or revoked.
+    SingleWriter,
+    /// The agent evaluates sync windows in the hub's time.
+    HubTime,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 2] = [Self::ApplicationRules, Self::CompleteCheckResults];
+    const ALL: [Self; 5] =
+        [Self::ApplicationRules, Self::CompleteCheckResults, Self::ScopedRequests, Self::SingleWriter, Self::HubTime];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::ApplicationRules => "application-rules",
-            Self::CompleteCheckResults => COMPLETE_RESULTS_CAPABILITY,
+            Self::CompleteCheckResults => "complete-check-results",
+            Self::ScopedRequests => "scoped-requests",
+            Self::SingleWriter => "single-writer",
+            Self::HubTime => "hub-time",
         }
     }
 
     /// Returns the features that the agent with this hello lacks.
     #[must_use]
     pub fn missing_from(hello: &Hello) -> Vec<Self> {
+        let offers = |capability: &str| hello.capabilities.iter().any(|name| name == capability);
         let is_offered = |feature: Self| match feature {
             Self::ApplicationRules => session::takes_rules(hello),
-            Self::CompleteCheckResults => hello.capabilities.iter().any(|name| name == feature.name()),
+            Self::CompleteCheckResults => offers(COMPLETE_RESULTS_CAPABILITY),
+            Self::ScopedRequests => offers(SCOPE_CAPABILITY),
+            Self::SingleWriter => offers(DISMISSAL_CAPABILITY),
+            Self::HubTime => offers(TIME_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

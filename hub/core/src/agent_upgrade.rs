@@ -15,15 +15,23 @@ use windlass_protocol::{
 };
 
 use crate::{
-    rules,
+    rules::{self, pause::PausedCluster},
     state::{ClusterRecord, ObjectKey, State},
     windows,
 };
 
 /// Returns the setting of an Application that an agent without `feature` would violate.
-fn restriction(state: &State, application: &NamespacedName, feature: AgentFeature) -> Option<&'static str> {
+fn restriction(
+    state: &State,
+    cluster: &str,
+    application: &NamespacedName,
+    feature: AgentFeature,
+) -> Option<&'static str> {
     match feature {
         AgentFeature::ApplicationRules => {
+            if PausedCluster::with_uid(state, cluster).is_some() {
+                return Some("skip-reconcile");
+            }
             let record = state.object(&ObjectKey::application(application))?;
             if rules::is_skipped(record) {
                 Some("skip-reconcile")
@@ -35,6 +43,8 @@ fn restriction(state: &State, application: &NamespacedName, feature: AgentFeatur
         }
         // Withholding checks would block every gated rollout, including the one that upgrades the agents.
         AgentFeature::CompleteCheckResults => None,
+        // No assignment needs these. The gateway refuses a user's request that needs a scope.
+        AgentFeature::ScopedRequests | AgentFeature::SingleWriter | AgentFeature::HubTime => None,
     }
 }
 
@@ -44,7 +54,7 @@ fn restriction(state: &State, application: &NamespacedName, feature: AgentFeatur
 pub fn withhold(state: &State, cluster: &str, missing: &[AgentFeature], parts: &mut [Delta]) -> bool {
     let Some(record) = state.cluster(cluster) else { return false };
     let is_restricted =
-        |name: &NamespacedName| missing.iter().any(|feature| restriction(state, name, *feature).is_some());
+        |name: &NamespacedName| missing.iter().any(|feature| restriction(state, cluster, name, *feature).is_some());
     let mut withheld: Vec<Generation> = Vec::new();
     for part in parts.iter_mut() {
         for assignment in part.assignments.extract_if(.., |it| is_restricted(&it.application)) {
@@ -67,7 +77,8 @@ pub fn withhold(state: &State, cluster: &str, missing: &[AgentFeature], parts: &
 fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Option<&'a ClusterRecord> {
     // The search below is linear, so the common cases return first.
     let object = state.object(&ObjectKey::application(application)).filter(|object| object.deleting)?;
-    restriction(state, application, AgentFeature::ApplicationRules)?;
+    // A paused cluster has its own condition, so no cluster is named here.
+    restriction(state, "", application, AgentFeature::ApplicationRules)?;
     let ((cluster, _), _) = state.endings.iter().find(|(_, record)| record.uid == object.uid)?;
     state.cluster(cluster).map(|record| &**record)
 }
@@ -92,7 +103,7 @@ pub(crate) fn conditions(
     };
     let (name, mut found) = (&cluster.name, Vec::new());
     if lacks(AgentFeature::ApplicationRules)
-        && let Some(setting) = restriction(state, application, AgentFeature::ApplicationRules)
+        && let Some(setting) = restriction(state, &object.uid, application, AgentFeature::ApplicationRules)
     {
         let message = format!(
             "The agent of cluster {name} does not support {setting}, so the hub withholds new revisions, syncs and the deletion of \

@@ -81,6 +81,20 @@ fn a_deletion_under_impersonation_waits_for_the_upgrade() {
     assert_eq!(agent.generation, hub.generation());
 }
 
+#[test]
+fn a_paused_cluster_gets_no_work_that_its_agent_would_apply() {
+    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
+    let key = ObjectKey::new(Kind::Cluster, "", "east");
+    let mut body = hub.state.object(&key).unwrap().value();
+    body["metadata"]["annotations"] = json!({SKIP_RECONCILE_ANNOTATION: "true"});
+    hub.application("shop", "shop", &[]);
+    hub.target("shop", "shop", "v1", true).unwrap();
+    let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    assert_eq!(agent.pull(&hub, OLD), [""; 0]);
+    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
