@@ -10,6 +10,7 @@ use windlass_transport::endpoint::{Dialer, Tuning};
 
 use crate::{
     checkpoint::{self, Checkpoint},
+    clock::SharedTime,
     cluster::{self, ClusterPort, EmbeddedCluster, SecretStore},
     config::{ClusterConfig, Config, IdentityStore},
     identity::IdentityPlace,
@@ -87,7 +88,8 @@ async fn assemble(
     let port: Arc<dyn ClusterPort> = Arc::new(GatedCluster::new(port, writer.clone()));
     let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?;
     let uplink = Uplink::new(config.clone(), place, Arc::clone(&port), checkpoint.clone(), writer.clone());
-    let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), current: watch::Sender::default() };
+    let (time, current) = (SharedTime::start(), watch::Sender::default());
+    let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, current };
     let keep_lease = async {
         match &mut lease {
             Some(lease) => lease.run().await,

@@ -1,7 +1,7 @@
 //! Runs the executor while this process is the active agent.
 //!
 //! Each period of activity is a term. A term starts from the checkpoint, exactly as a new process does, and nothing of it
-//! outlives it.
+//! outlives it except the hub's time.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -17,6 +17,7 @@ use windlass_protocol::time::Millis;
 use crate::{
     checkpoint::{Checkpoint, Position, Restored},
     checks,
+    clock::SharedTime,
     cluster::ClusterPort,
     config::Config,
     executor::{Command, Executor, Shared},
@@ -55,6 +56,7 @@ pub(crate) struct TermRunner {
     pub(crate) port: Arc<dyn ClusterPort>,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) writer: SharedWriter,
+    pub(crate) time: SharedTime,
     /// The present term; `None` between terms.
     pub(crate) current: watch::Sender<Option<Term>>,
 }
@@ -98,7 +100,9 @@ impl TermRunner {
             // The last term may have ended between storing a change and reporting it to the writer.
             self.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
         }
-        let shared = Arc::new(Shared::new(&self.config.limits));
+        let mut shared = Shared::new(&self.config.limits);
+        shared.time = self.time.for_new_term();
+        let shared = Arc::new(shared);
         let (commands, received) = mpsc::channel(COMMANDS);
         let settings = Settings { looks_at_pods: true, prune_delay: PRUNE_DELAY, ..Settings::default() };
         let (mut executor, changes) = Executor::new(

@@ -29,6 +29,12 @@ impl SharedTime {
         Self { clock, source: watch::Sender::new(TimeSource::new(clock.now())) }
     }
 
+    /// Returns the time for a new executor. It keeps the hub's time if the process knows it, and otherwise waits for it.
+    pub(crate) fn for_new_term(&self) -> Self {
+        self.source.send_modify(|source| source.restart_wait(self.clock.now()));
+        self.clone()
+    }
+
     /// Returns the monotonic clock to which [`Self::time_of_day`] refers.
     pub(crate) const fn clock(&self) -> Clock {
         self.clock

@@ -56,6 +56,13 @@ impl TimeSource {
         self.waits_until = None;
     }
 
+    /// Waits for a hub's time from `now` on, unless a hub has sent it before.
+    pub(super) const fn restart_wait(&mut self, now: Millis) {
+        if self.sample.is_none() {
+            self.waits_until = Some(now.plus(HUB_WAIT));
+        }
+    }
+
     /// Stops waiting for a hub's time, because the hub is too old to send it.
     pub(super) const fn stop_waiting(&mut self) {
         self.waits_until = None;
@@ -145,8 +152,12 @@ mod tests {
         let mut source = TimeSource::new(Millis(0));
         source.end_session();
         assert!(is_provisional(&source, 19) && !is_provisional(&source, 20));
-        source.record(true_time(1), reading(1, 0));
-        assert!(!is_provisional(&source, 1));
+        source.restart_wait(Millis::from_secs(100));
+        assert!(is_provisional(&source, 119) && !is_provisional(&source, 120), "a standby that takes over waits too");
+        source.record(true_time(101), reading(101, 0));
+        assert!(!is_provisional(&source, 101));
+        source.restart_wait(Millis::from_secs(200));
+        assert!(!is_provisional(&source, 200), "the hub's time is known");
         let mut source = TimeSource::new(Millis(0));
         source.stop_waiting();
         assert!(!is_provisional(&source, 1));
