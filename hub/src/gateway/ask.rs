@@ -70,7 +70,7 @@ pub(super) struct Asker {
 /// A question that another hub passes on.
 #[derive(Debug, Serialize, Deserialize)]
 enum Forward {
-    V1 { cluster: String, request: AskRequest },
+    V1 { cluster: String, request: Box<AskRequest> },
     V2 { cluster: String, request: Box<ScopedRequest> },
 }
 
@@ -215,7 +215,7 @@ impl Questions {
                 let forward = if request.must_be_enforced || state.meta().version >= SCOPED_FORWARD_VERSION {
                     Forward::V2 { cluster: cluster.to_owned(), request: Box::new(request) }
                 } else {
-                    Forward::V1 { cluster: cluster.to_owned(), request: request.request }
+                    Forward::V1 { cluster: cluster.to_owned(), request: Box::new(request.request) }
                 };
                 let bytes = codec::to_bytes(&forward, FORWARD_BYTES_MAX)
                     .map_err(|error| AskError::new(AskFailure::Invalid, error.to_string()))?;
@@ -239,7 +239,7 @@ impl Questions {
         let name = state.cluster(cluster).map_or(cluster, |record| &record.name).clone();
         let answer = match (self.registry.asker(cluster).ok_or_else(|| unreachable(&state, cluster)), forward) {
             (Err(error), _) => Err(error),
-            (Ok(asker), Forward::V1 { request, .. }) => asker.ask(&name, request, None).await,
+            (Ok(asker), Forward::V1 { request, .. }) => asker.ask(&name, *request, None).await,
             (Ok(asker), Forward::V2 { request, .. }) => asker.ask_scoped(&name, *request).await,
         };
         let frame = |reply: AskReply| Bytes::from(codec::to_bytes(&reply, REPLY_BYTES_MAX).unwrap_or_default());

@@ -45,7 +45,7 @@ pub fn correct(detail: &mut Detail, denial: impl Fn(&ResourceStatus) -> Option<S
         // These name the Application that owns an object, and do not identify the object in a field.
         detail.conditions.retain(|condition| condition.kind != conditions::SHARED_RESOURCE_WARNING);
     }
-    let health = revealed.map(|message| worst_health(detail).unwrap_or_else(|| Health { message, ..missing }));
+    let health = revealed.map(|message| worst_health(detail).unwrap_or(Health { message, ..missing }));
     Corrections { health, has_redactions: redact_secrets(detail) }
 }
 
