@@ -12,7 +12,7 @@ let browser;
 
 before(async () => {
   await fleet.start();
-  await fleet.create(`${OWN}/clusters`, "Cluster", { name: "edge" }, { spec: {} });
+  await fleet.join("edge", {});
   browser = await launch();
   await me.arrive(browser, fleet);
   await me.open("/clusters/edge");
@@ -25,8 +25,10 @@ after(async () => {
 });
 
 test("a cluster shows the problems that its agent reports", async () => {
+  // The agent sends its facts again only when they change.
+  await me.sees("simulated");
   const facts = { apiServerError: "connection refused", clockSkewSeconds: -7200 };
-  await fleet.api("PATCH", `${OWN}/clusters/edge/status`, { status: { phase: "Connected", facts } });
+  await fleet.api("PATCH", `${OWN}/clusters/edge/status`, { status: { facts } });
   await me.sees("its agent cannot reach the API server: connection refused");
   await me.sees("7,200 s behind");
   await me.follow("Fleet");

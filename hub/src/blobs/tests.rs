@@ -89,6 +89,6 @@ async fn a_worker_is_kept_while_the_queue_for_the_disk_is_full() {
     assert!(futures::FutureExt::now_or_never(&mut saving).is_none());
     assert_eq!(workers.available_permits(), 0);
     drop(full);
-    saving.await.unwrap();
+    let _lease = saving.await.unwrap();
     assert_eq!((workers.available_permits(), room.available_permits()), (1, write::QUEUED_BYTES_MAX));
 }
