@@ -211,7 +211,7 @@ fn unchanged_applications_and_other_sets_use_up_the_limits() {
         exceeded(&run)
     };
     assert_eq!(check(12, &settled, 0), Some(SizeLimit::Applications), "only two are rendered");
-    let mut fewer = settled.clone();
+    let mut fewer = settled;
     fewer.pop_first();
     assert_eq!(check(10, &fewer, 3 * BYTES), None, "a set that does not grow fits into a full hub");
     let mut new = run(&spec(2), &Observer::default(), &limits(), &BTreeMap::new());
