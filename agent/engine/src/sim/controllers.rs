@@ -226,7 +226,7 @@ fn finish(cluster: &mut SimulatedCluster, key: &ResourceKey, before: Vec<Resourc
     }
     let mut changed = false;
     for dependent in before {
-        let leaving = cluster.store.get(&dependent).is_none_or(|object| pair::is_terminating(object));
+        let leaving = cluster.store.get(&dependent).is_none_or(pair::is_terminating);
         if !leaving {
             cluster.store.delete(&dependent, Propagation::Foreground);
             changed = true;

@@ -91,9 +91,9 @@ pub(super) fn random(seed: u64) -> Application {
     Application {
         source,
         is_listed: random.chance(15),
-        instance_name: random.pick(&[NAME, NAME, "team_shop"]),
-        namespace: random.pick(&["prod", "prod", ""]),
-        kube_version: random.pick(&["1.34.2", "v1.29.0", "v1.31.4-eks-2d5f260", "v1.33.1+k3s1", "1.30"]),
+        instance_name: random.pick::<&str>(&[NAME, NAME, "team_shop"]),
+        namespace: random.pick::<&str>(&["prod", "prod", ""]),
+        kube_version: random.pick::<&str>(&["1.34.2", "v1.29.0", "v1.31.4-eks-2d5f260", "v1.33.1+k3s1", "1.30"]),
     }
 }
 
