@@ -48,6 +48,7 @@ const CONDITIONS = {
   SyncError: ["A sync has failed", "The tab Operation says which resource was refused. Commit a correction, or sync again."],
   DeletionError: ["The deletion waits", ""],
   Quarantined: ["The newest commit was taken back", "Commit a correction: this one is not tried again by itself."],
+  RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the diff, then sync."],
   RolloutPending: ["A change waits", ""],
   SyncPending: ["A sync waits", ""],
   SharedResourceWarning: ["Another Application has the same resource", "Take it out of one of them."],
