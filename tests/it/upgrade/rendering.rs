@@ -89,6 +89,17 @@ fn corrected_manifests_wait_for_a_sync_or_a_commit() -> Result<()> {
         fleet.hub.restart().await?;
         stays_held(&fleet).await?;
 
+        // First, since no Application of a repository prunes while another one cannot be rendered.
+        let is_refused = |application: &Value| has_condition(application, conditions::COMPARISON_ERROR);
+        fleet
+            .hub
+            .until("vault", |it| is_refused(it).then_some(()).ok_or_else(|| anyhow::anyhow!("not refused")))
+            .await?;
+        deploys(&fleet, "vault", "login").await?;
+        let annotation = json!({"metadata": {"annotations": {ALLOW_UNRESOLVED_SECRETS_ANNOTATION: "true"}}});
+        fleet.hub.patch("vault", &annotation).await?;
+        fleet.hub.until("vault", |it| same(it, "/status/sync/status", "Synced")).await?;
+
         repository.write("README.md", "An unrelated commit\n")?;
         repository.commit_and_push("unrelated")?;
         fleet.hub.process.kill()?;
@@ -104,16 +115,6 @@ fn corrected_manifests_wait_for_a_sync_or_a_commit() -> Result<()> {
         deploys(&fleet, "synced", "from-chart").await?;
         let (code, _) = fleet.hub.windlass(&["app", "sync", "synced", "--prune"]).await?;
         ensure!(code == 0, "the sync exits with {code}");
-        follows_the_kustomization(&fleet, "synced").await?;
-
-        let is_refused = |application: &Value| has_condition(application, conditions::COMPARISON_ERROR);
-        fleet
-            .hub
-            .until("vault", |it| is_refused(it).then_some(()).ok_or_else(|| anyhow::anyhow!("not refused")))
-            .await?;
-        deploys(&fleet, "vault", "login").await?;
-        let annotation = json!({"metadata": {"annotations": {ALLOW_UNRESOLVED_SECRETS_ANNOTATION: "true"}}});
-        fleet.hub.patch("vault", &annotation).await?;
-        fleet.hub.until("vault", |it| same(it, "/status/sync/status", "Synced")).await.map(drop)
+        follows_the_kustomization(&fleet, "synced").await
     })
 }
