@@ -2,6 +2,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
+use windlass_agent::{
+    cluster::{KubernetesCluster, SecretStore},
+    limits::Limits,
+};
 use windlass_tests::{WAIT_DEADLINE, scenario, wait_until};
 
 use crate::fleet::{Fleet, automated};
@@ -59,6 +63,7 @@ fn a_project_limits_reads() -> Result<()> {
         denied_namespace(&fleet).await.context("a denied namespace")?;
         hub_objects(&fleet).await.context("objects of the hub")?;
         secrets(&fleet).await.context("Secrets")?;
+        checkpoint_key(&fleet).await.context("the checkpoint key")?;
         impersonation(&fleet).await.context("impersonation")
     })
 }
@@ -155,6 +160,23 @@ async fn impersonation(fleet: &Fleet) -> Result<()> {
     ] {
         let text = response(fleet, verb, path).await;
         ensure!(text.contains(account) && text.contains("forbidden"), "{verb} {path}: {text}");
+    }
+    Ok(())
+}
+
+/// The key and the identity share one Secret. Whichever is written first, neither write removes the other.
+async fn checkpoint_key(fleet: &Fleet) -> Result<()> {
+    for (namespace, has_identity) in [("shop", false), ("bank", true)] {
+        let cluster = KubernetesCluster::new(fleet.first()?.plane.client(), &Limits::default());
+        let store = SecretStore::new(cluster, namespace.to_owned());
+        if has_identity {
+            store.write(b"first", None).await?;
+        }
+        ensure!(store.checkpoint_key(&[1; 32]).await? == [1; 32]);
+        let (identity, version) = store.read().await?;
+        ensure!(identity.is_some() == has_identity, "{namespace}: {identity:?}");
+        store.write(b"second", version).await?;
+        ensure!(store.checkpoint_key(&[2; 32]).await? == [1; 32], "{namespace}: the key was replaced");
     }
     Ok(())
 }
