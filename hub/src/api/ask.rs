@@ -19,6 +19,7 @@ use windlass_protocol::{
     json,
     manifest::ResourceKey,
     resource::Kind,
+    secrets,
 };
 
 use self::records::LINES_MAX;
@@ -75,6 +76,7 @@ impl ApiServer {
                     Method::DELETE => ObjectChange::Delete { orphan: query.flag("orphan"), force: query.flag("force") },
                     _ => patch(&asked.headers, &self.read_body(body).await?)?,
                 };
+                refuse_secret_reads(&object, &change)?;
                 self.change_object(asked, namespace, name, object, change).await?;
                 Ok(answer::json(StatusCode::OK, &json!({})))
             }
@@ -296,6 +298,26 @@ impl ApiServer {
     }
 }
 
+/// Refuses a JSON patch that reads from a Secret. It could copy a value to a field that is not masked, or test guesses of it.
+fn refuse_secret_reads(object: &ResourceKey, change: &ObjectChange) -> Result<(), ApiError> {
+    let ObjectChange::Operations { patch } = change else { return Ok(()) };
+    let only_writes = |operation: &Value| {
+        let is_guard = || matches!(json::text(operation, &["path"]), "/metadata/resourceVersion" | "/metadata/uid");
+        match json::text(operation, &["op"]) {
+            "add" | "replace" | "remove" => true,
+            "test" => is_guard(),
+            _ => false,
+        }
+    };
+    let is_harmless = || serde_json::from_str::<Vec<Value>>(patch).is_ok_and(|list| list.iter().all(only_writes));
+    if !secrets::is_secret_key(object) || is_harmless() {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(format!(
+        "cannot patch {object}: copy, move and test could reveal the values of a Secret. Use add, replace or remove"
+    )))
+}
+
 /// The patch in a request's body, by its content type.
 fn patch(headers: &HeaderMap, body: &[u8]) -> Result<ObjectChange, ApiError> {
     let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
@@ -452,5 +474,19 @@ mod tests {
         assert_eq!(diff["targetState"], "null");
         assert_eq!(diff["liveState"], r#"{"metadata":{"resourceVersion":"7"}}"#);
         assert_eq!((&diff["resourceVersion"], &diff["modified"]), (&json!("7"), &json!(true)));
+    }
+
+    #[test]
+    fn a_patch_may_write_a_secret_but_not_read_it() {
+        let is_allowed = |kind: &str, operation: Value| {
+            let object = ResourceKey { kind: kind.to_owned(), ..ResourceKey::default() };
+            refuse_secret_reads(&object, &ObjectChange::Operations { patch: json!([operation]).to_string() }).is_ok()
+        };
+        for op in ["copy", "move", "test"] {
+            let operation = json!({"op": op, "from": "/data/a", "path": "/data/b", "value": "guess"});
+            assert!(!is_allowed("Secret", operation.clone()) && is_allowed("ConfigMap", operation), "{op}");
+        }
+        assert!(is_allowed("Secret", json!({"op": "replace", "path": "/data/a", "value": "bmV3"})));
+        assert!(is_allowed("Secret", json!({"op": "test", "path": "/metadata/resourceVersion", "value": "7"})));
     }
 }
