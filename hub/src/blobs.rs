@@ -76,6 +76,9 @@ pub struct Bundles {
     shared: Arc<Shared>,
 }
 
+/// Bundles that are parsed at a time. Each may have 64 MiB of manifests, and takes several times that when parsed.
+const PARSERS_MAX: usize = 2;
+
 #[derive(Clone, Copy, Debug)]
 struct Timing {
     /// A round without a majority ends after this time. What was fetched stays: the next attempt goes on from there.
@@ -99,6 +102,8 @@ struct Shared {
     writing: Mutex<Writing>,
     /// Bytes of bundles that may still be queued for the disk.
     write_room: Arc<Semaphore>,
+    /// Permits to parse all manifests of a bundle.
+    parsers: Arc<Semaphore>,
     behind: Arc<Semaphore>,
     fetches: Semaphore,
     /// Bundles that were found here with all that they name. Emptied when a blob turns out to be damaged.
@@ -158,6 +163,7 @@ impl Bundles {
             waiting: Mutex::default(),
             writing: Mutex::default(),
             write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
+            parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
             behind: spread::behind(),
             fetches: fetch::places(),
             whole: Mutex::default(),

@@ -7,6 +7,7 @@
 //! sources, with the credentials of repositories that the project permits, and the rendering starts again.
 
 mod fetching;
+mod memo;
 mod patience;
 mod sources;
 mod surroundings;
@@ -25,6 +26,7 @@ use windlass_render::{ChartDependency, Limits, Mounted, RenderError};
 
 use self::{
     fetching::FetchedCharts,
+    memo::Memo,
     patience::{Patience, PutOff, Waiter},
     work::{Attempt, Part, Rendered, Work},
 };
@@ -39,8 +41,8 @@ use crate::{
     store::blobs::BlobLease,
 };
 
-/// Memo entries: one for each Application of the largest fleet, each a few kilobytes at most.
-const MEMO_MAX: usize = 100_000;
+/// The memory of a string in a collection, in addition to its characters.
+const STRING_OVERHEAD: usize = 48;
 /// For a free worker: longer than a fleet's renderings wait for one another.
 const PLACE_PATIENCE: Duration = Duration::from_secs(300);
 
@@ -53,7 +55,7 @@ pub struct Renderer {
     patience: Arc<Patience>,
     workers: Arc<Semaphore>,
     remotes: Remotes,
-    memo: Arc<Mutex<BTreeMap<Digest, Arc<Remembered>>>>,
+    memo: Arc<Mutex<Memo<Remembered>>>,
 }
 
 /// Paths of a tree and the object ids of what was there; none for what was not.
@@ -120,6 +122,17 @@ struct Remembered {
     unreadable: Arc<[Vec<String>]>,
 }
 
+impl Remembered {
+    /// Returns an estimate of its memory.
+    fn bytes(&self) -> usize {
+        let Observed { images, kinds, warnings, .. } = &self.observed;
+        let paths = self.read.iter().flatten().flat_map(|(path, id)| std::iter::once(path).chain(id));
+        let kinds = kinds.iter().flat_map(|(group, kind, namespace)| [group, kind, namespace]);
+        let strings = paths.chain(kinds).chain(images).chain(warnings).chain(self.unreadable.iter().flatten());
+        strings.map(|string| string.len() + STRING_OVERHEAD).sum()
+    }
+}
+
 impl Renderer {
     /// With at most `workers` renderings at a time, each within `timeout`.
     #[must_use]
@@ -134,7 +147,7 @@ impl Renderer {
         let workers = Arc::new(Semaphore::new(workers));
         let patience = Arc::new(Patience::new(timeout));
         let surroundings = Arc::new(surroundings);
-        Self { bundles, surroundings, limits, patience, workers, remotes, memo: Arc::default() }
+        Self { bundles, surroundings, limits, patience, workers, remotes, memo: Arc::new(Mutex::new(Memo::new())) }
     }
 
     /// Renders an Application from its sources and stores the bundle; the lease holds it until it is committed.
@@ -237,15 +250,12 @@ impl Renderer {
     }
 
     fn remember(&self, key: Digest, remembered: Remembered) {
-        let mut memo = self.memo.lock().unwrap_or_else(PoisonError::into_inner);
-        if memo.len() >= MEMO_MAX {
-            memo.pop_first();
-        }
-        memo.insert(key, Arc::new(remembered));
+        let bytes = remembered.bytes();
+        self.memo.lock().unwrap_or_else(PoisonError::into_inner).insert(key, remembered, bytes);
     }
 
     fn remembered(&self, key: &Digest) -> Option<Arc<Remembered>> {
-        self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
+        self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(key)
     }
 }
 

@@ -45,7 +45,14 @@ impl Bundles {
         loop {
             attempts += 1;
             let this = self.clone();
-            let missed = match blocking(move || this.manifests_here(&index)).await? {
+            // The thread keeps the permit, so a parse whose caller has left still counts.
+            let permit = Arc::clone(&self.shared.parsers).acquire_owned().await;
+            let missed = match blocking(move || {
+                let _permit = permit;
+                this.manifests_here(&index)
+            })
+            .await?
+            {
                 Ok(manifests) => return Ok(manifests),
                 Err(missed) => missed,
             };
