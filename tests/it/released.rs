@@ -121,7 +121,8 @@ fn an_agent_goes_on_from_its_checkpoint() -> Result<()> {
             let (cluster, shutdown) = (EmbeddedCluster::new(1), CancellationToken::new());
             let agent = tokio::spawn(run_with_cluster(config, Arc::new(cluster.clone()), shutdown.clone()));
             wait_until(WAIT_DEADLINE, "what the checkpoint holds", async || {
-                for site in ["shop-east", "shop-north", "shop-west"] {
+                // shop-west is held for undelete, and an agent does not heal such an Application.
+                for site in ["shop-east", "shop-north"] {
                     let key = ResourceKey {
                         group: "apps".to_owned(),
                         kind: "Deployment".to_owned(),
