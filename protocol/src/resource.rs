@@ -19,6 +19,8 @@ use serde_json::Value;
 
 pub use self::{application::*, applicationset::*, brake::*, cluster::*, kinds::*, policy::*, project::*, rollout::*};
 
+/// The name of the entry in `operation.info` that holds the ID of the history entry to roll back to.
+pub const HISTORY_ID_INFO: &str = "windlass.io/history-id";
 /// The namespace of the hub's own configuration and, by default, of Applications: Argo CD's control namespace.
 pub const CONTROL_NAMESPACE: &str = "argocd";
 /// The finalizer of Argo CD that makes the deletion of an Application delete what it deployed.

@@ -28,7 +28,7 @@ pub use self::{
     operations::{Asked, asked, asked_of, asks_refresh, asks_to_go_back, may_ask, operation, termination},
     plans::{PlanLimits, Plans, begin, groups, proceed},
     repeats::Repetition,
-    rerendering::OutdatedTarget,
+    rerendering::{OutdatedTarget, rollback_version},
     silence::Listener,
     tried::{Found, looked_at, tried},
 };

@@ -64,6 +64,7 @@ enum Record {
     Checked((NamespacedName, NamespacedName), CheckedRecord),
     Audit(Link),
     Rendering(NamespacedName, RenderingRecord),
+    VersionEnd(u32, Millis),
 }
 
 /// A snapshot cannot be read.
@@ -176,6 +177,9 @@ fn put_standings<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E
     for (name, record) in &state.renderings {
         put(&Record::Rendering(name.clone(), (**record).clone()))?;
     }
+    for (version, end) in &state.version_ends {
+        put(&Record::VersionEnd(*version, **end))?;
+    }
     for (node, ahead) in &state.clocks {
         put(&Record::Clock(*node, **ahead))?;
     }
@@ -268,6 +272,7 @@ impl Reader {
             Record::Staged(part, changes) => state.staged.insert_mut(part, Arc::new(changes)),
             Record::Tried(name, record) => state.tried.insert_mut(name, Arc::new(record)),
             Record::Rendering(name, record) => state.renderings.insert_mut(name, Arc::new(record)),
+            Record::VersionEnd(version, end) => state.version_ends.insert_mut(version, Arc::new(end)),
             Record::Replaced(name, record) => state.replaced.insert_mut(name, Arc::new(record)),
             Record::Silent(uid, record) => state.silent.insert_mut(uid, Arc::new(record)),
             Record::Quarantined(candidate, record) => state.quarantined.insert_mut(candidate, Arc::new(record)),
@@ -339,6 +344,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Plan(..)
         | Record::Tried(..)
         | Record::Rendering(..)
+        | Record::VersionEnd(..)
         | Record::Replaced(..)
         | Record::Silent(..)
         | Record::Clock(..)

@@ -350,6 +350,8 @@ pub struct State {
     pub(crate) quarantined: Map<(ObjectKey, Digest), QuarantineRecord>,
     /// By Application; only while its target is outdated or held.
     pub(crate) renderings: Map<NamespacedName, RenderingRecord>,
+    /// By state version: the time of day at which an upgrade ended it. Only versions at which manifests were rendered.
+    pub(crate) version_ends: Map<u32, Millis>,
     /// By Rollout; only those that follow a policy.
     pub(crate) gates: Map<NamespacedName, GatesRecord>,
     /// Applications whose target waits for a Rollout of this owner.

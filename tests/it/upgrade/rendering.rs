@@ -115,6 +115,11 @@ fn corrected_manifests_wait_for_a_sync_or_a_commit() -> Result<()> {
         deploys(&fleet, "synced", "from-chart").await?;
         let (code, _) = fleet.hub.windlass(&["app", "sync", "synced", "--prune"]).await?;
         ensure!(code == 0, "the sync exits with {code}");
-        follows_the_kustomization(&fleet, "synced").await
+        follows_the_kustomization(&fleet, "synced").await?;
+
+        let (code, _) = fleet.hub.windlass(&["app", "rollback", "synced", "0", "--prune"]).await?;
+        ensure!(code == 0, "the rollback exits with {code}");
+        fleet.first()?.look.until_gone("configmaps", "synced", "from-kustomization").await?;
+        deploys(&fleet, "synced", "from-chart").await
     })
 }

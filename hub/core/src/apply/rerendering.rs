@@ -17,6 +17,9 @@ impl Transaction {
         if previous >= self.state.meta.version || !self.state.has(Feature::HeldRenderings) {
             return;
         }
+        if self.state.assignments().any(|(_, record)| record.target.is_some()) {
+            self.state.version_ends.insert_mut(previous, Arc::new(self.wall));
+        }
         let unrecorded = self.state.assignments().filter(|(application, record)| {
             record.target.is_some() && self.state.rendering(application, &record.uid).is_none()
         });

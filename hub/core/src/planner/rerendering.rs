@@ -1,6 +1,13 @@
 //! Decides whether an upgrade of Windlass or a change by a user gave an Application new manifests.
 
-use windlass_protocol::{ids::Digest, message::BundleRef};
+use serde_json::Value;
+use windlass_protocol::{
+    ids::Digest,
+    json,
+    message::BundleRef,
+    resource::{ApplicationOperation, HISTORY_ID_INFO},
+    time::Millis,
+};
 
 use super::applications::ToRender;
 use crate::state::{Rerendered, State};
@@ -53,6 +60,23 @@ impl OutdatedTarget {
             self.version_to_compare(rendered).is_some() && earlier != Some(rendered.digest) && would_have_stayed;
         Rerendered { held: is_held.then_some(rendered.digest), ..self.result }
     }
+}
+
+/// Returns the earlier state version whose rules a rollback must render with, so that it restores the manifests that were deployed.
+///
+/// `None` means the present rules: the operation is not a rollback, or its history entry is newer than the last upgrade.
+#[must_use]
+pub fn rollback_version(state: &State, application: &Value, operation: &ApplicationOperation) -> Option<u32> {
+    let sync = operation.sync.as_ref().filter(|sync| sync.source.is_some() || sync.sources.is_some())?;
+    let id =
+        operation.info.iter().find(|info| info.name == HISTORY_ID_INFO).and_then(|info| info.value.parse::<u64>().ok());
+    let is_restored = |entry: &&Value| match id {
+        Some(id) => entry.get("id").and_then(Value::as_u64) == Some(id),
+        // A client that names no entry means the newest deployment of the revision.
+        None => !sync.revision.is_empty() && json::text(entry, &["revision"]) == sync.revision,
+    };
+    let entry = json::at(application, &["status", "history"])?.as_array()?.iter().rfind(is_restored)?;
+    state.earlier_version_at(Millis::parse_rfc3339(json::text(entry, &["deployedAt"]))?)
 }
 
 #[cfg(test)]

@@ -6,7 +6,10 @@
 //! any change to them, since the hold applies to one digest.
 
 use serde::{Deserialize, Serialize};
-use windlass_protocol::ids::{Digest, NamespacedName};
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    time::Millis,
+};
 
 use super::State;
 
@@ -33,6 +36,11 @@ pub struct Rerendered {
 }
 
 impl State {
+    /// Returns the state version that was in effect at a time of day, if an upgrade has ended it since.
+    pub(crate) fn earlier_version_at(&self, time: Millis) -> Option<u32> {
+        self.version_ends.iter().find(|(_, end)| time <= ***end).map(|(version, _)| *version)
+    }
+
     pub(crate) fn rendering(&self, application: &NamespacedName, uid: &str) -> Option<&RenderingRecord> {
         self.renderings.get(application).map(|record| &**record).filter(|record| record.uid == uid)
     }

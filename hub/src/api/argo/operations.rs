@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use windlass_protocol::{
     application::{gives_way, is_operating},
     json,
-    resource::Kind,
+    resource::{HISTORY_ID_INFO, Kind},
     sources,
 };
 
@@ -95,7 +95,11 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, questio
         None => Some(0),
     };
     let revision = json::text(question, &["revision"]);
-    operate(gate, account, name, question, |application| {
+    let mut request = question.clone();
+    if let Some(id) = id.filter(|_| revision.is_empty()) {
+        json::set(&mut request, &["infos"], json!([{"name": HISTORY_ID_INFO, "value": id.to_string()}]));
+    }
+    operate(gate, account, name, &request, |application| {
         let mut history = json::at(application, &["status", "history"]).and_then(Value::as_array).into_iter().flatten();
         // Argo CD knows the id alone; whoever names a commit means its newest deployment.
         let entry = if revision.is_empty() {

@@ -194,10 +194,14 @@ impl Planner {
         }
         let state = self.replica.state();
         let other = planner::with_sources(record, &sync);
-        let render = match repositories.applications(&state).prepare(application, other.as_ref().unwrap_or(record)) {
+        let mut render = match repositories.applications(&state).prepare(application, other.as_ref().unwrap_or(record))
+        {
             Prepared::Render(render) => render,
             Prepared::Blocked(change) => return Err(reasons(&change.conditions)),
         };
+        let earlier_version = planner::rollback_version(&state, &record.value(), asked);
+        render.state_version = earlier_version.unwrap_or(render.state_version);
+        let is_as_planned = other.is_none() && earlier_version.is_none();
         let begin = |bundle, commit| Ok(Resolved::Begin(Box::new(planner::operation(asked, bundle)), commit));
         let standing = state.standing(application, &record.uid);
         let target = standing.assignment.and_then(|assignment| assignment.target.as_ref());
@@ -205,8 +209,8 @@ impl Planner {
         let revisions = revisions.map_err(|error| error.to_string())?;
         let (own, named) = (Named::followed(&render, repositories), Named::asked(&render, &revisions, repositories));
         let revision = sources::join(named.iter().map(|named| named.reference.as_str()));
-        let is_own = other.is_none() && named == own;
-        let is_shown = other.is_none() && !standing.is_failing() && standing.revision() == Some(&revision);
+        let is_own = is_as_planned && named == own;
+        let is_shown = is_as_planned && !standing.is_failing() && standing.revision() == Some(&revision);
         if sync.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION) && (is_shown || is_own) {
             // An approval is for what its author saw, not for what may be released until it is applied.
             let bundle = standing.assignment.and_then(|assignment| assignment.released.clone());

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
-use windlass_protocol::{json, sources};
+use windlass_protocol::{json, resource::HISTORY_ID_INFO, sources};
 
 use super::{
     app_path,
@@ -135,7 +135,7 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
     if let Some(kept) = json::at(&app, &["spec", "syncPolicy", "syncOptions"]) {
         json::set(&mut sync, &["syncOptions"], kept.clone());
     }
-    let operation = json!({"sync": sync});
+    let operation = json!({"sync": sync, "info": [{"name": HISTORY_ID_INFO, "value": id(entry)}]});
     // What to go back to was chosen from the history as it was: a deployment in between does not move it.
     let asked = begin(client, app.clone(), false, async |_| Ok(operation.clone())).await?;
     tell_absent(&clusters(client).await, std::slice::from_ref(&asked), output);

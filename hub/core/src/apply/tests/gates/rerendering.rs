@@ -43,6 +43,25 @@ fn without_policy(automated: bool) -> Hub {
 }
 
 #[test]
+fn a_rollback_renders_with_the_rules_of_its_deployment() {
+    let mut hub = without_policy(true);
+    let before = hub.clock;
+    hub.upgrade();
+    hub.state = plans::reread(&hub);
+    let entry = |id: u64, at: Millis| json!({"id": id, "revision": "c1", "deployedAt": at.rfc3339()});
+    let application = json!({"status": {"history": [entry(0, before), entry(1, hub.clock.plus(Millis(1_000)))]}});
+    let version = |operation: Value| {
+        crate::planner::rollback_version(&hub.state, &application, &serde_json::from_value(operation).unwrap())
+    };
+    let sync = json!({"revision": "c1", "source": {"repoURL": "https://git.example.com/shop.git"}});
+    let to = |id: &str| json!({"sync": sync, "info": [{"name": "windlass.io/history-id", "value": id}]});
+    assert_eq!(version(to("0")), Some(crate::STATE_VERSION - 1));
+    assert_eq!(version(to("1")), None);
+    assert_eq!(version(json!({"sync": sync})), None, "the newest deployment of the revision");
+    assert_eq!(version(json!({"sync": {"revision": "c1"}})), None, "a sync is not a rollback");
+}
+
+#[test]
 fn an_upgrade_alone_releases_nothing() {
     for mut hub in [without_policy(true), fleet(CANARY)] {
         let rollouts = hub.state.rollouts().count();
