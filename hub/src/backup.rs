@@ -19,6 +19,7 @@ mod error;
 mod records;
 mod restore;
 mod s3;
+mod single_key;
 mod stream;
 mod task;
 #[cfg(test)]
@@ -29,7 +30,7 @@ use std::{
     sync::Arc,
 };
 
-use windlass_hub_core::{State, snapshot};
+use windlass_hub_core::{State, snapshot, state::KeyId};
 use windlass_protocol::{
     backup::{Compression, Header},
     ids::Digest,
@@ -73,6 +74,8 @@ pub struct Backup {
     state: Arc<State>,
     bundles: Bundles,
     sealer: Arc<Sealer>,
+    /// The operator key that the header names. Blobs that another key still encrypts are re-encrypted with it.
+    key: KeyId,
     trust: TrustMaterial,
     header: Header,
     contents: Contents,
@@ -136,9 +139,10 @@ impl Backup {
         trust: TrustMaterial,
         now: Millis,
     ) -> Result<Self, BackupError> {
+        let state = single_key::reencrypt_secrets(state, sealer, now)?;
         let contents = bundles.contents(&state)?;
         let lease = bundles.lease_contents(&contents);
-        let meta = state.meta();
+        let (meta, key) = (state.meta(), sealer.key_id()?);
         let header = Header {
             created_at: now,
             cluster_id: meta.cluster_id.clone(),
@@ -149,11 +153,20 @@ impl Backup {
             state_version: meta.version,
             state_hash: snapshot::hash(&state),
             software: env!("CARGO_PKG_VERSION").to_owned(),
-            key_id: sealer.key_id()?.to_string(),
+            key_id: key.to_string(),
             salt: Digest(sealer.random()?),
             compression: Compression::Deflate,
         };
-        Ok(Self { state, bundles: bundles.clone(), sealer: Arc::clone(sealer), trust, header, contents, _lease: lease })
+        Ok(Self {
+            state,
+            bundles: bundles.clone(),
+            sealer: Arc::clone(sealer),
+            key,
+            trust,
+            header,
+            contents,
+            _lease: lease,
+        })
     }
 
     /// What the file says about itself.
@@ -188,6 +201,7 @@ impl Backup {
         for digest in self.contents.needed.union(&self.contents.details) {
             match self.bundles.blobs().get(&BlobDigest(digest.0)) {
                 Ok(Some(content)) => {
+                    let content = self.bundles.renewed(self.key, digest, content);
                     end.blobs += 1;
                     end.blob_bytes += content.len() as u64;
                     writer.blob(digest, &content)?;

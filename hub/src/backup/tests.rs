@@ -307,3 +307,30 @@ fn what_a_set_took_away_is_kept_with_all_that_it_names() {
     world.bundles.collect(&world.state).unwrap();
     assert!(world.bundles.lease(&digest).unwrap().is_some(), "all of it is here");
 }
+
+#[test]
+fn a_backup_during_a_key_rotation_needs_only_the_new_key() {
+    let mut world = World::new();
+    world.deploy("shop");
+    let metadata = json!({"name": "git", "namespace": "argocd"});
+    let mut secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"k": "aHVudGVyMg=="}});
+    let sealed = Some(world.sealer.split_secret(&mut secret).unwrap());
+    let key = ObjectKey::new(Kind::Secret, "argocd", "git");
+    let write = Write::Create { key: key.clone(), uid: "git".to_owned(), body: secret.to_string(), sealed };
+    world.apply(Command::Write { writes: vec![write] });
+    world.sealer.reload(&format!("{}\n{}\n", "07".repeat(32), "08".repeat(32))).unwrap();
+
+    let (backup, new) = (world.backup(), Sealer::new(&[8; 32]).unwrap());
+    new.join_secret(&mut secret, backup.state.object(&key).unwrap().sealed.as_deref().unwrap()).unwrap();
+    assert_eq!(secret["data"]["k"], "aHVudGVyMg==");
+    let (bytes, _) = backup.write(Vec::new()).unwrap();
+    let (mut reader, mut keys) = (RecordReader::start(bytes.as_slice(), &new).unwrap(), Vec::new());
+    loop {
+        match reader.next().unwrap() {
+            Record::Blob(_, content) => keys.extend(crate::sealing::sealed_with(&content)),
+            Record::End(_) => break,
+            Record::Trust(_) | Record::State(_) => {}
+        }
+    }
+    assert_eq!(keys, [new.key_id().unwrap()], "the manifest of the Secret");
+}

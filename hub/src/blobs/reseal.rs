@@ -35,7 +35,7 @@ impl Bundles {
     }
 
     /// A blob as it is to lie on the disk.
-    pub(super) fn renewed(&self, key: KeyId, digest: &Digest, content: Bytes) -> Bytes {
+    pub(crate) fn renewed(&self, key: KeyId, digest: &Digest, content: Bytes) -> Bytes {
         if !self.sealer.is_outdated(key, &content) {
             return content;
         }
