@@ -77,7 +77,7 @@ rules:
     resources: [secrets]
     resourceNames: [windlass-agent-identity]
     verbs: [get, patch, update]
-  # The Lease that admits one active agent. Its name depends on the uid of the Cluster, so the rule cannot name it.
+  # The Lease that admits one active agent. Its name depends on the hub and the Cluster, so the rule cannot name it.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, update]

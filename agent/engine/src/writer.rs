@@ -12,6 +12,8 @@
 //!    the Lease from another process, or a hub reports that the other process is gone.
 //! 4. A checkpoint that missed the work of another process is discarded, never continued: it would repeat finished operations
 //!    and recreate the resources of deleted Applications.
+//! 5. A Cluster that is removed and added again has the same Lease. A process of one of the two never writes from its checkpoint
+//!    after the other has had the Lease, and takes the Lease back only after a hub has accepted its identity.
 //!
 //! All times are readings of this process's monotonic clock. No timestamp of another machine is compared with them.
 
@@ -84,6 +86,10 @@ pub struct Writer {
     name: Option<String>,
     /// The uid of the Cluster, once the identity is known.
     cluster: Option<String>,
+    /// The uid of another Cluster that the Lease was last seen to belong to.
+    other_cluster: Option<String>,
+    /// The string that names the Lease. It stays the same when the Cluster is removed and added again.
+    lease_scope: String,
     admission: Admission,
     is_refused: bool,
     deferral: Option<Deferral>,
@@ -113,6 +119,8 @@ impl Writer {
             lease: if name.is_some() { LeaseState::Pending } else { LeaseState::Denied },
             name,
             cluster: None,
+            other_cluster: None,
+            lease_scope: String::new(),
             admission: Admission::Pending,
             is_refused: false,
             deferral: None,
@@ -203,13 +211,20 @@ impl Writer {
         self.lease != LeaseState::Foreign || self.vacant_since.is_some()
     }
 
-    /// Takes a valid identity: one that was read, enrolled, or accepted again by a hub.
-    pub fn handle_identity(&mut self, cluster: &str) {
+    /// Returns the string that names the Lease, once the identity is known.
+    #[must_use]
+    pub fn lease_scope(&self) -> &str {
+        &self.lease_scope
+    }
+
+    /// Takes a valid identity: one that was read, enrolled, or accepted again by a hub. `cluster` is the uid of its Cluster.
+    pub fn handle_identity(&mut self, cluster: &str, lease_scope: &str) {
         let is_other = self.cluster.as_deref().is_some_and(|known| known != cluster);
         if is_other || self.admission == Admission::Revoked {
             *self = Self { must_discard: true, ..Self::new(self.name.take(), None) };
         }
         self.cluster = Some(cluster.to_owned());
+        lease_scope.clone_into(&mut self.lease_scope);
     }
 
     /// Takes desired state that has reached the checkpoint. Call it before the executor gets that state.

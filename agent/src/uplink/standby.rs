@@ -11,7 +11,10 @@ use windlass_protocol::{
     ids::Incarnation,
     message::{AgentControl, Dismissal, HubControl, Occupancy, Retry, StreamOpen},
 };
-use windlass_transport::endpoint::{CloseCode, Dialer};
+use windlass_transport::{
+    endpoint::{CloseCode, Dialer},
+    identity::TrustBundle,
+};
 
 use super::{
     FIRST_ATTEMPT, HELLO_DEADLINE, SOFTWARE, Uplink, connect,
@@ -69,7 +72,12 @@ impl Uplink {
         self.revocation = None;
         match record.revocation {
             Some(revocation) => self.revoke(revocation),
-            None => self.writer.update(|writer, _| writer.handle_identity(&enrolled.cluster_uid)),
+            None => {
+                let roots = TrustBundle::from_pem(&enrolled.roots).ok();
+                let domain = roots.as_ref().map_or("", |roots| roots.trust_domain().as_str());
+                let lease_scope = format!("{domain}/{}", enrolled.cluster);
+                self.writer.update(|writer, _| writer.handle_identity(&enrolled.cluster_uid, &lease_scope));
+            }
         }
     }
 

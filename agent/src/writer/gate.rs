@@ -187,7 +187,7 @@ mod tests {
 
     fn active() -> GatedCluster {
         let mut writer = Writer::new(None, None);
-        writer.handle_identity("uid");
+        writer.handle_identity("uid", "east");
         GatedCluster::new(Arc::new(EmbeddedCluster::new(0)), SharedWriter::new(writer))
     }
 

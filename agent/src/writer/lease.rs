@@ -1,7 +1,7 @@
 //! Reads and writes the Lease that admits one active agent. [`Writer`](windlass_engine::writer::Writer) decides what to write.
 //!
-//! The Lease is named after the uid of the Cluster, so agents of other Clusters or hubs may share the API server. Every update is
-//! bound to the `resourceVersion` that was read.
+//! The Lease is named after the trust domain and the name of the Cluster, so agents of other Clusters or hubs may share the API
+//! server. Every update is bound to the `resourceVersion` that was read.
 
 mod object;
 
@@ -63,7 +63,7 @@ impl LeaseKeeper {
         loop {
             writer.until(|writer| writer.cluster().is_some()).await;
             let cluster = writer.read(|writer, _| writer.cluster().unwrap_or_default().to_owned());
-            let target = self.target(&cluster);
+            let target = self.target();
             self.renewed = None;
             tokio::select! {
                 biased;
@@ -75,9 +75,10 @@ impl LeaseKeeper {
 
     /// Releases the Lease, so that a standby takes over at once. Call it after the last write.
     pub(crate) async fn release(&self) {
-        let cluster = self.writer.read(|writer, _| writer.cluster().map(str::to_owned));
-        let Some(cluster) = cluster.filter(|_| self.writer.read(|writer, _| writer.is_lease_holder())) else { return };
-        let target = self.target(&cluster);
+        if !self.writer.read(|writer, _| writer.is_lease_holder()) {
+            return;
+        }
+        let target = self.target();
         let release = async {
             loop {
                 let Some(found) = self.port.get(&target).await? else { return Ok(()) };
@@ -228,7 +229,7 @@ impl LeaseKeeper {
         }
     }
 
-    fn target(&self, cluster: &str) -> Target {
+    fn target(&self) -> Target {
         let resource = ResourceType {
             group: "coordination.k8s.io".to_owned(),
             version: "v1".to_owned(),
@@ -237,7 +238,8 @@ impl LeaseKeeper {
             namespaced: true,
             watchable: true,
         };
-        let name = format!("windlass-agent-{}", Digest::of(cluster.as_bytes()).short());
+        let scope = self.writer.read(|writer, _| Digest::of(writer.lease_scope().as_bytes()));
+        let name = format!("windlass-agent-{}", scope.short());
         Target { resource, namespace: self.namespace.clone(), name }
     }
 }

@@ -18,6 +18,8 @@ const HANDOVER_AFTER: Millis = Millis(10_000);
 /// The content of the Lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseRecord {
+    /// The uid of the Cluster of the last holder. [`Self::position`] applies to that Cluster only.
+    pub cluster: Option<String>,
     /// `None` after a release.
     pub holder: Option<String>,
     /// The time of the last renewal on the holder's clock. It is only ever compared for equality.
@@ -77,7 +79,12 @@ impl Writer {
             let found = found.filter(|found| found.successor.is_none() && self.deserves_handover(found, now))?;
             return Some(LeaseRecord { successor: Some(name), ..found.clone() });
         }
+        if self.other_cluster.is_some() && !self.has_reached_hub {
+            self.lose_lease();
+            return None;
+        }
         Some(LeaseRecord {
+            cluster: self.cluster.clone(),
             holder: Some(name),
             renewed: timestamp.to_owned(),
             duration: LEASE_DURATION,
@@ -163,7 +170,7 @@ impl Writer {
     }
 
     fn observe(&mut self, found: &LeaseRecord, name: &str, now: Millis) {
-        self.recorded = self.recorded.max(found.position);
+        self.observe_cluster(found);
         let Some(holder) = found.holder.as_ref().filter(|holder| *holder != name) else {
             self.sighting = None;
             if found.holder.is_none() && self.is_lease_holder() {
@@ -180,6 +187,19 @@ impl Writer {
             self.denied_since = None;
             self.lose_lease();
         }
+    }
+
+    fn observe_cluster(&mut self, found: &LeaseRecord) {
+        let other = found.cluster.clone().filter(|uid| Some(uid) != self.cluster.as_ref());
+        if other.is_none() {
+            self.recorded = self.recorded.max(found.position);
+        } else if other != self.other_cluster {
+            // One of the two Clusters was removed, and only a hub knows which.
+            self.must_discard |= self.continuous_to.is_some();
+            self.has_reached_hub = false;
+            self.vacant_since = None;
+        }
+        self.other_cluster = other;
     }
 
     const fn lose_lease(&mut self) {

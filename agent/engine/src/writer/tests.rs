@@ -40,7 +40,7 @@ struct World {
 impl Process {
     fn start(index: usize, checkpoint: Option<Position>) -> Self {
         let mut writer = Writer::new(Some(format!("agent-{index}")), checkpoint);
-        writer.handle_identity("uid");
+        writer.handle_identity("uid", "east");
         let offset = u64::try_from(index).unwrap() * 3_600_000;
         Self { writer, offset, checkpoint, worked_to: checkpoint, planned: None, is_revoked: false }
     }
@@ -383,8 +383,42 @@ fn a_revoked_process_releases_the_lease_and_is_not_ready() {
 fn enrolment_for_another_cluster_discards_the_checkpoint() {
     let mut world = World::new();
     world.activate(0);
-    world.writer(0).handle_identity("uid");
+    world.writer(0).handle_identity("uid", "east");
     assert_eq!(world.writers(), [0]);
-    world.writer(0).handle_identity("other");
+    world.writer(0).handle_identity("other", "east");
     assert!(world.writer(0).must_discard() && world.writers().is_empty());
+}
+
+#[test]
+fn the_agent_of_a_removed_cluster_never_writes_after_its_replacement() {
+    for is_replacement_running in [true, false] {
+        let mut world = World::new();
+        world.generation = 40;
+        world.activate(0);
+
+        // The first process fails. The Cluster is removed and added again, so its generations restart.
+        world.generation = 1;
+        world.processes[1].writer = Writer::new(Some("agent-1".to_owned()), None);
+        world.writer(1).handle_identity("new-uid", "east");
+        world.renew(1);
+        world.now += LEASE_DURATION.0;
+        world.renew(1);
+        assert!(world.writers().is_empty(), "no hub has accepted the new identity yet");
+        world.probe(1, Some(Occupancy::Vacant));
+        world.activate(1);
+        assert_eq!(world.writers(), [1]);
+
+        // The first process returns with its checkpoint and reaches no hub.
+        world.processes[0] = Process::start(0, Some(at(40)));
+        for _ in 0..10 {
+            world.now += 2_000;
+            if is_replacement_running {
+                world.renew(1);
+            }
+            world.renew(0);
+            assert!(!world.writers().contains(&0));
+        }
+        assert_eq!(world.processes[0].checkpoint, None);
+        assert_eq!(world.writers().contains(&1), is_replacement_running);
+    }
 }

@@ -10,6 +10,7 @@ use windlass_protocol::{
 
 use crate::cluster::Target;
 
+const CLUSTER: [&str; 3] = ["metadata", "annotations", "windlass.io/cluster-uid"];
 const EPOCH: [&str; 3] = ["metadata", "annotations", "windlass.io/epoch"];
 const GENERATION: [&str; 3] = ["metadata", "annotations", "windlass.io/generation"];
 const HOLDER_BEHIND: [&str; 3] = ["metadata", "annotations", "windlass.io/holder-behind"];
@@ -34,6 +35,7 @@ pub(super) fn read(lease: &Value) -> LeaseRecord {
     let optional = |path: &[&str]| Some(json::text(lease, path)).filter(|text| !text.is_empty()).map(str::to_owned);
     let number = |path: &[&str]| json::text(lease, path).parse().unwrap_or(0);
     LeaseRecord {
+        cluster: optional(&CLUSTER),
         holder: optional(&HOLDER),
         renewed: json::text(lease, &RENEWED).to_owned(),
         duration: Millis::from_secs(json::at(lease, &DURATION).and_then(Value::as_u64).unwrap_or(0)),
@@ -50,7 +52,8 @@ pub(super) fn write(mut lease: Value, record: &LeaseRecord) -> Value {
         json::set(&mut lease, &TRANSITIONS, transitions.into());
         json::set(&mut lease, &["spec", "acquireTime"], record.renewed.as_str().into());
     }
-    let fields: [(&[&str], Option<Value>); 7] = [
+    let fields: [(&[&str], Option<Value>); 8] = [
+        (&CLUSTER, record.cluster.as_deref().map(Value::from)),
         (&HOLDER, record.holder.as_deref().map(Value::from)),
         (&RENEWED, (!record.renewed.is_empty()).then(|| record.renewed.as_str().into())),
         (&DURATION, Some(record.duration.as_secs().max(1).into())),
@@ -80,6 +83,7 @@ mod tests {
     #[test]
     fn a_record_survives_the_lease_and_other_fields_stay() {
         let held = LeaseRecord {
+            cluster: Some("uid".to_owned()),
             holder: Some("one".to_owned()),
             renewed: timestamp(Millis(61_007)),
             duration: Millis::from_secs(13),
