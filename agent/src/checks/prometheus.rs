@@ -34,6 +34,8 @@ struct QueryData {
 enum UnusableResponse {
     #[error("HTTP {0}, and the body is not a Prometheus response")]
     NotPrometheus(u16),
+    #[error("HTTP {0}: check the credentials of this endpoint in the agent's configuration")]
+    Unauthorized(u16),
     #[error("HTTP {0}: {1}")]
     Failed(u16, String),
     #[error("the result may be incomplete: {0}")]
@@ -65,6 +67,9 @@ pub(super) fn read(status: u16, body: &[u8]) -> CheckAnswer {
 
 /// Returns the value of each series, as a number and as Prometheus wrote it.
 fn parse_samples(status: u16, body: &[u8]) -> Result<Vec<(f64, String)>, UnusableResponse> {
+    if matches!(status, 401 | 403) {
+        return Err(UnusableResponse::Unauthorized(status));
+    }
     let response: QueryResponse = serde_json::from_slice(body).map_err(|_| UnusableResponse::NotPrometheus(status))?;
     if !response.error.is_empty() {
         return Err(UnusableResponse::Failed(status, response.error));

@@ -133,8 +133,14 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     Ok(())
 }
 
-/// What keeps a cluster from being connected.
+/// Returns the column MESSAGE: a pause, and any problem of the agent.
 fn message(cluster: &Value) -> String {
+    let pause = windlass_protocol::application::is_skipped(cluster).then(|| "paused by skip-reconcile".to_owned());
+    let problem = Some(agent_problem(cluster)).filter(|problem| !problem.is_empty());
+    pause.into_iter().chain(problem).collect::<Vec<_>>().join("; ")
+}
+
+fn agent_problem(cluster: &Value) -> String {
     let own = json::text(cluster, &["status", "message"]);
     let since = json::text(cluster, &["status", "lastTransitionTime"]);
     let unseen = json::text(cluster, &["status", "facts", API_SERVER_ERROR]);
@@ -150,7 +156,6 @@ fn message(cluster: &Value) -> String {
         "Disconnected" if !since.is_empty() => format!("since {since}"),
         "Connected" if !unseen.is_empty() => format!("its agent cannot reach the API server: {unseen}"),
         "Connected" if !blocked.is_empty() => blocked.to_owned(),
-        _ if windlass_protocol::application::is_skipped(cluster) => "paused by skip-reconcile".to_owned(),
         "Connected" => {
             let warnings = [Some(unfenced.to_owned()).filter(|warning| !warning.is_empty()), describe_skew(cluster)];
             warnings.into_iter().flatten().collect::<Vec<_>>().join("; ")

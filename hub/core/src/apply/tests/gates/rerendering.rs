@@ -51,7 +51,7 @@ fn a_rollback_renders_with_the_rules_of_its_deployment() {
     let entry = |id: u64, at: Millis| json!({"id": id, "revision": "c1", "deployedAt": at.rfc3339()});
     let application = json!({"status": {"history": [entry(0, before), entry(1, hub.clock.plus(Millis(1_000)))]}});
     let version = |operation: Value| {
-        crate::planner::rollback_version(&hub.state, &application, &serde_json::from_value(operation).unwrap())
+        planner::rollback_version(&hub.state, &application, &serde_json::from_value(operation).unwrap())
     };
     let sync = json!({"revision": "c1", "source": {"repoURL": "https://git.example.com/shop.git"}});
     let to = |id: &str| json!({"sync": sync, "info": [{"name": "windlass.io/history-id", "value": id}]});
