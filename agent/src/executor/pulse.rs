@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use windlass_protocol::time::Millis;
 
 use super::{Done, Executor};
-use crate::cluster::ClusterError;
+use crate::cluster::{ClusterError, Freshness};
 
 /// Between two signs.
 const INTERVAL: Duration = Duration::from_secs(15);
@@ -42,7 +42,12 @@ impl Executor {
             }
             Some(error) if error.is_unauthorized() => self.watches.rejected(&error, pulse.asked_at),
             // Any other refusal comes from an API server that knows the agent.
-            Some(_) | None => self.watches.accepted(),
+            Some(_) | None => {
+                self.watches.accepted();
+                if self.slots.values().any(|slot| slot.reconciler.awaits_kind()) {
+                    self.discover(Freshness::Fresh, None, Duration::ZERO);
+                }
+            }
         }
         self.feel_pulse();
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 use windlass_agent::{Config, cluster::EmbeddedCluster, config::Token, limits::Limits, run_with_cluster};
-use windlass_engine::Propagation;
+use windlass_engine::{DryRun, Propagation};
 use windlass_protocol::{
     manifest::{self, ResourceKey, TRACKING_ANNOTATION},
     message::{AssignmentPolicy, Cascade},
@@ -325,6 +325,36 @@ fn an_assignment_too_many_says_so_and_waits_for_a_place() -> Result<()> {
         world.receipt("second", "the limit", |receipt| receipt.message.contains("limits.assignments")).await?;
         world.end("first", Cascade::Background);
         world.receipt("second", "the second", |receipt| receipt.applied == Some(second.digest)).await?;
+        agent.stop().await
+    })
+}
+
+#[test]
+fn a_kind_that_another_tool_installs_is_discovered_without_a_sync() -> Result<()> {
+    scenario(async {
+        let folder = Workdir::new("agent-late-kind")?;
+        let cluster = EmbeddedCluster::new(12);
+        let world = World::new()?;
+        let hub = FakeHub::start(&world)?;
+        let metadata = json!({"name": "w", "namespace": "default"});
+        let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata});
+        world.assign("shop", std::slice::from_ref(&widget), AssignmentPolicy::default());
+        let agent = Agent::start(&hub, folder.path(), &cluster);
+        world.receipt("shop", "a missing object", |receipt| receipt.health == HealthStatus::Missing).await?;
+
+        let spec = json!({"group": "example.com", "scope": "Namespaced", "names": {"kind": "Widget"}, "versions": [{"name": "v1"}]});
+        let definition = json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": "widgets.example.com"}, "spec": spec,
+        });
+        for object in [&definition, &widget] {
+            wait_until(WAIT_DEADLINE, "an object that kubectl creates", async || {
+                cluster.with(|cluster| cluster.apply(object, "kubectl", DryRun::No))?;
+                Ok(Some(()))
+            })
+            .await?;
+        }
+        world.receipt("shop", "the object", |receipt| receipt.health == HealthStatus::Healthy).await?;
         agent.stop().await
     })
 }

@@ -190,6 +190,14 @@ impl Reconciler {
         None
     }
 
+    /// Returns whether an object of this assignment has a kind that the cluster did not serve at the last discovery. No watch
+    /// reports that another tool has installed it, so the shell repeats the discovery.
+    #[must_use]
+    pub fn awaits_kind(&self) -> bool {
+        let is_absent = |kind: &GroupKind| self.kinds.as_ref().is_some_and(|kinds| kinds.is_absent(kind));
+        self.world.has_absent_kind() && self.needs().keys().any(is_absent)
+    }
+
     /// Observes a kind again unless every needed object of it exists with the owner label. The shell calls this when it may have
     /// missed changes to objects without the label; an object that was missing may have been created without it.
     pub fn refresh_unlabelled(&mut self, kind: &GroupKind) {

@@ -237,6 +237,11 @@ impl World {
         Some(keys.iter().cloned().collect())
     }
 
+    /// Returns whether a kind that is or was needed is recorded as not served.
+    pub(super) fn has_absent_kind(&self) -> bool {
+        self.kinds.values().any(|watch| watch.nonexistent)
+    }
+
     /// When a kind that could not be observed may be asked about again.
     pub(super) fn retry_at(&self, kind: &GroupKind) -> Option<Millis> {
         self.kinds
