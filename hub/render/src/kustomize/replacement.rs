@@ -50,6 +50,7 @@ fn source_value(map: &mut ResourceMap, schema: &Schema, replacement: &Replacemen
         (None, None) => Err(refuse("replacements must specify a source and at least one target")),
         (Some(source), None) => {
             let resource = select_source(map, schema, source)?;
+            let is_secret = resource.id.gvk.kind == "Secret";
             let path_text = if source.field_path.is_empty() { DEFAULT_PATH } else { &source.field_path };
             let path = split_path_with_brackets(path_text, '.');
             let found = lookup(&mut resource.node, &path)
@@ -58,7 +59,7 @@ fn source_value(map: &mut ResourceMap, schema: &Schema, replacement: &Replacemen
                 let message = format!("fieldPath `{path_text}` is missing for replacement source {}", source.id);
                 return Err(refuse(message));
             };
-            refined(found, source.options.as_ref())
+            refined(found, source.options.as_ref(), is_secret)
         }
     }
 }
@@ -78,17 +79,17 @@ fn select_source<'m>(map: &'m mut ResourceMap, schema: &Schema, source: &Source)
     Ok(first)
 }
 
-/// One part of a value that is cut at a delimiter.
-fn refined(node: &Node, options: Option<&FieldOptions>) -> Result<Node, Problem> {
+/// One part of a value that is cut at a delimiter. An error does not quote the value of a Secret.
+fn refined(node: &Node, options: Option<&FieldOptions>, is_secret: bool) -> Result<Node, Problem> {
     let Some(options) = options.filter(|options| !options.delimiter.is_empty()) else { return Ok(node.clone()) };
     let Node::Scalar(scalar) = node else {
         return Err(refuse("delimiter option can only be used with scalar nodes"));
     };
     let part = usize::try_from(options.index).ok().and_then(|index| scalar.text.split(&options.delimiter).nth(index));
     let Some(part) = part else {
-        // The value is not quoted: the source may be a Secret.
         let parts = scalar.text.split(&options.delimiter).count();
-        let message = format!("options.index {} is out of bounds for a value with {parts} parts", options.index);
+        let value = if is_secret { format!("a value with {parts} parts") } else { format!("value {}", scalar.text) };
+        let message = format!("options.index {} is out of bounds for {value}", options.index);
         return Err(refuse(message));
     };
     Ok(Node::Scalar(Scalar { text: part.to_owned(), ..scalar.clone() }))
