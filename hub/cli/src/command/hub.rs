@@ -234,12 +234,12 @@ fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
         table.row(vec![text("node"), text("name"), text("disk"), held(hub).join(", ")]);
     }
     output.table(&table)?;
-    // The advice below assumes that every file contains the keys that its hub needs.
-    if problems(object).next().is_some() {
-        return Ok(());
-    }
     let newest = held(status).pop().unwrap_or_default();
     let is_done = status.get("done") == Some(&Value::Bool(true));
+    // With a problem in a key file, only the advice to keep the older keys still applies.
+    if problems(object).next().is_some() && (newest != key || is_done) {
+        return Ok(());
+    }
     output.say(match (newest == key, is_done) {
         (false, _) => format!("\n{newest} is newer. To seal everything with it:\n  windlass hub rotate-operator-key"),
         (true, false) => "\nNot everything is sealed with it yet: keep the older keys in the files.".to_owned(),
