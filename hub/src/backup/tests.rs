@@ -311,6 +311,7 @@ fn what_a_set_took_away_is_kept_with_all_that_it_names() {
 #[test]
 fn a_backup_during_a_key_rotation_needs_only_the_new_key() {
     let mut world = World::new();
+    world.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION });
     world.deploy("shop");
     let metadata = json!({"name": "git", "namespace": "argocd"});
     let mut secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"k": "aHVudGVyMg=="}});
