@@ -338,7 +338,7 @@ fn a_kind_that_another_tool_installs_is_discovered_without_a_sync() -> Result<()
         let hub = FakeHub::start(&world)?;
         let metadata = json!({"name": "w", "namespace": "default"});
         let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata});
-        world.assign("shop", std::slice::from_ref(&widget), AssignmentPolicy::default());
+        world.assign("shop", std::slice::from_ref(&widget), AssignmentPolicy { automated: None, ..automated() });
         let agent = Agent::start(&hub, folder.path(), &cluster);
         world.receipt("shop", "a missing object", |receipt| receipt.health == HealthStatus::Missing).await?;
 
