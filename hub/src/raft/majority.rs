@@ -13,7 +13,7 @@ use super::{Role, Status};
 /// A majority is lost after this time without evidence. It covers one idle period and an election.
 const LOST_AFTER: Duration = Duration::from_secs(6);
 
-/// What a node knows about the majority of the voters.
+/// The state of the voting majority, as one node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Majority {
     /// A majority has answered recently.

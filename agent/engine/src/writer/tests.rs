@@ -21,7 +21,7 @@ struct Process {
     checkpoint: Option<Position>,
     /// The newest position that the checkpoint had while it had missed no other process.
     worked_to: Option<Position>,
-    /// A write that is on its way: the content, the version that it is bound to, and the time of the plan.
+    /// A write in progress: the content, the version that it is bound to, and the time of the plan.
     planned: Option<(LeaseRecord, u64, Millis)>,
     is_revoked: bool,
 }

@@ -72,7 +72,7 @@ impl KubernetesCluster {
     }
 }
 
-/// What follows a page.
+/// The way that a page of a list ends.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PageEnd {
     /// Another page, with this token.
