@@ -1,32 +1,34 @@
-//! How many handshakes may start per second (pure; the caller brings the time).
+//! Limits how many handshakes may start per second. The caller supplies the time.
 //!
-//! A generic cell rate: admissions are spaced by 1/rate, and up to a burst of them may come early. It never
-//! queues: it says how long to wait.
+//! This is the generic cell rate algorithm: handshakes are spaced by 1/rate, and a burst of them may start early. The
+//! limiter has no queue; it returns how long to wait.
 
 use std::time::Duration;
 
-/// Bounds the rate of admissions.
+/// A rate limiter for handshakes.
 #[derive(Debug)]
 pub(crate) struct Rate {
     interval: Duration,
     tolerance: Duration,
-    /// When the next admission would be due if all came evenly spaced.
+    /// The time at which the next handshake would be due if all were evenly spaced.
     due: Duration,
 }
 
 impl Rate {
-    /// `per_second` admissions, after a rest up to `burst` at once. Zero is taken as one.
+    /// Creates a limiter that allows `per_second` handshakes, and up to `burst` at once after an idle period. Zero is
+    /// treated as one.
     pub(crate) fn new(per_second: u32, burst: u32) -> Self {
         let interval = Duration::from_secs(1) / per_second.max(1);
         Self { interval, tolerance: interval.saturating_mul(burst.max(1).saturating_sub(1)), due: Duration::ZERO }
     }
 
-    /// How long until the next admission; zero when one may start at `now` (time since any fixed start).
+    /// Returns the wait until the next handshake may start, or zero if it may start now. `now` is the time since any
+    /// fixed start.
     pub(crate) fn wait(&self, now: Duration) -> Duration {
         self.due.saturating_sub(self.tolerance).saturating_sub(now)
     }
 
-    /// Notes an admission at `now`.
+    /// Records that a handshake started at `now`.
     pub(crate) fn admitted(&mut self, now: Duration) {
         self.due = self.due.max(now).saturating_add(self.interval);
     }

@@ -1,17 +1,17 @@
-//! When to dial again: exponential backoff with jitter. Pure: randomness comes in, a delay comes out.
+//! Exponential backoff with jitter for reconnecting. The caller supplies the random numbers.
 //!
-//! The first retry is spread evenly over 0–3 s, so that a fleet that lost its hub in one instant does not come
-//! back in one instant. Each further ceiling doubles up to 30 s; delays are then drawn from the
-//! upper half below the ceiling, so that they grow although they are random.
+//! The first retry is spread evenly over 0–3 s, so that agents that lose their hub together do not reconnect together.
+//! The upper bound then doubles with each failure, up to 30 s. Later delays are drawn from the upper half of the range,
+//! so they grow despite the jitter.
 
 use std::time::Duration;
 
-/// Bounds of a [`Backoff`].
+/// The upper bounds for the delays of a [`Backoff`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackoffLimits {
-    /// Ceiling of the first delay.
+    /// The upper bound of the first delay.
     pub first: Duration,
-    /// Ceiling of all delays.
+    /// The upper bound of all delays.
     pub most: Duration,
 }
 
@@ -21,7 +21,7 @@ impl Default for BackoffLimits {
     }
 }
 
-/// Counts failures and gives the delay after each.
+/// A counter of consecutive failures that computes the delay before each retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backoff {
     limits: BackoffLimits,
@@ -29,13 +29,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// No failure yet.
+    /// Creates a backoff with no failures recorded.
     #[must_use]
     pub fn new(limits: BackoffLimits) -> Self {
         Self { limits, failures: 0 }
     }
 
-    /// The delay before the next attempt. `random` is any uniformly distributed number.
+    /// Records a failure and returns the delay before the next attempt. `random` is any uniformly distributed number.
     pub fn next_delay(&mut self, random: u64) -> Duration {
         let doublings = self.failures.min(31);
         let ceiling = self.limits.first.saturating_mul(1_u32 << doublings).min(self.limits.most);
@@ -44,19 +44,19 @@ impl Backoff {
         floor.saturating_add(scaled(ceiling.saturating_sub(floor), random))
     }
 
-    /// Failures since the last [`reset`](Self::reset).
+    /// Returns the number of failures since the last [`reset`](Self::reset).
     #[must_use]
     pub fn failures(&self) -> u32 {
         self.failures
     }
 
-    /// To be called once the hub's hello arrived (not when the QUIC handshake is done).
+    /// Clears the failure count. Call it when the hub's hello message arrives, not when the QUIC handshake completes.
     pub fn reset(&mut self) {
         self.failures = 0;
     }
 }
 
-/// `span * random / 2^64`, in whole microseconds.
+/// Returns `span * random / 2^64`, in whole microseconds.
 fn scaled(span: Duration, random: u64) -> Duration {
     let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
     let product = u128::from(micros) * u128::from(random);

@@ -1,7 +1,7 @@
-//! QUIC endpoints: what is bounded, what is tuned, and how connections end.
+//! QUIC endpoints: their limits, their tuning, and the reasons why a connection closes.
 //!
-//! [`Listener`] accepts, [`Dialer`] connects, both give [`Connection`]s. Every limit is a field here with its
-//! default and the reason for it. 0-RTT is never offered: commands must not be replayable.
+//! [`Listener`] accepts [`Connection`]s and [`Dialer`] opens them. Every limit is a documented field in this module.
+//! 0-RTT is never offered, because commands must not be replayable.
 
 mod connection;
 mod dialer;
@@ -23,67 +23,72 @@ pub use restart::RestartKey;
 use crate::identity::IdentityError;
 pub use crate::tls::{ClientTls, ExpectedHub, PeerAdmission, Protocol, ServerTls, Trust};
 
-/// Why an endpoint could not be set up.
+/// An error in setting up a listener or a dialer.
 #[derive(Debug, thiserror::Error)]
 pub enum EndpointError {
-    /// The socket could not be made or bound.
+    /// The socket could not be created or bound.
     #[error("cannot bind {address}")]
     Bind {
-        /// The address asked for.
+        /// The requested local address.
         address: SocketAddr,
         #[source]
         source: io::Error,
     },
-    /// The certificates do not make a TLS configuration.
+    /// The certificates do not form a valid TLS configuration.
     #[error("cannot set up TLS")]
     Tls(#[source] IdentityError),
-    /// A tuning value that QUIC cannot express.
-    #[error("{name} is out of range")]
+    /// A tuning value is outside the range that QUIC supports.
+    #[error("the QUIC setting {name} is out of range")]
     Limit {
-        /// Name of the limit.
+        /// The name of the setting.
         name: &'static str,
     },
 }
 
-/// Whether packets are sent in batches that the network card cuts (UDP GSO). Some cards announce it and fail;
-/// QUIC turns it off by itself after loss, this switch does so from the start.
+/// Whether packets are sent in batches that the network card splits (UDP GSO).
+///
+/// Some cards advertise GSO but drop the packets. quinn disables it automatically after packet loss; this switch
+/// disables it from the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentationOffload {
-    /// Use it where the system offers it.
+    /// Use GSO if the operating system supports it.
     On,
-    /// Never.
+    /// Never use GSO.
     Off,
 }
 
-/// How connections behave; for both sides.
+/// QUIC connection settings, used by both dialers and listeners.
 #[derive(Debug, Clone)]
 pub struct Tuning {
-    /// The dialer pings after this much silence. At most 15 s: NATs forget UDP flows after 30 s. 5 s, so that an agent
-    /// leaves a dead hub soon; 10,000 agents cost their hubs 2,000 packets a second. The listener does
-    /// not ping: one side is enough, and a hub has thousands of connections.
+    /// The idle time after which the dialer sends a ping. It must not exceed 15 s, because NATs drop idle UDP flows
+    /// after 30 s.
+    ///
+    /// The default of 5 s lets an agent detect a dead hub quickly; 10,000 agents then cost their hubs 2,000 packets per
+    /// second. The listener does not ping, because one side is enough and a hub has thousands of connections.
     pub keep_alive: Duration,
-    /// A connection is dead after this much silence, counted from our first packet that got no answer: a ping, where
-    /// nothing else is said. The shorter one of both sides counts.
+    /// The time without a response after which a connection is closed. It starts at the first unacknowledged packet,
+    /// which on an idle connection is a ping. The shorter timeout of the two peers applies.
     pub idle_timeout: Duration,
-    /// The round trip assumed before one was measured: a lost first packet is sent again after three times this.
+    /// The round-trip time assumed until one is measured. A lost first packet is resent after three times this value.
     pub initial_rtt: Duration,
-    /// Streams of each direction that the peer may have open at a time. Memory is paid per connection for each,
-    /// used or not: 16 + 16 cost about 20 KiB, 1,024 cost 100 KiB.
+    /// The maximum number of bidirectional streams that the peer may have open. Each allowed stream costs memory per
+    /// connection, even if unused: 16 of each type cost about 20 KiB, and 1,024 cost 100 KiB.
     pub bidirectional_streams: u32,
-    /// As above, one-way streams.
+    /// The maximum number of unidirectional streams that the peer may have open.
     pub unidirectional_streams: u32,
-    /// Bytes that the peer may send on one stream ahead of our reading: one full frame.
+    /// The maximum number of unread bytes that the peer may send on one stream. The default is one full frame.
     pub stream_window: u32,
-    /// The same over all streams: room for seven stalled streams before an eighth is held up.
+    /// The maximum number of unread bytes across all streams. By default, seven streams can stall without blocking an
+    /// eighth.
     pub connection_window: u32,
-    /// Bytes that we keep for retransmission per connection.
+    /// The maximum number of bytes per connection that are buffered for retransmission.
     pub send_window: u32,
-    /// SO_RCVBUF and SO_SNDBUF in bytes. The usual 208 KiB drop the packets of 2,000 agents reconnecting at once
-    /// (measured: 12 s instead of 0.2 s). The system may grant less.
+    /// The requested size of SO_RCVBUF and SO_SNDBUF in bytes; the operating system may grant less. The usual 208 KiB
+    /// drop packets when 2,000 agents reconnect at once (measured: 12 s instead of 0.2 s).
     pub socket_buffer: usize,
-    /// UDP GSO.
+    /// Whether to use UDP generic segmentation offload (GSO).
     pub segmentation_offload: SegmentationOffload,
-    /// Limits of frames on all streams.
+    /// The frame size limit and timeouts for all streams.
     pub frames: FrameLimits,
 }
 
@@ -106,7 +111,8 @@ impl Default for Tuning {
 }
 
 impl Tuning {
-    /// For a dialer that pings after `keep_alive` of silence, and takes the other side for dead after three times that.
+    /// Returns settings for a dialer that pings after `keep_alive` of idle time. It detects a dead peer after three
+    /// times that.
     #[must_use]
     pub fn pinging_after(keep_alive: Duration) -> Self {
         Self { keep_alive, idle_timeout: keep_alive.saturating_mul(UNANSWERED), ..Self::default() }
@@ -129,15 +135,18 @@ impl Tuning {
         Ok(transport)
     }
 
-    /// Transport of a dialer: keeps the connection alive.
+    /// Returns the QUIC transport configuration for a dialer, which sends keep-alive pings.
     fn dialing(&self) -> Result<Arc<TransportConfig>, EndpointError> {
         let mut transport = self.transport()?;
         transport.keep_alive_interval(Some(self.keep_alive));
         Ok(Arc::new(transport))
     }
 
-    /// Transport of a listener: every peer starts with what a stranger may have, and gets the rest once it is
-    /// known. The stream window cannot be raised later, hence is full; the connection window bounds it.
+    /// Returns the QUIC transport configuration for a listener.
+    ///
+    /// Every peer starts with the limits of an unauthenticated connection, and gets the full limits once it is
+    /// authenticated. The stream window cannot be raised later, so it starts at full size and the connection window
+    /// bounds it.
     fn listening(&self, strangers: &UnauthenticatedLimits) -> Result<Arc<TransportConfig>, EndpointError> {
         let mut transport = self.transport()?;
         transport
@@ -148,22 +157,23 @@ impl Tuning {
     }
 }
 
-/// The usual [`Tuning::keep_alive`].
+/// The default [`Tuning::keep_alive`].
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// So many keep-alives may a ping go without an answer; QUIC sends it again at growing intervals meanwhile.
+/// The number of keep-alive intervals for which a ping may go unacknowledged. Meanwhile QUIC resends it at growing
+/// intervals.
 const UNANSWERED: u32 = 2;
-/// What a listener grants those who ping seldom: twice the longest keep-alive.
+/// The idle timeout of a listener: twice the longest keep-alive interval that a dialer may use.
 const LISTENER_IDLE: Duration = Duration::from_secs(30);
 
-/// Limits of the frames on one stream.
+/// The size limit and timeouts for the frames on one stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameLimits {
-    /// Longest payload in bytes, both ways.
+    /// The maximum payload size in bytes, for sent and received frames.
     pub frame: usize,
-    /// A frame must have arrived this long after its first byte; silence between frames is free. 256 KiB at
-    /// 40 kbit/s take 52 s.
+    /// The time allowed to receive a frame, starting at its first byte. Idle time between frames is unlimited. For
+    /// comparison, 256 KiB take 52 s at 40 kbit/s.
     pub receive_deadline: Duration,
-    /// A frame must have been taken over by the connection this long after sending began.
+    /// The time allowed to write one frame to the connection's send buffer.
     pub send_deadline: Duration,
     /// How long to wait for the peer to allow another stream.
     pub open_deadline: Duration,
@@ -180,16 +190,16 @@ impl Default for FrameLimits {
     }
 }
 
-/// What a peer without a certificate may do: enrol. It opens one stream, ever.
+/// The limits for a peer without a client certificate. Such a peer may open only one stream, in order to enrol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnauthenticatedLimits {
-    /// Bytes it may send in all.
+    /// The maximum total number of bytes that the peer may send.
     pub bytes: u32,
-    /// Longest payload of a frame that it is sent, in bytes.
+    /// The maximum payload size in bytes of a frame that is sent to the peer.
     pub answer: usize,
-    /// Its connection is closed this long after the handshake.
+    /// The time after the handshake at which the connection is closed.
     pub lifetime: Duration,
-    /// Such connections at a time; further ones are closed at once.
+    /// The maximum number of concurrent unauthenticated connections. Further ones are closed immediately.
     pub connections: usize,
 }
 
@@ -199,24 +209,29 @@ impl Default for UnauthenticatedLimits {
     }
 }
 
-/// What a listener admits.
+/// The connection and handshake limits of a QUIC listener.
 #[derive(Debug, Clone)]
 pub struct ListenerLimits {
-    /// Behaviour of admitted connections.
+    /// The QUIC settings for accepted connections.
     pub tuning: Tuning,
-    /// Peers without a certificate.
+    /// The limits for peers without a client certificate.
     pub unauthenticated: UnauthenticatedLimits,
-    /// Connections at a time: 10,000 agents, and room for those that reconnect before the old one is dead.
+    /// The maximum number of open connections. The default allows 10,000 agents, plus those that reconnect before their
+    /// old connection times out.
     pub connections: usize,
-    /// Handshakes at a time, and connections that wait for `accept`. From half of it, addresses must be proved.
+    /// The maximum number of concurrent handshakes, and of connections that wait for `accept`. Once half are in use,
+    /// clients must validate their address with a QUIC Retry.
     pub handshakes: usize,
-    /// Handshakes begun per second; 0.4 ms of CPU each leaves more than half of a core.
+    /// The maximum number of handshakes started per second. At 0.4 ms of CPU time each, the default uses less than half
+    /// a core.
     pub handshakes_per_second: u32,
-    /// Attempts waiting for a handshake slot; further ones are refused and come back after their backoff.
+    /// The maximum number of connection attempts that wait for a handshake slot. Further attempts are refused, and
+    /// retry after their backoff.
     pub waiting: usize,
-    /// A handshake must be done after this time.
+    /// The time allowed for a handshake.
     pub handshake_timeout: Duration,
-    /// With a key, peers notice at once that the process was killed and is back, instead of after the idle timeout.
+    /// The key for QUIC stateless resets. If it is set, peers notice a restart of this process immediately instead of
+    /// after the idle timeout.
     pub restart_key: Option<RestartKey>,
 }
 
@@ -235,23 +250,23 @@ impl Default for ListenerLimits {
     }
 }
 
-/// Application code of a closed connection or stream. This crate uses the constants here; the protocol's own codes
-/// start at [`CloseCode::FIRST_FREE`].
+/// The application error code that a connection or stream is closed with. This crate uses the constants below; the
+/// codes of the Windlass protocol start at [`CloseCode::FIRST_FREE`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CloseCode(pub u32);
 
 impl CloseCode {
-    /// Nothing more to say.
+    /// The exchange completed normally.
     pub const DONE: Self = Self(0);
-    /// The other side broke a limit or the framing.
+    /// The peer exceeded a limit or sent an invalid frame.
     pub const LIMIT: Self = Self(1);
     /// A deadline passed.
     pub const DEADLINE: Self = Self(2);
-    /// No room now; try another hub or later.
+    /// The listener is at capacity. The peer should try another hub or retry later.
     pub const BUSY: Self = Self(3);
     /// The peer's certificate is unusable although its chain is valid.
     pub const IDENTITY: Self = Self(4);
-    /// First code for users of this crate.
+    /// The first code that users of this crate may define.
     pub const FIRST_FREE: u32 = 64;
 
     pub(crate) fn varint(self) -> VarInt {
@@ -263,42 +278,43 @@ impl CloseCode {
     }
 }
 
-/// How a connection ended, or why it never began.
+/// The reason why a connection closed or could not be established.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Closed {
-    /// We closed it.
-    #[error("closed by this side")]
+    /// This process closed the connection.
+    #[error("the connection was closed by this process")]
     Local,
-    /// The peer closed it with a code.
+    /// The peer closed the connection with an application error code.
     #[error("closed by the peer with code {}: {reason}", .code.0)]
     Peer {
         code: CloseCode,
-        /// The peer's words.
+        /// The reason that the peer sent.
         reason: String,
     },
-    /// One side does not accept the other's certificate (TLS alert). A client whose certificate is refused sees
-    /// this only after its handshake.
+    /// One side rejected the other's certificate with a TLS alert. A client whose certificate is rejected sees this
+    /// only after its handshake has completed.
     #[error("certificate not accepted: {reason}")]
     Untrusted {
-        /// What the verifying side said; a bare alert when that was the peer.
+        /// The verification error, or only the TLS alert if the peer rejected the certificate.
         reason: String,
     },
-    /// Nothing was heard for the idle timeout.
+    /// No packet arrived within the idle timeout.
     #[error("timed out")]
     TimedOut,
-    /// The peer has no memory of this connection; it was restarted.
+    /// The peer does not know this connection, because it was restarted.
     #[error("reset by the peer")]
     Reset,
-    /// The listener is too busy, or not admitting.
+    /// The listener is at capacity or has stopped accepting connections.
     #[error("refused by the peer")]
     Refused,
-    /// The two sides share no protocol: an agent has dialled the port of hubs, or a hub that of agents.
-    #[error("the other side speaks another protocol; check the port (agents: 7443/udp, hubs: 7444/udp)")]
+    /// The two sides have no ALPN protocol in common: an agent dialled the hub-to-hub port, or a hub dialled the agent
+    /// port.
+    #[error("the server uses a different protocol on this port; check the port (agents: 7443/udp, hubs: 7444/udp)")]
     OtherProtocol,
-    /// Anything else QUIC can say.
+    /// Any other QUIC error.
     #[error("connection failed: {reason}")]
     Transport {
-        /// QUIC's words.
+        /// The error message from quinn.
         reason: String,
     },
 }
@@ -332,31 +348,31 @@ impl From<quinn::ConnectionError> for Closed {
     }
 }
 
-/// The TLS alert `no_application_protocol` (RFC 7301 section 3.2).
+/// Returns whether `code` is the TLS alert `no_application_protocol` (RFC 7301 section 3.2).
 fn no_protocol(code: quinn::TransportErrorCode) -> bool {
     code == quinn::TransportErrorCode::crypto(120)
 }
 
-/// QUIC carries TLS alerts as 0x100 + alert (RFC 9001 section 4.8).
+/// Returns whether `code` is a TLS alert. QUIC encodes these as 0x100 + alert (RFC 9001 section 4.8).
 fn is_tls_alert(code: quinn::TransportErrorCode) -> bool {
     (0x100..0x200).contains(&u64::from(code))
 }
 
-/// A bound UDP socket with large buffers; IPv6 wildcard addresses take IPv4 too.
+/// Returns a bound UDP socket with buffers of `buffer` bytes. An IPv6 wildcard address also accepts IPv4.
 fn udp_socket(address: SocketAddr, buffer: usize) -> io::Result<std::net::UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(socket2::Protocol::UDP))?;
     if address.is_ipv6() && address.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }
-    // The system caps what it grants; a smaller buffer is slower, not wrong.
+    // The operating system may cap the size. A smaller buffer is only slower, so continue.
     if let Err(error) = socket.set_recv_buffer_size(buffer).and_then(|()| socket.set_send_buffer_size(buffer)) {
-        tracing::warn!(%error, buffer, "cannot enlarge the udp socket buffers");
+        tracing::warn!(%error, buffer, "cannot enlarge the UDP socket buffers; packets may be dropped under load");
     }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     let granted = socket.recv_buffer_size().unwrap_or_default();
     if granted < buffer {
-        tracing::debug!(granted, buffer, "udp receive buffer is capped by the system");
+        tracing::debug!(granted, buffer, "the operating system granted a smaller UDP receive buffer than requested");
     }
     Ok(socket.into())
 }

@@ -1,7 +1,8 @@
-//! TLS over TCP for the API (7443/tcp): HTTP/2 and HTTP/1.1 by ALPN, client certificates where an authority is given.
+//! TLS over TCP for the hub's API (7443/tcp). ALPN selects HTTP/2 or HTTP/1.1, and client certificates are accepted if
+//! a CA is configured.
 //!
-//! Gives byte streams; what is spoken over them is the hub's API server's business. Handshakes are bounded in
-//! number and time, so that silent connections cannot pile up.
+//! This module provides byte streams; the hub's API server implements HTTP on top of them. Handshakes are limited in
+//! number and duration, so idle connections cannot accumulate.
 
 mod clients;
 
@@ -28,23 +29,23 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 pub use self::clients::{ClientAuthority, ClientCertificate};
 use crate::endpoint::{EndpointError, ServerTls};
 
-/// Connections that the kernel queues before we accept them.
+/// The number of connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
 
-/// How long to wait after a failed accept: the usual cause is a lack of file descriptors, which passes.
+/// The delay after a failed `accept`. The usual cause is a temporary shortage of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Silence before the kernel probes a connection: watches live long, dead clients must not.
+/// The idle time before the kernel sends TCP keep-alive probes. These detect dead clients on long-running watches.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// What an HTTPS listener admits.
+/// The connection and handshake limits of an HTTPS listener.
 #[derive(Debug, Clone)]
 pub struct HttpsLimits {
-    /// Connections at a time: 2,000 watches and ordinary requests.
+    /// The maximum number of open connections. The default allows 2,000 watches in addition to ordinary requests.
     pub connections: usize,
-    /// Handshakes at a time, and finished ones that wait for `accept`.
+    /// The maximum number of concurrent handshakes, and of established connections that wait for `accept`.
     pub handshakes: usize,
-    /// A handshake must be done after this time.
+    /// The time allowed for a TLS handshake.
     pub handshake_timeout: Duration,
 }
 
@@ -54,7 +55,8 @@ impl Default for HttpsLimits {
     }
 }
 
-/// A bound TCP socket that accepts TLS connections. Dropping it ends admission; streams handed over live on.
+/// A bound TCP socket that accepts TLS connections. Dropping it stops new connections; those already accepted stay
+/// open.
 #[derive(Debug)]
 pub struct HttpsListener {
     accepted: mpsc::Receiver<(HttpsStream, SocketAddr)>,
@@ -63,7 +65,7 @@ pub struct HttpsListener {
     admission: JoinHandle<()>,
 }
 
-/// Handle to a listener that runs elsewhere.
+/// A handle for replacing the certificate of an [`HttpsListener`] from another task.
 #[derive(Debug, Clone)]
 pub struct HttpsControl {
     config: Arc<RwLock<Arc<ServerConfig>>>,
@@ -83,7 +85,7 @@ impl HttpsListener {
         Self::bind_for(address, tls, limits, ClientAuthority::default())
     }
 
-    /// The same for clients that may show a certificate.
+    /// Binds `address` like [`Self::bind`], and also accepts client certificates issued by the CAs in `clients`.
     pub fn bind_for(
         address: SocketAddr,
         tls: &ServerTls,
@@ -100,18 +102,19 @@ impl HttpsListener {
         Ok(Self { accepted, control, local, admission })
     }
 
-    /// The next connection whose handshake is done. `None` only if admission broke down. Cancel-safe.
+    /// Returns the next connection that has completed its handshake, or `None` if the accept task has failed.
+    /// Cancel-safe.
     pub async fn accept(&mut self) -> Option<(HttpsStream, SocketAddr)> {
         self.accepted.recv().await
     }
 
-    /// The bound address.
+    /// Returns the local address of the socket.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.local
     }
 
-    /// A handle for whoever replaces certificates.
+    /// Returns a handle for replacing the certificate.
     #[must_use]
     pub fn control(&self) -> HttpsControl {
         self.control.clone()
@@ -125,10 +128,10 @@ impl Drop for HttpsListener {
 }
 
 impl HttpsControl {
-    /// Replaces certificate and key for handshakes that begin from now on.
+    /// Replaces the certificate and key for new handshakes.
     pub fn update_tls(&self, tls: &ServerTls) -> Result<(), EndpointError> {
         let config = Arc::new(tls.https(Arc::clone(&self.clients.0)).map_err(EndpointError::Tls)?);
-        // A poisoned lock still holds a whole configuration: it is only ever replaced.
+        // A poisoned lock still contains a valid configuration, because the value is only ever replaced as a whole.
         *self.config.write().unwrap_or_else(PoisonError::into_inner) = config;
         Ok(())
     }
@@ -140,7 +143,7 @@ impl HttpsControl {
 }
 
 impl HttpsStream {
-    /// What the client has proven in the handshake.
+    /// Returns the client certificate that was verified in the handshake, if there is one.
     #[must_use]
     pub fn client_certificate(&self) -> Option<ClientCertificate> {
         ClientCertificate::read(self.stream.get_ref().1.peer_certificates()?.first()?)
@@ -197,8 +200,8 @@ fn tcp_listener(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Accepts until the listener is dropped. Waits while the limits are reached: the kernel's backlog then fills, and
-/// clients wait or are refused by it.
+/// Accepts connections until the listener is dropped. While a limit is reached, new clients wait in the kernel's
+/// backlog or are refused by the kernel.
 async fn admit(
     listener: TcpListener,
     control: HttpsControl,
@@ -219,7 +222,7 @@ async fn admit(
         let (tcp, remote) = match listener.accept().await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a tcp connection");
+                tracing::warn!(%error, "cannot accept a TCP connection on the API port; retrying");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -231,23 +234,24 @@ async fn admit(
             match timeout(within, acceptor.accept(tune(tcp))).await {
                 Ok(Ok(stream)) => {
                     let stream = HttpsStream { stream, _place: place };
-                    // An error means that the listener was dropped; so is the stream then.
+                    // Sending fails only if the listener was dropped, in which case the stream is dropped too.
                     let _ = accepted.send((stream, remote)).await;
                 }
-                Ok(Err(error)) => tracing::debug!(%remote, %error, "tls handshake failed"),
-                Err(_) => tracing::debug!(%remote, "tls handshake timed out"),
+                Ok(Err(error)) => tracing::debug!(%remote, %error, "TLS handshake with an API client failed"),
+                Err(_) => tracing::debug!(%remote, "TLS handshake with an API client timed out"),
             }
             drop(slot);
         });
     }
 }
 
-/// Small answers go out at once, dead clients are noticed. A system that refuses either still serves.
+/// Enables TCP_NODELAY, so small responses are sent immediately, and keep-alive, so dead clients are detected. A
+/// failure is only logged.
 fn tune(tcp: TcpStream) -> TcpStream {
     let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE);
     let tuned = tcp.set_nodelay(true).and_then(|()| SockRef::from(&tcp).set_tcp_keepalive(&keepalive));
     if let Err(error) = tuned {
-        tracing::debug!(%error, "cannot tune a tcp connection");
+        tracing::debug!(%error, "cannot enable TCP_NODELAY and keep-alive on a connection");
     }
     tcp
 }

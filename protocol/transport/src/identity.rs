@@ -1,4 +1,4 @@
-//! Who is who: trust domain, keys, certificates, and reading them back.
+//! The identities of hubs and agents: the trust domain, keys, and issuing and parsing certificates.
 //!
 //! ```text
 //! root (P-256, long-lived, key encrypted by the operator)        TrustDomain, RootPin, TrustBundle
@@ -7,9 +7,9 @@
 //!      └─ cluster spiffe://<trust-domain>/cluster/<name>/<uid>    client only
 //! ```
 //!
-//! Names are decided by the issuer; a signing request contributes its public key and nothing else. Times are
-//! parameters in seconds since the Unix epoch; only key generation touches the system (its random source).
-//! Nothing here stores anything, and no `Debug` or error ever shows a private key.
+//! The issuer chooses the names in a certificate; only the public key is taken from a signing request. Times are passed
+//! in as seconds since the Unix epoch, and only key generation uses the operating system (for random numbers). This
+//! module stores nothing, and no `Debug` output or error contains a private key.
 
 mod authority;
 mod key;
@@ -27,53 +27,56 @@ pub use trust::{RootPin, TrustBundle};
 pub(crate) use peer::certificate_spiffe;
 pub(crate) use trust::root_domain;
 
-/// Why an identity could not be made, read, or trusted.
+/// An error in creating, parsing or verifying a key or certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// A trust domain, cluster name, uid, node or host name has a form that certificates cannot carry.
-    #[error("{what} {value:?} is not valid: {rule}")]
+    /// A trust domain, cluster name, uid, node name or host name is not valid in a certificate.
+    #[error("{what} {value:?} is not valid: expected {rule}")]
     Name {
-        /// What the value was meant to be.
+        /// The type of value, such as "cluster name".
         what: &'static str,
-        /// The refused value.
+        /// The rejected value.
         value: String,
-        /// The rule it breaks.
+        /// The expected format.
         rule: &'static str,
     },
-    /// PEM or DER that is not what it should be.
+    /// PEM or DER data is malformed.
     #[error("{what} cannot be read: {reason}")]
     Malformed {
-        /// What was being read.
+        /// The item that was being parsed, such as "private key".
         what: &'static str,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
-    /// A signing request whose signature does not fit its key, or with a key that is not ECDSA P-256.
-    #[error("signing request is refused: {reason}")]
+    /// A certificate signing request has an invalid signature, or a key that is not ECDSA P-256.
+    #[error("invalid certificate signing request: {reason}")]
     Request {
-        /// What is wrong with it.
+        /// The check that the request failed.
         reason: String,
     },
-    /// Parts that do not belong together, such as a key and the certificate of another key.
+    /// Two items do not belong together, such as a key and a certificate that was issued for another key.
     #[error("{what} does not match: {reason}")]
     Mismatch {
-        /// The part that does not fit.
+        /// The item that does not match, such as "certificate".
         what: &'static str,
         reason: String,
     },
-    /// A validity that ends before it starts, or a time that certificates cannot express.
-    #[error("validity from {not_before} to {not_after} (Unix seconds) is not possible")]
+    /// A validity period ends before it starts, or includes a time that X.509 cannot represent.
+    #[error(
+        "invalid certificate validity period from {not_before} to {not_after} (Unix seconds): it must start \
+         before it ends, and end by the year 9999"
+    )]
     Validity {
-        /// Start, Unix seconds.
+        /// The start of the period, in Unix seconds.
         not_before: u64,
-        /// End, Unix seconds.
+        /// The end of the period, in Unix seconds.
         not_after: u64,
     },
     /// The cryptographic library failed.
     #[error("{what} failed: {reason}")]
     Crypto {
         what: &'static str,
-        /// What the library said.
+        /// The library's error message.
         reason: String,
     },
 }

@@ -1,21 +1,19 @@
-//! QUIC and TLS for Windlass: the only place that names quinn, rustls, tokio-rustls, rcgen and x509-parser.
+//! QUIC and TLS for Windlass. This crate wraps quinn, rustls, tokio-rustls, rcgen and x509-parser for the other crates.
 //!
-//! The parts, in the order in which a connection meets them:
-//!
-//! - [`identity`]: the trust domain, its certificates, and what a peer's certificate says about it.
-//! - [`endpoint`]: QUIC listener and dialer with mutual TLS, tuned and bounded.
-//! - [`stream`]: frames of [`windlass_protocol::codec`] over QUIC streams, with deadlines and limits.
+//! - [`identity`]: the trust domain, its certificates, and the identity in a peer's certificate.
+//! - [`endpoint`]: the QUIC listener and dialer, with mutual TLS and resource limits.
+//! - [`stream`]: sends [`windlass_protocol::codec`] frames over QUIC streams, with timeouts and size limits.
 //! - [`https`]: TLS over TCP for the API.
-//! - [`root`]: a hub's root certificate, fetched by its pin.
-//! - [`servers`]: TLS to the servers of others.
-//! - [`backoff`]: when to dial again (pure).
-//! - [`outgoing`]: addresses that no other request goes to either (pure).
+//! - [`root`]: fetches a hub's root certificate, given its pin.
+//! - [`servers`]: TLS client configuration for third-party servers.
+//! - [`backoff`]: delays between reconnection attempts.
+//! - [`outgoing`]: the IP addresses that outgoing requests must never reach.
 //!
-//! A successful QUIC handshake does **not** mean that the other side admitted us: with TLS 1.3 a client finishes
-//! first and learns of its refusal later. Only the hub's hello on a stream means "connected".
+//! A successful QUIC handshake does **not** mean that the server accepted the client. In TLS 1.3 the client finishes
+//! first and learns of a rejection later. A client is connected only once the hub's hello message arrives on a stream.
 //!
-//! This crate carries bytes. It knows no message of the protocol, no token and no revocation: whether a
-//! certificate that is valid is also *current* is for the hub's state to say.
+//! This crate only carries bytes. It does not handle protocol messages, tokens or revocation. The hub's replicated
+//! state determines whether a valid certificate is still *current*.
 
 pub mod backoff;
 pub mod endpoint;

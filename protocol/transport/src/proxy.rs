@@ -1,27 +1,28 @@
-//! Which proxy leads to the server of a kubeconfig, as kubectl decides it. kube's own choice holds `NO_PROXY` against the proxy instead of
-//! the server.
+//! Selects the proxy for a kubeconfig's server in the same way as kubectl. The kube crate's own logic is not used,
+//! because it matches `NO_PROXY` against the proxy instead of the server.
 
 use std::net::IpAddr;
 
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 
-/// Does not show the URL, which may hold a password.
+/// The error for an invalid proxy URL. It omits the URL, which may contain a password.
 #[derive(Debug, thiserror::Error)]
-#[error("the proxy (proxy-url of the kubeconfig, or HTTPS_PROXY) is no URL")]
+#[error("the proxy (proxy-url in the kubeconfig, or HTTPS_PROXY) is not a valid URL")]
 pub struct ProxyError;
 
-/// `configured`, else `HTTPS_PROXY` unless `NO_PROXY` names the server or it is on this machine.
+/// Returns the proxy for `server`. This is `configured` if it is not empty. Otherwise it is `HTTPS_PROXY`, unless the
+/// server matches `NO_PROXY` or is a loopback address.
 ///
 /// # Errors
-/// What names the proxy is no URL.
+/// Fails if the selected proxy is not a valid URL.
 pub fn to(server: &Uri, configured: &str) -> Result<Option<Uri>, ProxyError> {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let variable = |name: &str| set(name).or_else(|| set(&name.to_lowercase())).unwrap_or_default();
     choose(server, configured, &variable("HTTPS_PROXY"), &variable("NO_PROXY"))
 }
 
-/// Whether a list in the form of `NO_PROXY` names a host.
+/// Returns whether `host` matches a list in the format of `NO_PROXY`.
 #[must_use]
 pub fn is_exempt(host: &str, list: &str) -> bool {
     let matcher = Matcher::builder().all("http://proxy.invalid").no(list).build();
@@ -45,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exemptions_are_about_the_server() {
+    fn no_proxy_is_matched_against_the_server() {
         let chosen = |server: &str, configured: &str| {
             let found = choose(&server.parse().unwrap(), configured, "proxy.corp.test:3128", ".corp.test,10.0.0.0/8");
             found.unwrap().map(|proxy| proxy.to_string())

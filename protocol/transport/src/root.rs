@@ -1,7 +1,7 @@
-//! Fetching the root certificate of a hub that is known by its pin alone, over the API's own port.
+//! Fetches a hub's root certificate from its API port, given only the root pin.
 //!
-//! For `windlass login`: afterwards the root stands in a kubeconfig and any HTTPS client verifies with it. Nothing is sent
-//! here but the handshake.
+//! `windlass login` writes the certificate to a kubeconfig, so that any HTTPS client can verify the hub. Only a TLS
+//! handshake is performed; no request is sent.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -14,39 +14,39 @@ use crate::{
     identity::{IdentityError, RootPin},
 };
 
-/// Why there is no root.
+/// An error in fetching a hub's root certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum RootError {
-    /// Not `host:port`.
-    #[error("{address:?} is not an address (host:port)")]
+    /// The address is not of the form `host:port`.
+    #[error("invalid address {address:?}: expected HOST:PORT")]
     Address { address: String },
-    /// No connection.
+    /// The TCP connection failed.
     #[error("cannot connect to {address}")]
     Connect {
         address: String,
         #[source]
         source: io::Error,
     },
-    /// The handshake failed: the chain does not end in the pinned root, or is not a hub's.
-    #[error("{address} is refused: {reason}")]
+    /// The handshake failed, because the certificate does not chain to the pinned root or is not a hub certificate.
+    #[error("cannot verify the hub at {address}: {reason}")]
     Refused {
         address: String,
-        /// What is wrong with the other end.
+        /// The handshake or verification error.
         reason: String,
     },
-    /// Not done in time.
-    #[error("{address} did not answer within {} s", within.as_secs())]
+    /// The handshake did not complete within the timeout.
+    #[error("{address} did not respond within {} s", within.as_secs())]
     Timeout { address: String, within: Duration },
     /// TLS cannot be set up.
     #[error("cannot set up TLS")]
     Tls(#[source] IdentityError),
 }
 
-/// The root certificate (DER) with the given pin, from the hub at `address` (`host:port`), after a handshake that verified
-/// the hub's chain up to it. The host name is not looked at.
+/// Returns the root certificate (DER) that matches `pin` from the hub at `address` (`host:port`). The handshake
+/// verifies that the hub's certificate chains to this root. The host name is not verified.
 ///
 /// # Errors
-/// [`RootError`]; the whole takes at most `within`.
+/// Returns [`RootError`] if the connection or verification fails, or takes longer than `within`.
 pub async fn fetch_root(address: &str, pin: RootPin, within: Duration) -> Result<Vec<u8>, RootError> {
     match timeout(within, fetch(address, pin)).await {
         Ok(result) => result,
@@ -66,11 +66,13 @@ async fn fetch(address: &str, pin: RootPin) -> Result<Vec<u8>, RootError> {
     let stream = handshake.map_err(|error| refused(reason(&error)))?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let root = chain.iter().find(|der| RootPin::of_der(der).as_ref() == Ok(&pin));
-    // The verifier has found it in this very chain.
-    root.map(|der| der.to_vec()).ok_or_else(|| refused("its chain holds no such root".to_owned()))
+    // The verifier has already found the root in this chain, so this cannot fail.
+    root.map(|der| der.to_vec())
+        .ok_or_else(|| refused("its certificate chain contains no root that matches the pin".to_owned()))
 }
 
-/// Our own verifier's words, which rustls wraps twice.
+/// Returns the message of a handshake error. Errors from this crate's verifier are unwrapped from the two layers that
+/// rustls adds.
 fn reason(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {

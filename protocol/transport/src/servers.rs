@@ -1,7 +1,8 @@
-//! TLS to the servers of others (Git, forges, identity providers), with certificates that people have named as trusted.
+//! TLS client configuration for third-party servers (Git servers, SCM providers, identity providers), with certificates
+//! that users configured as trusted.
 //!
-//! `openssl req -x509` marks a self-signed certificate as an authority, and rustls refuses those as a server's own. Git and Go take one
-//! that is itself listed, and so does this.
+//! `openssl req -x509` marks a self-signed certificate as a CA, and rustls rejects a CA certificate as a server
+//! certificate. Git and Go accept it if that exact certificate is configured as trusted, and so does this module.
 
 use std::sync::Arc;
 
@@ -21,19 +22,19 @@ use rustls::{
 
 use crate::tls::provider;
 
-/// Whom a client trusts beside the listed certificates.
+/// The CAs that a client trusts in addition to the configured certificates.
 #[derive(Clone, Copy, Debug)]
 pub enum Others {
     Nobody,
-    /// The authorities of the machine.
+    /// The CAs in the operating system's trust store.
     System,
 }
 
-/// Certificates or a key cannot be used.
+/// An error in the certificates or key for a TLS client.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Quotes nothing: it may have been a key.
-    #[error("expected certificates, and for a client its key, in PEM")]
+    /// The PEM is invalid. The message omits the input, which may contain a private key.
+    #[error("invalid PEM: expected certificates, and a private key if a client certificate is used")]
     Pem,
     #[error(transparent)]
     Tls(#[from] Error),
@@ -45,10 +46,11 @@ impl From<pem::Error> for ClientError {
     }
 }
 
-/// For HTTP/2 and 1.1. `own` is the client's certificate and its key; all is PEM.
+/// Returns a TLS client configuration for HTTP/2 and HTTP/1.1 that trusts the certificates in `listed`. `own` is the
+/// optional client certificate and its key. All inputs are PEM.
 ///
 /// # Errors
-/// One of them cannot be used.
+/// Fails if a certificate or the key is invalid.
 pub fn client(listed: &str, others: Others, own: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(listed, others)?));
@@ -144,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listed_certificate_holds_for_its_name_and_its_time() {
+    fn a_listed_certificate_is_accepted_only_for_its_name_and_validity_period() {
         let mut params = rcgen::CertificateParams::new(["git.example".to_owned()]).unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let [listed, other] = [(); 2].map(|()| params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap());

@@ -1,8 +1,7 @@
-//! Frames over QUIC streams, with limits and deadlines.
+//! Sends and receives frames over QUIC streams, with size limits and timeouts.
 //!
-//! A stream is ordered and independent of all others: a stalled one never holds up another. Both halves survive a
-//! cancelled call: a sender completes the frame that was cut short before the next one, a receiver keeps what it
-//! has of a frame.
+//! Each stream is ordered and independent, so a stalled stream never blocks another. Both halves tolerate cancellation:
+//! a sender completes a partly sent frame before the next one, and a receiver keeps a partly received frame.
 
 use std::{
     io,
@@ -22,42 +21,42 @@ use windlass_protocol::codec::{self, CodecError, FrameDecoder};
 
 use crate::endpoint::{CloseCode, Closed, FrameLimits, Stranger};
 
-/// Why a frame was not sent or not received. After any of these the stream is of no further use.
+/// An error in sending or receiving a frame. The stream is unusable afterwards, unless the method documents otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
-    /// The whole connection has ended.
-    #[error("connection ended")]
+    /// The connection has closed.
+    #[error("the connection was closed")]
     Connection(#[from] Closed),
-    /// The peer gave up sending on this stream.
+    /// The peer aborted sending on this stream.
     #[error("stream reset by the peer with code {}", .code.0)]
     Reset {
-        /// The peer's code.
+        /// The error code that the peer sent.
         code: CloseCode,
     },
-    /// The peer does not want more on this stream.
+    /// The peer has stopped reading from this stream.
     #[error("stream stopped by the peer with code {}", .code.0)]
     Stopped {
-        /// The peer's code.
+        /// The error code that the peer sent.
         code: CloseCode,
     },
-    /// Bytes that are not frames, or a value that makes none.
-    #[error("frame refused")]
+    /// The received bytes are not a valid frame, or the value to send cannot be encoded as one.
+    #[error("invalid frame")]
     Codec(#[from] CodecError),
-    /// It took too long.
+    /// The operation timed out.
     #[error("{what} took longer than {after:?}")]
     Deadline {
-        /// What was waited for.
+        /// The operation that timed out, such as "sending a frame".
         what: &'static str,
-        /// The limit that passed.
+        /// The timeout that was exceeded.
         after: Duration,
     },
-    /// This half was finished, reset or stopped by this side before.
-    #[error("stream was ended by this side")]
+    /// This process has already finished, reset or stopped this half of the stream.
+    #[error("the stream was already closed by this process")]
     Ended,
     /// The content to send could not be read.
-    #[error("cannot read what is to be sent: {reason}")]
+    #[error("cannot read the data to send: {reason}")]
     Content {
-        /// The reader's words.
+        /// The I/O error message.
         reason: String,
     },
 }
@@ -68,13 +67,13 @@ impl StreamError {
     }
 }
 
-/// The sending half of a stream. Dropping it finishes the stream; a frame cut short by a cancelled call is then
-/// seen by the receiver as truncated.
+/// The sending half of a stream. Dropping it finishes the stream. If a cancelled call left a frame incomplete, the
+/// receiver reports that frame as truncated.
 #[derive(Debug)]
 pub struct FrameSender {
     stream: quinn::SendStream,
     limits: FrameLimits,
-    /// What is left of a frame whose sending was cancelled.
+    /// The unsent remainder of a frame whose send was cancelled.
     pending: Bytes,
 }
 
@@ -83,23 +82,24 @@ impl FrameSender {
         Self { stream, limits, pending: Bytes::new() }
     }
 
-    /// Sends one value as a frame. Returns when the connection has taken it over, which is not delivery.
+    /// Sends one value as a frame. Returns when the frame is in the connection's send buffer, which may be before it is
+    /// delivered.
     ///
-    /// A value above the limit is refused before anything is sent, and the stream stays usable. When the peer
-    /// takes nothing for [`FrameLimits::send_deadline`], the stream is reset. Cancelled, the frame may have been
-    /// sent in part: the next call sends its rest first, so frames are never mixed, and it must not be repeated.
+    /// A value above the size limit is rejected before anything is sent, and the stream stays usable. If the frame
+    /// cannot be written within [`FrameLimits::send_deadline`], the stream is reset. If the call is cancelled, the
+    /// frame may be partly sent. The next call sends the remainder first, so do not send the value again.
     pub async fn send<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), StreamError> {
         let frame = codec::encode(value, self.limits.frame)?;
         self.send_frame(frame.into()).await
     }
 
-    /// Sends a payload that is encoded already; otherwise as [`send`](Self::send).
+    /// Sends an already encoded payload as a frame. Otherwise behaves like [`send`](Self::send).
     pub async fn send_payload(&mut self, payload: &[u8]) -> Result<(), StreamError> {
         let frame = codec::frame_payload(payload, self.limits.frame)?;
         self.send_frame(frame.into()).await
     }
 
-    /// Sends bytes that are a whole frame already, made once by [`codec::encode`] and sent to many.
+    /// Sends a complete frame from [`codec::encode`]. Use it to encode a frame once and send it to many peers.
     pub async fn send_frame(&mut self, frame: Bytes) -> Result<(), StreamError> {
         self.flush().await?;
         self.pending = frame;
@@ -115,7 +115,7 @@ impl FrameSender {
         let deadline = deadline_in(after);
         while !self.pending.is_empty() {
             match timeout_at(deadline, self.stream.write(&self.pending)).await {
-                // Written and noted without an await between: a cancelled call repeats nothing.
+                // There is no await between writing and advancing, so cancellation cannot cause bytes to be sent twice.
                 Ok(Ok(written)) => self.pending.advance(written),
                 Ok(Err(error)) => {
                     self.pending = Bytes::new();
@@ -130,9 +130,11 @@ impl FrameSender {
         Ok(())
     }
 
-    /// Sends all of `content` as raw bytes behind the frames sent so far, and finishes the stream; the peer reads it
-    /// with [`FrameReceiver::content`]. Each piece has [`FrameLimits::send_deadline`]. After an error, and when
-    /// cancelled, the stream must be [`reset`](Self::reset), lest the cut content look whole. Returns its bytes.
+    /// Sends all of `content` as raw bytes after the previous frames, finishes the stream, and returns the number of
+    /// bytes. The peer reads them with [`FrameReceiver::content`].
+    ///
+    /// [`FrameLimits::send_deadline`] applies to each chunk. After an error or cancellation, call
+    /// [`reset`](Self::reset), or the peer will take the truncated content for complete.
     pub async fn send_content(&mut self, content: &mut (dyn AsyncRead + Send + Unpin)) -> Result<u64, StreamError> {
         self.flush().await?;
         let mut chunk = vec![0; CONTENT_CHUNK];
@@ -150,14 +152,14 @@ impl FrameSender {
         }
     }
 
-    /// Says that no frame follows. The peer's `recv` then gives `None`.
+    /// Signals that no more frames follow. The peer's `recv` then returns `None`.
     pub async fn finish(&mut self) -> Result<(), StreamError> {
         self.flush().await?;
         self.stream.finish().map_err(|_| StreamError::Ended)
     }
 
-    /// Waits until the peer's side has acknowledged everything up to [`finish`](Self::finish), or stopped the
-    /// stream. To be awaited before closing a connection whose last frame matters. Cancel-safe.
+    /// Waits until the peer has acknowledged all data up to [`finish`](Self::finish), or has stopped the stream. Await
+    /// it before closing a connection whose last frame must arrive. Cancel-safe.
     pub async fn delivered(&mut self) -> Result<(), StreamError> {
         match self.stream.stopped().await {
             Ok(None) => Ok(()),
@@ -167,27 +169,27 @@ impl FrameSender {
         }
     }
 
-    /// Gives up: the peer sees [`StreamError::Reset`], and what was not delivered is dropped.
+    /// Aborts the stream and discards undelivered data. The peer receives [`StreamError::Reset`].
     pub fn reset(&mut self, code: CloseCode) {
         self.pending = Bytes::new();
-        // An error says that the stream has ended already.
+        // This fails only if the stream is already closed.
         let _ = self.stream.reset(code.varint());
     }
 
-    /// Order among the streams of a connection that have something to send: higher first, 0 at the start.
+    /// Sets the send priority among the streams of the connection. Higher values are sent first; the default is 0.
     pub fn set_priority(&self, priority: i32) {
-        // An error says that the stream has ended already.
+        // This fails only if the stream is already closed.
         let _ = self.stream.set_priority(priority);
     }
 }
 
-/// The receiving half of a stream. Dropping it tells the peer to stop.
+/// The receiving half of a stream. Dropping it signals the peer to stop sending.
 #[derive(Debug)]
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
     limits: FrameLimits,
     decoder: FrameDecoder,
-    /// By when the frame that has begun must be complete.
+    /// The deadline for receiving the rest of the current frame.
     deadline: Option<Instant>,
     stranger: Option<Arc<Stranger>>,
 }
@@ -197,11 +199,10 @@ impl FrameReceiver {
         Self { stream, limits, decoder: FrameDecoder::new(limits.frame), deadline: None, stranger }
     }
 
-    /// The next value; `None` when the peer finished the stream between frames.
+    /// Returns the next value, or `None` if the peer finished the stream between frames.
     ///
-    /// Waits for a frame to begin as long as the connection lives; from its first byte it has
-    /// [`FrameLimits::receive_deadline`]. Cancel-safe: what has arrived of a frame is kept. After an error the peer is
-    /// told to stop sending.
+    /// There is no timeout for the start of a frame. After its first byte, [`FrameLimits::receive_deadline`] applies.
+    /// Cancel-safe: a partly received frame is kept. After an error, the peer is signalled to stop sending.
     pub async fn recv<T: DeserializeOwned>(&mut self) -> Result<Option<T>, StreamError> {
         match self.recv_payload().await? {
             None => Ok(None),
@@ -215,15 +216,15 @@ impl FrameReceiver {
         }
     }
 
-    /// As [`recv`](Self::recv), with a deadline on the wait for the frame's beginning too. Cancel-safe; after the
-    /// deadline the stream can still be used.
+    /// Like [`recv`](Self::recv), but fails if no frame has arrived within `after`. The stream stays usable after this
+    /// timeout. Cancel-safe.
     pub async fn recv_within<T: DeserializeOwned>(&mut self, after: Duration) -> Result<Option<T>, StreamError> {
         timeout_at(deadline_in(after), self.recv())
             .await
             .unwrap_or_else(|_| Err(StreamError::deadline("waiting for a frame", after)))
     }
 
-    /// The next payload without decoding it; otherwise as [`recv`](Self::recv).
+    /// Returns the next payload without decoding it. Otherwise behaves like [`recv`](Self::recv).
     pub async fn recv_payload(&mut self) -> Result<Option<Vec<u8>>, StreamError> {
         match self.read_frame().await {
             Ok(frame) => Ok(frame),
@@ -238,15 +239,15 @@ impl FrameReceiver {
         }
     }
 
-    /// What the peer sends behind the frames read so far, as raw bytes. Nothing of it has been read ahead. A stream
-    /// that breaks is an error, never an end.
+    /// Returns a reader for the raw bytes that follow the frames received so far. None of them have been consumed yet.
+    /// A broken stream causes a read error, never an end of file.
     pub fn content(&mut self) -> Content<'_> {
         Content { stream: &mut self.stream }
     }
 
-    /// Tells the peer that nothing more is wanted; it sees [`StreamError::Stopped`].
+    /// Signals the peer to stop sending. The peer receives [`StreamError::Stopped`].
     pub fn stop(&mut self, code: CloseCode) {
-        // An error says that the stream has ended already.
+        // This fails only if the stream is already closed.
         let _ = self.stream.stop(code.varint());
     }
 
@@ -256,7 +257,7 @@ impl FrameReceiver {
                 self.deadline = None;
                 return Ok(Some(payload));
             }
-            // Never asks for more than the current frame, so that nothing of the next one has to be kept.
+            // Read only up to the end of the current frame, so that no part of the next one needs buffering.
             let read = self.stream.read_chunk(self.decoder.wanted(), true);
             let chunk = match self.deadline {
                 None => read.await,
@@ -279,7 +280,7 @@ impl FrameReceiver {
     }
 }
 
-/// Raw bytes behind the frames of a stream.
+/// A reader for the raw bytes that follow the frames of a stream.
 #[derive(Debug)]
 pub struct Content<'a> {
     stream: &'a mut quinn::RecvStream,
@@ -295,12 +296,12 @@ impl AsyncRead for Content<'_> {
     }
 }
 
-/// Bytes of raw content handed to the connection at once.
+/// The number of bytes of raw content that are written to the connection at a time.
 const CONTENT_CHUNK: usize = 256 * 1024;
 
 fn deadline_in(after: Duration) -> Instant {
     let now = Instant::now();
-    // A day is as good as never, and always representable.
+    // On overflow use one day, which is effectively no timeout.
     now.checked_add(after).unwrap_or_else(|| now + Duration::from_secs(24 * 60 * 60))
 }
 

@@ -2,7 +2,8 @@
 
 use x509_parser::pem::Pem;
 
-/// The subject of each; `None` unless it holds certificates and nothing else, such as a private key.
+/// Returns the subject of each certificate in `pem`. Returns `None` if there are no certificates, or if there is any
+/// other block, such as a private key.
 #[must_use]
 pub fn of(pem: &str) -> Option<Vec<String>> {
     let subject = |block: Pem| Some(block.parse_x509().ok()?.subject().to_string());

@@ -1,6 +1,6 @@
 //! Tests over loopback sockets: identities, admission, limits, streams, HTTPS.
 //!
-//! Nothing sleeps to wait: ends of connections and frames are awaited, limits are made small.
+//! The tests wait for frames and closed connections instead of sleeping, and use small limits.
 
 mod identities;
 mod links;
@@ -24,7 +24,7 @@ use crate::{
 
 pub(super) const DAY: u64 = 24 * 60 * 60;
 
-/// A trust domain with one hub that issues.
+/// A trust domain with one hub that issues certificates.
 pub(super) struct World {
     pub(super) root: TrustDomain,
     pub(super) issuer: IssuingAuthority,
@@ -76,7 +76,7 @@ impl World {
     }
 }
 
-/// From a day ago until `seconds` from now. TLS itself reads the clock, so tests must, too.
+/// Returns a validity period from a day ago until `seconds` from now. It uses the real clock, because rustls does.
 pub(super) fn around_now(seconds: u64) -> Validity {
     Validity::new(now() - DAY, now() + seconds).unwrap()
 }
@@ -98,14 +98,14 @@ pub(super) async fn dial(dialer: &Dialer, listener: &Listener, tls: &ClientTls) 
     dialer.dial(&address, tls).await
 }
 
-/// Both ends of a new connection.
+/// Opens a connection and returns its client and server ends.
 pub(super) async fn connect(dialer: &Dialer, listener: &mut Listener, tls: &ClientTls) -> (Connection, Connection) {
     let client = dial(dialer, listener, tls).await.unwrap();
     let server = listener.accept().await.unwrap();
     (client, server)
 }
 
-/// A bound on tests that would otherwise hang when they fail.
+/// Awaits `future` with a 30 s timeout, so that a failing test does not hang.
 pub(super) async fn soon<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(Duration::from_secs(30), future).await.expect("done within 30 s")
 }

@@ -1,8 +1,8 @@
-//! rustls configurations, and who they accept.
+//! rustls configurations and certificate verifiers for hubs and agents.
 //!
-//! Host names are never what is verified between hubs and agents: a hub is dialled by whatever address reaches it.
-//! What counts is the chain to a trusted root and the SPIFFE id in the leaf. Session tickets and 0-RTT are off:
-//! a resumed session would skip the check of a certificate that has expired since.
+//! Hubs and agents never verify host names, so a hub can be dialled at any address that reaches it. They verify the
+//! chain to a trusted root and the SPIFFE id in the leaf certificate. Session tickets and 0-RTT are disabled, because a
+//! resumed session would accept a certificate that has since expired.
 
 use std::sync::Arc;
 
@@ -26,17 +26,17 @@ use crate::identity::{
     Identity, IdentityError, RootPin, Subject, TrustBundle, TrustDomainName, certificate_spiffe, root_domain,
 };
 
-/// What is spoken on a port, agreed on by ALPN: who dials the wrong port is told so during the handshake.
+/// The protocol served on a port. It is negotiated by ALPN, so dialling the wrong port fails during the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// Agents with hubs (7443/udp).
+    /// Connections from agents to hubs (7443/udp).
     Agents,
-    /// Hubs among themselves (7444/udp).
+    /// Connections between hubs (7444/udp).
     Peers,
 }
 
 impl Protocol {
-    /// Port where an address names none.
+    /// Returns the default port of the protocol.
     #[must_use]
     pub const fn port(self) -> u16 {
         match self {
@@ -54,23 +54,23 @@ impl Protocol {
     }
 }
 
-/// Makes ring the process-wide TLS provider, for libraries that ask for the default one. To be called first in
-/// `main`; calling it again changes nothing. This crate itself does not depend on it.
+/// Installs ring as the process-wide rustls crypto provider, for libraries that use the default provider. Call it at
+/// the start of `main`; later calls have no effect. This crate does not need it.
 pub fn install_crypto_provider() {
-    // An error says that a provider is installed already, which is what was asked for.
+    // This fails only if a provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
 /// Whether a listener admits peers without a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerAdmission {
-    /// They may open one small, short stream, to enrol.
+    /// Peers without a certificate may open one size- and time-limited stream, in order to enrol.
     Enrolment,
-    /// They are refused during the handshake.
+    /// Peers without a certificate are rejected during the handshake.
     CertificateRequired,
 }
 
-/// TLS of a listener: who we are and whom we believe.
+/// The TLS settings of a listener: its own certificate and the roots that it trusts.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     identity: Identity,
@@ -80,22 +80,30 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// For agents; see [`speaking`](Self::speaking). Fails unless `identity` is a hub of the bundle's trust domain.
+    /// Creates the TLS settings for the agent port; use [`speaking`](Self::speaking) for another protocol. Fails unless
+    /// `identity` is a hub in the bundle's trust domain.
     pub fn new(identity: Identity, bundle: TrustBundle, admission: PeerAdmission) -> Result<Self, IdentityError> {
         let own = identity.describe();
         if &own.trust_domain != bundle.trust_domain() {
             return Err(IdentityError::mismatch(
                 "trust bundle",
-                format!("it is of {}, we are of {}", bundle.trust_domain(), own.trust_domain),
+                format!(
+                    "it belongs to trust domain {}, but this hub's certificate belongs to {}",
+                    bundle.trust_domain(),
+                    own.trust_domain
+                ),
             ));
         }
         if !matches!(own.subject, Subject::Hub { .. }) {
-            return Err(IdentityError::mismatch("certificate", "not one of a hub"));
+            return Err(IdentityError::mismatch(
+                "certificate",
+                "expected a hub certificate, but it is an agent certificate",
+            ));
         }
         Ok(Self { identity, bundle, admission, protocol: Protocol::Agents })
     }
 
-    /// Speaks another protocol.
+    /// Sets the protocol to negotiate by ALPN.
     #[must_use]
     pub fn speaking(mut self, protocol: Protocol) -> Self {
         self.protocol = protocol;
@@ -107,7 +115,7 @@ impl ServerTls {
         &self.identity
     }
 
-    /// Configuration for QUIC: TLS 1.3, client certificates checked against the bundle.
+    /// Returns the rustls configuration for QUIC: TLS 1.3, with client certificates verified against the trust bundle.
     pub(crate) fn quic(&self) -> Result<ServerConfig, IdentityError> {
         let provider = provider();
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.bundle.store()?), provider.clone());
@@ -129,7 +137,7 @@ impl ServerTls {
         Ok(config)
     }
 
-    /// Configuration for HTTPS: TLS 1.2 and 1.3.
+    /// Returns the rustls configuration for HTTPS: TLS 1.2 and 1.3.
     pub(crate) fn https(&self, clients: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, IdentityError> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
@@ -142,59 +150,60 @@ impl ServerTls {
     }
 }
 
-/// Whom a dialer believes.
+/// The roots that a dialer trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// Before enrolment: only a chain that ends in this root.
+    /// Only the root with this pin. Used before enrolment.
     Pin(RootPin),
-    /// Afterwards: the roots handed out by the hub.
+    /// The roots that the hub supplied. Used after enrolment.
     Bundle(TrustBundle),
 }
 
-/// Which hub has to answer.
+/// The hub identity that a dialer requires of the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpectedHub {
-    /// Any hub of the trust domain (agents).
+    /// Any hub in the trust domain. Used by agents.
     Any,
-    /// This node alone (hubs dialling each other).
+    /// Only the hub with this node name. Used between hubs.
     Node(String),
 }
 
-/// TLS of a dialer.
+/// The TLS settings of a dialer.
 #[derive(Debug, Clone)]
 pub struct ClientTls {
-    /// Whom to believe.
+    /// The roots that the server's certificate must chain to.
     pub trust: Trust,
-    /// Our certificate; none before enrolment.
+    /// The client certificate, or `None` before enrolment.
     pub identity: Option<Identity>,
-    /// Who has to answer.
+    /// The hub that the server must identify as.
     pub expected: ExpectedHub,
-    /// What has to be spoken.
+    /// The protocol to negotiate by ALPN.
     pub protocol: Protocol,
 }
 
 impl ClientTls {
-    /// For enrolment: no certificate yet, any hub below the pinned root.
+    /// Returns the settings for enrolment: no client certificate, and any hub whose certificate chains to the pinned
+    /// root.
     #[must_use]
     pub fn pinned(pin: RootPin) -> Self {
         Self { trust: Trust::Pin(pin), identity: None, expected: ExpectedHub::Any, protocol: Protocol::Agents }
     }
 
-    /// For a session: our certificate, any hub of the bundle's trust domain.
+    /// Returns the settings for an enrolled agent: its client certificate, and any hub in the bundle's trust domain.
     #[must_use]
     pub fn enrolled(bundle: TrustBundle, identity: Identity) -> Self {
         let expected = ExpectedHub::Any;
         Self { trust: Trust::Bundle(bundle), identity: Some(identity), expected, protocol: Protocol::Agents }
     }
 
-    /// Speaks another protocol.
+    /// Sets the protocol to negotiate by ALPN.
     #[must_use]
     pub fn speaking(mut self, protocol: Protocol) -> Self {
         self.protocol = protocol;
         self
     }
 
-    /// Accepts this node alone.
+    /// Requires the server to be the hub with this node name.
     #[must_use]
     pub fn expecting(mut self, node: &str) -> Self {
         self.expected = ExpectedHub::Node(node.to_owned());
@@ -229,7 +238,7 @@ impl ClientTls {
 }
 
 impl ClientTls {
-    /// Configuration for a look at the API's certificates over TCP.
+    /// Returns the rustls configuration for fetching the API's certificate chain over TCP.
     pub(crate) fn https(&self) -> Result<ClientConfig, IdentityError> {
         let mut config = self.quic()?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -237,7 +246,7 @@ impl ClientTls {
     }
 }
 
-/// Checks client certificates: chain and dates by webpki, then that the leaf is of our trust domain.
+/// A client certificate verifier. It checks the chain and dates with webpki, and then the trust domain of the leaf.
 #[derive(Debug)]
 struct PeerVerifier {
     inner: Arc<dyn ClientCertVerifier>,
@@ -254,7 +263,7 @@ impl ClientCertVerifier for PeerVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // None: a peer has one certificate, and hints would tell strangers about our roots.
+        // Send no hints: a peer has only one certificate, and hints would reveal the roots to unauthenticated clients.
         &[]
     }
 
@@ -269,7 +278,7 @@ impl ClientCertVerifier for PeerVerifier {
         if id.trust_domain() != &self.trust_domain {
             return Err(refused(IdentityError::mismatch(
                 "peer certificate",
-                format!("{id} is not of trust domain {}", self.trust_domain),
+                format!("{id} does not belong to trust domain {}", self.trust_domain),
             )));
         }
         Ok(verified)
@@ -304,7 +313,8 @@ enum Anchors {
     Bundle(RootCertStore, TrustDomainName),
 }
 
-/// Checks hub certificates: chain and dates by webpki, then the SPIFFE id. The host name is not looked at.
+/// A hub certificate verifier. It checks the chain and dates with webpki, and then the SPIFFE id. It ignores the host
+/// name.
 #[derive(Debug)]
 struct HubVerifier {
     anchors: Anchors,
@@ -333,7 +343,10 @@ impl HubVerifier {
                     intermediates.iter().find(|der| RootPin::of_der(der).as_ref() == Ok(pin)).ok_or_else(|| {
                         refused(IdentityError::mismatch(
                             "hub certificate",
-                            format!("no root with the pin {pin} in its chain"),
+                            format!(
+                                "its chain contains no root with the pin {pin}; check the root pin and the hub \
+                                 address"
+                            ),
                         ))
                     })?;
                 let mut roots = RootCertStore::empty();
@@ -363,12 +376,12 @@ impl ServerCertVerifier for HubVerifier {
         };
         if !answers || id.trust_domain() != &trust_domain {
             let expected = match &self.expected {
-                ExpectedHub::Any => format!("a hub of {trust_domain}"),
-                ExpectedHub::Node(node) => format!("hub {node} of {trust_domain}"),
+                ExpectedHub::Any => format!("a hub of trust domain {trust_domain}"),
+                ExpectedHub::Node(node) => format!("hub {node} of trust domain {trust_domain}"),
             };
             return Err(refused(IdentityError::mismatch(
                 "hub certificate",
-                format!("{id} answered instead of {expected}"),
+                format!("the server identified as {id}, but {expected} was expected"),
             )));
         }
         Ok(ServerCertVerified::assertion())

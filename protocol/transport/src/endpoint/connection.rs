@@ -1,7 +1,7 @@
-//! One connection, to a peer that is known or a stranger.
+//! A QUIC connection to an authenticated or unauthenticated peer.
 //!
-//! Streams come as frame senders and receivers. A connection closes when its last handle and last stream are
-//! dropped, or by [`Connection::close`].
+//! Its streams are exposed as frame senders and receivers. A connection closes on [`Connection::close`], or when its
+//! last handle and its last stream are dropped.
 
 use std::{
     net::SocketAddr,
@@ -22,12 +22,13 @@ use crate::{
     stream::{FrameReceiver, FrameSender, StreamError},
 };
 
-/// Who is at the other end, as proved by the TLS handshake.
+/// The identity of the remote peer, as verified by the TLS handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Peer {
-    /// Nobody known: one stream, few bytes, a few seconds.
+    /// A peer without a certificate. It is limited to one stream, a few kilobytes and a few seconds.
     Unauthenticated,
-    /// The holder of a valid certificate. Whether it is still current (uid, serial) is for the caller to check.
+    /// A peer with a valid certificate. The caller must check the uid and serial number to see whether it is still
+    /// current.
     Authenticated(PeerIdentity),
 }
 
@@ -36,13 +37,13 @@ pub enum Peer {
 pub struct Connection {
     inner: quinn::Connection,
     peer: Arc<Peer>,
-    /// Limits of frames that are received, and of those that are sent.
+    /// The limits for received frames. The next field has the limits for sent frames.
     frames: FrameLimits,
     answers: FrameLimits,
     stranger: Option<Arc<Stranger>>,
 }
 
-/// What is left to a peer without a certificate.
+/// The remaining stream and byte allowance of a peer without a certificate.
 #[derive(Debug)]
 pub(crate) struct Stranger {
     connection: quinn::Connection,
@@ -56,28 +57,28 @@ impl Connection {
         &self.peer
     }
 
-    /// Where the peer's packets come from now; may change by migration.
+    /// Returns the peer's current address, which can change through QUIC connection migration.
     #[must_use]
     pub fn remote_address(&self) -> SocketAddr {
         let address = self.inner.remote_address();
         SocketAddr::new(address.ip().to_canonical(), address.port())
     }
 
-    /// Current estimate of the round trip.
+    /// Returns the current estimate of the round-trip time.
     #[must_use]
     pub fn rtt(&self) -> Duration {
         self.inner.rtt()
     }
 
-    /// UDP bytes sent and received so far.
+    /// Returns the numbers of UDP bytes sent and received so far.
     #[must_use]
     pub fn traffic(&self) -> (u64, u64) {
         let stats = self.inner.stats();
         (stats.udp_tx.bytes, stats.udp_rx.bytes)
     }
 
-    /// Opens a stream both ways. The peer learns of it with the first frame. Fails with
-    /// [`StreamError::Deadline`] when the peer allows no further stream for [`FrameLimits::open_deadline`].
+    /// Opens a bidirectional stream, which the peer sees when the first frame arrives. Fails with
+    /// [`StreamError::Deadline`] if the peer allows no further stream within [`FrameLimits::open_deadline`].
     pub async fn open_bi(&self) -> Result<(FrameSender, FrameReceiver), StreamError> {
         let after = self.frames.open_deadline;
         let (send, receive) = timeout(after, self.inner.open_bi())
@@ -87,7 +88,7 @@ impl Connection {
         Ok((self.sender(send), self.receiver(receive)))
     }
 
-    /// Opens a stream towards the peer; otherwise as [`open_bi`](Self::open_bi).
+    /// Opens a send-only stream to the peer, with the same timeout as [`open_bi`](Self::open_bi).
     pub async fn open_uni(&self) -> Result<FrameSender, StreamError> {
         let after = self.frames.open_deadline;
         let send = timeout(after, self.inner.open_uni())
@@ -97,44 +98,45 @@ impl Connection {
         Ok(self.sender(send))
     }
 
-    /// Waits for a stream that the peer opens. Cancel-safe. From an unauthenticated peer there is one; the second
-    /// call waits until the connection ends.
+    /// Waits for the peer to open a bidirectional stream. Cancel-safe. An unauthenticated peer may open only one, so a
+    /// second call waits until the connection closes.
     pub async fn accept_bi(&self) -> Result<(FrameSender, FrameReceiver), StreamError> {
         let (send, receive) = self.inner.accept_bi().await.map_err(Closed::from)?;
         if let Some(stranger) = &self.stranger {
-            // QUIC would grant a new stream for each one that ends; "one" means one.
+            // QUIC would allow a new stream whenever one ends, but an unauthenticated peer gets only one in total.
             self.inner.set_max_concurrent_bi_streams(VarInt::from_u32(0));
             if stranger.stream_used.swap(true, Ordering::AcqRel) {
-                stranger.close("one stream without a certificate");
+                stranger.close("a client without a certificate may open only one stream");
                 return Err(StreamError::Connection(Closed::Local));
             }
         }
         Ok((self.sender(send), self.receiver(receive)))
     }
 
-    /// Waits for a one-way stream that the peer opens. Cancel-safe. Never comes from an unauthenticated peer.
+    /// Waits for the peer to open a unidirectional stream. Cancel-safe. An unauthenticated peer cannot open one.
     pub async fn accept_uni(&self) -> Result<FrameReceiver, StreamError> {
         let receive = self.inner.accept_uni().await.map_err(Closed::from)?;
         Ok(self.receiver(receive))
     }
 
-    /// Closes now. What was not yet delivered is lost: see [`FrameSender::delivered`].
+    /// Closes the connection immediately. Undelivered data is lost; see [`FrameSender::delivered`].
     pub fn close(&self, code: CloseCode, reason: &str) {
         self.inner.close(code.varint(), reason.as_bytes());
     }
 
-    /// Waits until the connection has ended, and says how. Cancel-safe.
+    /// Waits until the connection closes, and returns the reason. Cancel-safe.
     pub async fn closed(&self) -> Closed {
         self.inner.closed().await.into()
     }
 
-    /// How the connection ended, if it has.
+    /// Returns the reason why the connection closed, or `None` if it is still open.
     #[must_use]
     pub fn close_reason(&self) -> Option<Closed> {
         self.inner.close_reason().map(Closed::from)
     }
 
-    /// A connection whose handshake is done, from the listener's side: gives a known peer its full limits.
+    /// Wraps an incoming connection after its handshake. If the peer is authenticated, raises its limits to those in
+    /// `tuning`.
     pub(super) fn accepted(
         inner: quinn::Connection,
         tuning: &Tuning,
@@ -163,7 +165,7 @@ impl Connection {
         Ok(Self::known(inner, Peer::Authenticated(identity), tuning))
     }
 
-    /// A connection whose handshake is done, from the dialer's side: the peer is a hub that was verified.
+    /// Wraps an outgoing connection after its handshake, which has verified that the peer is a hub.
     pub(super) fn dialed(inner: quinn::Connection, tuning: &Tuning) -> Result<Self, IdentityError> {
         let peer = identity_of(&inner)?.map_or(Peer::Unauthenticated, Peer::Authenticated);
         Ok(Self::known(inner, peer, tuning))
@@ -183,12 +185,12 @@ impl Connection {
 }
 
 impl Stranger {
-    /// Counts bytes read from the peer; closes the connection when there are too many.
+    /// Deducts received bytes from the peer's allowance, and closes the connection if the allowance is exceeded.
     pub(crate) fn spend(&self, bytes: usize) -> Result<(), Closed> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let spent = self.bytes_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(bytes));
         spent.map(|_| ()).map_err(|_| {
-            self.close("too many bytes without a certificate");
+            self.close("the client sent too many bytes for a connection without a certificate");
             Closed::Local
         })
     }
@@ -198,7 +200,8 @@ impl Stranger {
     }
 }
 
-/// The peer's certificate, which rustls has verified; `None` when it showed none.
+/// Returns the identity in the peer's certificate, which rustls has verified, or `None` if the peer presented no
+/// certificate.
 fn identity_of(connection: &quinn::Connection) -> Result<Option<PeerIdentity>, IdentityError> {
     let Some(any) = connection.peer_identity() else {
         return Ok(None);

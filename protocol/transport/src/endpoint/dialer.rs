@@ -1,7 +1,7 @@
-//! The dialling side: resolves, connects, verifies.
+//! Outgoing QUIC connections: resolves a hub's address, connects, and verifies its certificate.
 //!
-//! A finished handshake does not mean that the hub admitted us; see the crate page. Retrying is for the caller,
-//! with [`crate::backoff`].
+//! A completed handshake does not mean that the hub accepted this client; see the crate documentation. The caller is
+//! responsible for retries, using [`crate::backoff`].
 
 use std::{
     io,
@@ -17,48 +17,48 @@ use tokio::{net::lookup_host, time::timeout};
 use super::{ClientTls, CloseCode, Closed, Connection, EndpointError, Tuning, udp_socket};
 use crate::identity::IdentityError;
 
-/// Addresses of one name that are tried.
+/// The maximum number of IP addresses that are tried for one host name.
 const MAX_ADDRESSES: usize = 4;
 
-/// Resolving one name, and each handshake, may take this long: two retransmissions over a satellite link.
+/// The timeout for a DNS lookup and for each handshake. It allows two retransmissions over a satellite link.
 const ATTEMPT: Duration = Duration::from_secs(5);
 
-/// Why no connection came about.
+/// An error in connecting to a hub.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// Not `host`, `host:port` or an IP address with or without port.
-    #[error("{address:?} is not an address (host:port)")]
+    /// The address is not a host name or an IP address with an optional port.
+    #[error("invalid address {address:?}: expected HOST:PORT")]
     Address { address: String },
-    /// The name has no address.
+    /// The DNS lookup failed or returned no address.
     #[error("cannot resolve {address}")]
     Resolve {
         address: String,
-        /// The system's reason.
+        /// The error from the system's resolver.
         #[source]
         source: io::Error,
     },
-    /// Our own certificates do not make a TLS configuration.
+    /// This client's certificates do not form a valid TLS configuration.
     #[error("cannot set up TLS")]
     Tls(#[source] IdentityError),
-    /// A tuning value that QUIC cannot express, or a closed dialer.
+    /// A tuning value is outside the range that QUIC supports, or the dialer is closed.
     #[error("cannot dial {address}: {reason}")]
     Setup {
         address: String,
-        /// What is wrong.
+        /// The underlying error message.
         reason: String,
     },
-    /// The handshake failed. [`Closed::Untrusted`] means that the other end is not a hub we may talk to.
+    /// The handshake failed. [`Closed::Untrusted`] means that the server is not a trusted hub.
     #[error("cannot connect to {address} ({remote})")]
     Handshake {
         address: String,
-        /// The last address tried.
+        /// The last IP address that was tried.
         remote: SocketAddr,
         #[source]
         source: Closed,
     },
 }
 
-/// A bound QUIC socket for outgoing connections. One serves many.
+/// A bound QUIC socket that can carry many outgoing connections.
 #[derive(Debug, Clone)]
 pub struct Dialer {
     endpoint: Endpoint,
@@ -66,15 +66,15 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// Binds a free port on all interfaces, IPv6 and IPv4 where the system has both. To be called inside a tokio
-    /// runtime.
+    /// Binds a free port on all interfaces, for both IPv6 and IPv4 if the system supports both. Must be called inside a
+    /// tokio runtime.
     pub fn bind(tuning: Tuning) -> Result<Self, EndpointError> {
         let dual = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
         let v4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         Self::bind_to(dual, tuning.clone()).or_else(|_| Self::bind_to(v4, tuning))
     }
 
-    /// Binds a given local address.
+    /// Binds the given local address.
     pub fn bind_to(address: SocketAddr, tuning: Tuning) -> Result<Self, EndpointError> {
         let failed = |source| EndpointError::Bind { address, source };
         let socket = udp_socket(address, tuning.socket_buffer).map_err(failed)?;
@@ -83,12 +83,13 @@ impl Dialer {
         Ok(Self { endpoint, tuning })
     }
 
-    /// Dials from the socket of a listener.
+    /// Creates a dialer that shares the socket of a listener.
     pub(super) fn beside(endpoint: Endpoint, tuning: Tuning) -> Self {
         Self { endpoint, tuning }
     }
 
-    /// Connects to one hub given as `host:port` (the port of its protocol if none), trying up to four addresses of the name.
+    /// Connects to the hub at `address` (`host:port`), trying up to four IP addresses of the host. The port defaults to
+    /// that of the protocol in `tls`.
     pub async fn dial(&self, address: &str, tls: &ClientTls) -> Result<Connection, DialError> {
         let (host, port) = split_address(address, tls.protocol.port())?;
         let config = self.client_config(address, tls)?;
@@ -107,12 +108,12 @@ impl Dialer {
         Err(last)
     }
 
-    /// The bound address.
+    /// Returns the local address of the socket.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.endpoint.local_addr()
     }
 
-    /// Moves to another local socket while connections live on: what a change of network does to them.
+    /// Switches to another local socket and keeps the connections open, as happens when the network changes.
     pub fn rebind(&self, address: SocketAddr) -> Result<(), EndpointError> {
         let failed = |source| EndpointError::Bind { address, source };
         let socket = udp_socket(address, self.tuning.socket_buffer).map_err(failed)?;
@@ -124,7 +125,7 @@ impl Dialer {
         self.endpoint.close(code.varint(), reason.as_bytes());
     }
 
-    /// Waits until peers were told of closed connections, at most a few round trips.
+    /// Waits until peers have been notified of closed connections, which takes at most a few round trips.
     pub async fn wait_idle(&self) {
         self.endpoint.wait_idle().await;
     }
@@ -149,7 +150,7 @@ impl Dialer {
         remote: SocketAddr,
         config: ClientConfig,
     ) -> Result<Connection, DialError> {
-        // The name is sent (SNI) for proxies on the way; it is not what the hub is verified by.
+        // The name is sent as SNI for the benefit of proxies. The hub is verified by its SPIFFE id instead.
         let name = match ServerName::try_from(host) {
             Ok(_) => host,
             Err(_) => "windlass.invalid",
@@ -167,7 +168,7 @@ impl Dialer {
     }
 }
 
-/// Splits `host`, `host:port`, `1.2.3.4`, `::1`, `[::1]` or `[::1]:port`.
+/// Splits an address into host and port. Accepts `host`, `host:port`, `1.2.3.4`, `::1`, `[::1]` and `[::1]:port`.
 fn split_address(address: &str, default_port: u16) -> Result<(&str, u16), DialError> {
     let refused = || DialError::Address { address: address.chars().take(300).collect() };
     let (host, port) = if let Some(rest) = address.strip_prefix('[') {

@@ -1,7 +1,8 @@
-//! The listening side: admits handshakes at a bounded rate and hands over finished connections.
+//! Incoming QUIC connections: performs handshakes at a limited rate and returns the established connections.
 //!
-//! One task takes attempts from QUIC's bounded queue. Under pressure it first makes peers prove their address
-//! (a stateless retry), then paces them; beyond the queue QUIC refuses. A flood costs packets, not memory.
+//! One task takes connection attempts from quinn's bounded queue. Under load it first makes clients validate their
+//! address (a stateless retry), and then rate-limits them. quinn refuses attempts when its queue is full, so a flood
+//! does not increase memory use.
 
 use std::{
     net::SocketAddr,
@@ -25,14 +26,13 @@ use super::{
 };
 use crate::{admission::Rate, identity::IdentityError};
 
-/// Bytes buffered for one attempt that waits: a ClientHello with a certificate chain to come needs two packets.
+/// The buffer size for one waiting connection attempt. It has room for a ClientHello, which needs two packets.
 const WAITING_BYTES_EACH: u64 = 16 * 1024;
 
-/// Bytes buffered for all of them.
+/// The total buffer size for all waiting connection attempts.
 const WAITING_BYTES_TOTAL: u64 = 16 * 1024 * 1024;
 
-/// A bound QUIC socket that accepts connections. Dropping it ends admission; connections already handed over live
-/// on.
+/// A bound QUIC socket that accepts connections. Dropping it stops new connections; those already accepted stay open.
 #[derive(Debug)]
 pub struct Listener {
     accepted: mpsc::Receiver<Connection>,
@@ -40,24 +40,24 @@ pub struct Listener {
     admission: JoinHandle<()>,
 }
 
-/// Handle to a listener that runs elsewhere.
+/// A handle for controlling a [`Listener`] from another task.
 #[derive(Debug, Clone)]
 pub struct ListenerControl {
     shared: Arc<Shared>,
 }
 
-/// Counters since the listener was bound.
+/// The connection counters of a listener, since it was bound.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ListenerStats {
-    /// Handshakes finished and handed over.
+    /// The number of connections that completed their handshake and were queued for `accept`.
     pub accepted: u64,
-    /// Attempts that had to prove their address first.
+    /// The number of attempts that had to validate their address with a QUIC Retry.
     pub retried: u64,
-    /// Attempts or connections turned away for lack of room.
+    /// The number of attempts or connections that were refused because a limit was reached.
     pub refused: u64,
-    /// Handshakes that failed: certificate, protocol, timeout.
+    /// The number of handshakes that failed because of a certificate, a protocol mismatch or a timeout.
     pub failed: u64,
-    /// Connections open now.
+    /// The number of connections that are currently open.
     pub open: usize,
 }
 
@@ -73,8 +73,8 @@ struct Shared {
 }
 
 impl Listener {
-    /// Binds `address` (port 0 picks a free one). To be called inside a tokio runtime, whose threads then do the
-    /// work: bind in a runtime of its own what must not wait for others.
+    /// Binds `address`; port 0 picks a free port. Must be called inside a tokio runtime, whose threads then serve the
+    /// listener. Use a dedicated runtime if other tasks must not delay it.
     pub fn bind(address: SocketAddr, tls: &ServerTls, limits: ListenerLimits) -> Result<Self, EndpointError> {
         let config = server_config(tls, &limits)?;
         let failed = |source| EndpointError::Bind { address, source };
@@ -97,18 +97,19 @@ impl Listener {
         Ok(Self { accepted, control: ListenerControl { shared }, admission })
     }
 
-    /// The next connection whose handshake is done; `None` once the listener was closed. Cancel-safe.
+    /// Returns the next connection that has completed its handshake, or `None` once the listener is closed.
+    /// Cancel-safe.
     pub async fn accept(&mut self) -> Option<Connection> {
         self.accepted.recv().await
     }
 
-    /// A handle for whoever replaces certificates, reads counters, or shuts down.
+    /// Returns a handle for replacing certificates, reading counters and shutting down.
     #[must_use]
     pub fn control(&self) -> ListenerControl {
         self.control.clone()
     }
 
-    /// The bound address.
+    /// Returns the local address of the socket.
     pub fn local_address(&self) -> Result<SocketAddr, EndpointError> {
         self.control.local_address()
     }
@@ -117,20 +118,20 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         self.admission.abort();
-        // Attempts that come later are refused instead of waiting for an answer that nobody gives.
+        // Refuse later connection attempts, which would otherwise wait for a response until they time out.
         self.control.shared.endpoint.set_server_config(None);
     }
 }
 
 impl ListenerControl {
-    /// A dialer that uses the listener's socket: both directions pass through one port. Its connections end with
-    /// [`close`](Self::close), too.
+    /// Returns a dialer that shares the listener's socket, so that incoming and outgoing connections use one port.
+    /// [`close`](Self::close) also closes the dialer's connections.
     #[must_use]
     pub fn dialer(&self) -> Dialer {
         Dialer::beside(self.shared.endpoint.clone(), self.shared.limits.tuning.clone())
     }
 
-    /// The bound address.
+    /// Returns the local address of the socket.
     pub fn local_address(&self) -> Result<SocketAddr, EndpointError> {
         self.shared
             .endpoint
@@ -138,8 +139,8 @@ impl ListenerControl {
             .map_err(|source| EndpointError::Bind { address: SocketAddr::from(([0, 0, 0, 0], 0)), source })
     }
 
-    /// Replaces certificate, key and trust bundle for handshakes that begin from now on. Open connections keep
-    /// what they were verified against: who must go is cut off by the caller.
+    /// Replaces the certificate, key and trust bundle for new handshakes. Open connections are not verified again, so
+    /// the caller must close any that are no longer trusted.
     pub fn update_tls(&self, tls: &ServerTls) -> Result<(), EndpointError> {
         let config = server_config(tls, &self.shared.limits)?;
         self.shared.endpoint.set_server_config(Some(config));
@@ -158,12 +159,12 @@ impl ListenerControl {
         }
     }
 
-    /// Closes the listener and every connection that came through it.
+    /// Closes the listener and all of its connections.
     pub fn close(&self, code: CloseCode, reason: &str) {
         self.shared.endpoint.close(code.varint(), reason.as_bytes());
     }
 
-    /// Waits until peers were told of the closing, at most a few round trips.
+    /// Waits until peers have been notified of the shutdown, which takes at most a few round trips.
     pub async fn wait_idle(&self) {
         self.shared.endpoint.wait_idle().await;
     }
@@ -183,7 +184,8 @@ fn server_config(tls: &ServerTls, limits: &ListenerLimits) -> Result<ServerConfi
     Ok(config)
 }
 
-/// Takes attempts until the endpoint closes. Ends, too, when nobody accepts any more.
+/// Starts a handshake for each connection attempt, within the listener's limits, until the endpoint closes or the
+/// [`Listener`] is dropped.
 async fn admit(shared: Arc<Shared>, accepted: mpsc::Sender<Connection>) {
     let limits = &shared.limits;
     let slots = Arc::new(Semaphore::new(limits.handshakes.max(1)));
@@ -222,7 +224,7 @@ async fn admit(shared: Arc<Shared>, accepted: mpsc::Sender<Connection>) {
     }
 }
 
-/// Finishes one handshake. The slot is held until the connection was taken over by [`Listener::accept`]'s queue.
+/// Completes one handshake. Keeps the handshake slot until the connection is in the queue of [`Listener::accept`].
 async fn handshake(
     shared: Arc<Shared>,
     incoming: Incoming,
@@ -239,7 +241,7 @@ async fn handshake(
         Ok(inner) => inner,
         Err(error) => {
             shared.failed.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(%remote, %error, "handshake failed");
+            tracing::debug!(%remote, %error, "incoming QUIC handshake failed");
             return;
         }
     };
@@ -248,7 +250,7 @@ async fn handshake(
         Ok(connection) => connection,
         Err(error) => {
             shared.failed.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(%remote, %error, "peer certificate is unusable");
+            tracing::debug!(%remote, %error, "closing an incoming connection: the client certificate is unusable");
             raw.close(CloseCode::IDENTITY.varint(), error.to_string().as_bytes());
             return;
         }
@@ -256,21 +258,23 @@ async fn handshake(
     if connection.peer() == &Peer::Unauthenticated {
         let Ok(place) = Arc::clone(&shared.strangers).try_acquire_owned() else {
             shared.refused.fetch_add(1, Ordering::Relaxed);
-            connection.close(CloseCode::BUSY, "too many peers without a certificate");
+            connection
+                .close(CloseCode::BUSY, "the hub has too many connections without a client certificate; retry later");
             return;
         };
         tokio::spawn(limit_lifetime(raw, limits.unauthenticated.lifetime, place));
     }
     shared.accepted.fetch_add(1, Ordering::Relaxed);
-    // An error means that the listener was dropped; so is the connection then.
+    // Sending fails only if the listener was dropped, in which case the connection is dropped too.
     let _ = accepted.send(connection).await;
     drop(slot);
 }
 
-/// Ends the connection of a peer without a certificate after its time. Holds its place until it is gone.
+/// Closes an unauthenticated connection after `lifetime`. Until it closes, `place` counts it against the connection
+/// limit.
 async fn limit_lifetime(connection: quinn::Connection, lifetime: Duration, place: OwnedSemaphorePermit) {
     if timeout(lifetime, connection.closed()).await.is_err() {
-        connection.close(CloseCode::DEADLINE.varint(), b"no certificate within the time allowed");
+        connection.close(CloseCode::DEADLINE.varint(), b"time limit for a connection without a certificate reached");
     }
     drop(place);
 }

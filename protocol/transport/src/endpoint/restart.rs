@@ -1,8 +1,9 @@
-//! A listener that is recognised after a restart.
+//! QUIC stateless resets, which let peers notice immediately that a listener has restarted.
 //!
-//! A process that was killed says no goodbye: its peers go on sending until their idle timeout. Its successor does not
-//! know their connections and would drop the packets; with a key that both processes share it answers with the stateless
-//! reset (RFC 9000 section 10.3) that the first one had announced, and the peers dial again at once.
+//! A killed process does not close its connections, so its peers keep sending until their idle timeout. The new process
+//! does not know those connections and would drop the packets. If both processes use the same key, the new one responds
+//! with the stateless reset token (RFC 9000 section 10.3) that the old one announced, and the peers reconnect
+//! immediately.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -12,18 +13,19 @@ use ring::{
     rand::{SecureRandom, SystemRandom},
 };
 
-/// Bytes of a connection id; as many as QUIC libraries use by default.
+/// The length of a QUIC connection id in bytes; the usual default of QUIC libraries.
 const ID_LEN: usize = 8;
 
-/// Between two resets: 10,000 agents of a restarted hub hear of it within 5 s.
+/// The minimum interval between stateless resets. At this rate, a restarted hub notifies 10,000 agents within 5 s.
 const RESET_INTERVAL: Duration = Duration::from_micros(500);
 
-/// Stays the same over restarts of one listener, and is known to nobody who may not end its connections.
+/// The key for a listener's QUIC stateless resets. It must stay the same across restarts, and must be secret because it
+/// allows closing the listener's connections.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RestartKey([u8; 32]);
 
 impl RestartKey {
-    /// From secret bytes.
+    /// Creates a key from secret bytes.
     #[must_use]
     pub const fn new(key: [u8; 32]) -> Self {
         Self(key)
@@ -36,11 +38,12 @@ impl fmt::Debug for RestartKey {
     }
 }
 
-/// The configuration of an endpoint, with resets that outlive the process where there is a key.
+/// Returns the endpoint configuration. With a `key`, its stateless resets remain valid across restarts.
 pub(super) fn endpoint_config(key: Option<&RestartKey>) -> EndpointConfig {
     let Some(RestartKey(key)) = key else { return EndpointConfig::default() };
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key)));
-    // The library's own generator takes ids of another process for noise, and never resets them.
+    // quinn's default generator discards connection ids from another process as invalid, and never sends a reset for
+    // them.
     config
         .cid_generator(|| Box::new(RandomIds { random: SystemRandom::new(), counter: 0 }))
         .min_reset_interval(RESET_INTERVAL);
@@ -57,7 +60,7 @@ impl ConnectionIdGenerator for RandomIds {
         let mut id = [0; ID_LEN];
         self.counter = self.counter.wrapping_add(1);
         if self.random.fill(&mut id).is_err() {
-            // Guessable, but distinct; no handshake succeeds without random numbers anyway.
+            // A counter is predictable but unique. Without random numbers, no handshake can succeed anyway.
             id = self.counter.to_be_bytes();
         }
         ConnectionId::new(&id)

@@ -1,4 +1,4 @@
-//! The sockets of listeners.
+//! The UDP socket of a listener, which limits send batches to save memory.
 
 use std::{
     io::{self, IoSliceMut},
@@ -13,15 +13,15 @@ use quinn::{
     udp::{RecvMeta, Transmit},
 };
 
-/// Packets that are sent in one batch. Each connection keeps a buffer for as many, and a hub has thousands of connections: QUIC's ten
-/// cost 14 KiB each.
+/// The maximum number of packets per send batch. Each connection keeps a buffer for one batch, and a hub has thousands
+/// of connections. quinn's default of ten costs 14 KiB per connection.
 const SEGMENTS: usize = 3;
 
-/// A socket that sends small batches.
+/// A UDP socket that limits send batches to [`SEGMENTS`] packets.
 #[derive(Debug)]
 struct Frugal(Arc<dyn AsyncUdpSocket>);
 
-/// For an endpoint with very many connections.
+/// Wraps `socket` so that it sends small batches, which saves memory on an endpoint with many connections.
 pub(super) fn frugal(socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     Ok(Arc::new(Frugal(TokioRuntime.wrap_udp_socket(socket)?)))
 }

@@ -1,4 +1,5 @@
-//! Certificates of the API's clients, from an authority of the operator's. Those of hubs and agents count for nothing here.
+//! Client certificates for the API, issued by a CA that the operator configures. Hub and agent certificates are not
+//! accepted here.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use rustls::{
 
 use crate::{identity::IdentityError, tls::provider};
 
-/// Whose certificates are believed; by default clients are not asked for any. One that shows none is admitted in any case.
+/// The CAs that are trusted to issue API client certificates. By default no certificate is requested. A client without
+/// a certificate can always connect.
 #[derive(Debug, Clone)]
 pub struct ClientAuthority(pub(super) Arc<dyn ClientCertVerifier>);
 
@@ -21,9 +23,9 @@ impl Default for ClientAuthority {
 }
 
 impl ClientAuthority {
-    /// From certificates and, if there are any, revocation lists.
+    /// Parses CA certificates and optional certificate revocation lists from PEM.
     pub fn from_pem(pem: &[u8]) -> Result<Self, IdentityError> {
-        const WHAT: &str = "authority of client certificates";
+        const WHAT: &str = "the CA for client certificates";
         let mut roots = RootCertStore::empty();
         for root in CertificateDer::pem_slice_iter(pem) {
             let root = root.map_err(|error| IdentityError::malformed(WHAT, error))?;
@@ -40,17 +42,17 @@ impl ClientAuthority {
     }
 }
 
-/// What a verified certificate says of its holder.
+/// The subject and expiry of a verified client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
     pub common_name: String,
     pub organizations: Vec<String>,
-    /// Seconds since 1970.
+    /// The expiry time in seconds since the Unix epoch.
     pub not_after: u64,
 }
 
 impl ClientCertificate {
-    /// `None` unless it has exactly one name.
+    /// Parses a DER certificate. Returns `None` unless its subject has exactly one common name.
     pub(super) fn read(der: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         let mut names = certificate.subject().iter_common_name();

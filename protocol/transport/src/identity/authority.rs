@@ -1,7 +1,7 @@
-//! Issuing certificates: the root of a trust domain, and the issuing key of one hub.
+//! Issues certificates with the root CA of a trust domain and with the intermediate CA of a hub.
 //!
-//! Serials and validity come from the caller, who decides them through the replicated state. Nothing here keeps
-//! a list of what was issued.
+//! The caller supplies serial numbers and validity periods, which it takes from the replicated state. This module keeps
+//! no record of issued certificates.
 
 use std::net::IpAddr;
 
@@ -19,10 +19,10 @@ use super::{
 /// 9999-12-31T23:59:59Z, the last time that X.509 can express.
 const LAST_UNIX: u64 = 253_402_300_799;
 
-/// Names besides the SPIFFE id in one hub certificate.
+/// The maximum number of DNS names and IP addresses in a hub certificate, in addition to its SPIFFE id.
 const MAX_HUB_NAMES: usize = 64;
 
-/// From when to when a certificate holds, in Unix seconds, both inclusive.
+/// The validity period of a certificate in Unix seconds, including both ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
     not_before: u64,
@@ -30,7 +30,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Fails unless `not_before < not_after` and both can be written into a certificate.
+    /// Creates a validity period. Fails unless `not_before < not_after` and X.509 can represent both times.
     pub fn new(not_before: u64, not_after: u64) -> Result<Self, IdentityError> {
         if not_before >= not_after || not_after > LAST_UNIX {
             return Err(IdentityError::Validity { not_before, not_after });
@@ -45,12 +45,13 @@ impl Validity {
 pub struct HubNames(Vec<SanType>);
 
 impl HubNames {
-    /// Takes DNS names (wildcards are refused) and IP addresses in text form, at most 64.
+    /// Parses up to 64 DNS names and IP addresses. Wildcards are rejected.
     pub fn new<S: AsRef<str>>(names: &[S]) -> Result<Self, IdentityError> {
         let refused = |name: &str| IdentityError::Name {
             what: "hub host name",
             value: name.chars().take(80).collect(),
-            rule: "an IP address, or a DNS name of letters, digits, - and ., at most 253 bytes, 64 names",
+            rule: "an IP address or a DNS name (letters, digits, '-' and '.', at most 253 bytes), and at most 64 \
+                 names in total",
         };
         let mut out = Vec::with_capacity(names.len());
         for name in names {
@@ -69,7 +70,7 @@ impl HubNames {
     }
 }
 
-/// The root authority of a trust domain. Needed only for init, join and rotation.
+/// The root CA of a trust domain. It is needed only to initialize the first hub, to join a hub, and to rotate the root.
 #[derive(Debug)]
 pub struct TrustDomain {
     name: TrustDomainName,
@@ -79,14 +80,14 @@ pub struct TrustDomain {
 }
 
 impl TrustDomain {
-    /// Makes a self-signed root with the given key.
+    /// Creates a self-signed root certificate with the given key.
     pub fn create(
         name: &TrustDomainName,
         key: KeyMaterial,
         serial: u128,
         validity: Validity,
     ) -> Result<Self, IdentityError> {
-        // Issuer and, for clients that trust the root before only, its cross-signed successor.
+        // Path length 2 allows a hub's issuer, plus a cross-signed new root for clients that trust only this root.
         let params = authority_params(name, &format!("Windlass root {name}"), 2, serial, validity)?;
         let certificate = params
             .self_signed(key.pair())
@@ -94,7 +95,7 @@ impl TrustDomain {
         Self::from_pem(&certificate.pem(), key)
     }
 
-    /// Loads a root that was stored as [`certificate_pem`](Self::certificate_pem) and the key's PEM.
+    /// Loads a root CA from its key and the PEM that [`certificate_pem`](Self::certificate_pem) returned.
     pub fn from_pem(certificate_pem: &str, key: KeyMaterial) -> Result<Self, IdentityError> {
         let certificates = certificates_from_pem(certificate_pem)?;
         let [root] = certificates.as_slice() else {
@@ -109,36 +110,36 @@ impl TrustDomain {
         })
     }
 
-    /// The trust domain's name.
+    /// Returns the name of the trust domain.
     #[must_use]
     pub fn name(&self) -> &TrustDomainName {
         &self.name
     }
 
-    /// The pin that a join command prints.
+    /// Returns the hash of the root's public key, which the join command includes as the root pin.
     #[must_use]
     pub fn pin(&self) -> RootPin {
         self.pin
     }
 
-    /// The root certificate as PEM.
+    /// Returns the root certificate as PEM.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// The root's private key. The caller encrypts it before storing it.
+    /// Returns the root's private key. The caller must encrypt it before storing it.
     #[must_use]
     pub fn key(&self) -> &KeyMaterial {
         &self.key
     }
 
-    /// A bundle of this root alone.
+    /// Returns a trust bundle that contains only this root.
     pub fn bundle(&self) -> Result<TrustBundle, IdentityError> {
         TrustBundle::from_pem(&self.certificate_pem)
     }
 
-    /// Signs the issuing key of hub `node`. Returns the issuer's chain (issuer, root) as PEM.
+    /// Issues the intermediate CA certificate of hub `node`. Returns the chain (issuer, root) as PEM.
     pub fn sign_issuer(
         &self,
         issuer: &SubjectKey,
@@ -158,7 +159,7 @@ impl TrustDomain {
     }
 }
 
-/// The issuing key of one hub with its chain.
+/// The intermediate CA of one hub: its signing key and certificate chain.
 #[derive(Debug)]
 pub struct IssuingAuthority {
     trust_domain: TrustDomainName,
@@ -177,31 +178,34 @@ impl IssuingAuthority {
         check_key(issuer, &key)?;
         let trust_domain = root_domain(issuer)?;
         if root_domain(root)? != trust_domain {
-            return Err(IdentityError::mismatch("issuer certificate", "its root is of another trust domain"));
+            return Err(IdentityError::mismatch(
+                "issuer certificate",
+                "its root certificate belongs to another trust domain",
+            ));
         }
         Ok(Self { trust_domain, chain_pem: chain_pem.to_owned(), issuer_pem: first_pem(chain_pem)?, key })
     }
 
-    /// The trust domain that this authority issues for.
+    /// Returns the trust domain that this CA issues certificates for.
     #[must_use]
     pub fn trust_domain(&self) -> &TrustDomainName {
         &self.trust_domain
     }
 
-    /// The issuer's own chain (issuer, root) as PEM.
+    /// Returns this CA's certificate chain (issuer, root) as PEM.
     #[must_use]
     pub fn chain_pem(&self) -> &str {
         &self.chain_pem
     }
 
-    /// The issuer's key, for storage by a caller that protects it.
+    /// Returns this CA's private key. The caller must protect it when storing it.
     #[must_use]
     pub fn key(&self) -> &KeyMaterial {
         &self.key
     }
 
-    /// Issues the certificate of hub `node`: server and client. Returns leaf, issuer and root as PEM: the root goes
-    /// along because a peer before enrolment knows no more than its pin.
+    /// Issues the server and client certificate of hub `node`. Returns the leaf, issuer and root as PEM. The root is
+    /// included because a peer that has not enrolled yet has only the root pin.
     pub fn issue_hub(
         &self,
         key: &SubjectKey,
@@ -216,9 +220,9 @@ impl IssuingAuthority {
         Ok(format!("{}{}", leaf.pem(), self.chain_pem))
     }
 
-    /// Issues the certificate of a cluster's agent: client only. Returns leaf and issuer as PEM.
+    /// Issues the client certificate of a cluster's agent. Returns the leaf and issuer as PEM.
     ///
-    /// Every name comes from the caller; take `key` from [`SubjectKey::from_signing_request`].
+    /// The caller supplies all names. Take `key` from [`SubjectKey::from_signing_request`].
     pub fn issue_agent(
         &self,
         key: &SubjectKey,
@@ -258,14 +262,14 @@ impl IssuingAuthority {
 fn dated_params(serial: u128, validity: Validity) -> Result<CertificateParams, IdentityError> {
     if serial == 0 {
         return Err(IdentityError::Name {
-            what: "serial",
+            what: "certificate serial number",
             value: serial.to_string(),
             rule: "a positive number (RFC 5280 section 4.1.2.2)",
         });
     }
     let epoch = date_time_ymd(1970, 1, 1);
     let mut params = CertificateParams::default();
-    // `Validity` bounds both times to the year 9999, where this addition still holds.
+    // `Validity` limits both times to the year 9999, so this addition cannot overflow.
     params.not_before = epoch + std::time::Duration::from_secs(validity.not_before);
     params.not_after = epoch + std::time::Duration::from_secs(validity.not_after);
     params.serial_number = Some(SerialNumber::from_slice(&serial.to_be_bytes()));
@@ -281,7 +285,7 @@ pub(super) fn authority_params(
     validity: Validity,
 ) -> Result<CertificateParams, IdentityError> {
     let mut params = dated_params(serial, validity)?;
-    // X.520 bounds a common name to 64; nobody compares it, so a long one is cut.
+    // X.520 limits a common name to 64 characters. It is not used for identification, so truncating it is safe.
     let subject: String = subject.chars().take(64).collect();
     params.distinguished_name = common_name(&subject);
     params.subject_alt_names = vec![SanType::URI(ia5(&name.uri())?)];
@@ -290,21 +294,21 @@ pub(super) fn authority_params(
     Ok(params)
 }
 
-/// Rebuilds what rcgen needs to sign below a stored authority: subject and key identifier. Both follow from how
-/// this file makes authorities (one common name, identifier from the key), so reading the name is enough.
+/// Rebuilds the subject and key identifier that rcgen needs to sign with a stored CA. Parsing the common name is
+/// enough, because this module creates CAs with one common name and an identifier derived from the key.
 pub(super) fn load_issuer<'a>(
     certificate_pem: &str,
     key: &'a KeyMaterial,
 ) -> Result<Issuer<'static, &'a KeyPair>, IdentityError> {
     let malformed = |reason: &str| IdentityError::malformed("authority certificate", reason);
     let certificates = certificates_from_pem(certificate_pem)?;
-    let der = certificates.first().ok_or_else(|| malformed("no certificate in it"))?;
+    let der = certificates.first().ok_or_else(|| malformed("it contains no certificate"))?;
     let (_, certificate) =
         X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("authority certificate", error))?;
     let attributes: Vec<&str> =
         certificate.subject().iter_attributes().map(|attribute| attribute.as_str().unwrap_or_default()).collect();
     let [subject] = attributes.as_slice() else {
-        return Err(malformed("its subject is not one common name"));
+        return Err(malformed("its subject must consist of exactly one common name"));
     };
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(subject);
@@ -321,13 +325,13 @@ fn check_key(der: &[u8], key: &KeyMaterial) -> Result<(), IdentityError> {
     Err(IdentityError::mismatch("authority certificate", "it was issued for another key"))
 }
 
-/// The first PEM block, with its line end.
+/// Returns the first certificate of a PEM chain, including its final newline.
 fn first_pem(chain: &str) -> Result<String, IdentityError> {
     const END: &str = "-----END CERTIFICATE-----";
     chain
         .split_once(END)
         .map(|(first, _)| format!("{}{END}\n", first.trim_start()))
-        .ok_or_else(|| IdentityError::malformed("certificate chain", "no certificate in it"))
+        .ok_or_else(|| IdentityError::malformed("certificate chain", "it contains no certificate"))
 }
 
 fn common_name(name: &str) -> DistinguishedName {

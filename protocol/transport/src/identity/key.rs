@@ -1,6 +1,6 @@
-//! Private keys and the public keys of others. All keys are ECDSA P-256.
+//! Private keys, and the public keys of peers. All keys are ECDSA P-256.
 //!
-//! A private key leaves this type only through [`KeyMaterial::expose_pem`]; `Debug` shows the public key's digest.
+//! Only [`KeyMaterial::expose_pem`] exports a private key. `Debug` shows the digest of the public key.
 
 use std::fmt;
 
@@ -17,19 +17,19 @@ use x509_parser::{
 
 use super::IdentityError;
 
-/// A signing request of one P-256 key has about 200 bytes; anything near this limit carries something else.
+/// The maximum size of a certificate signing request in bytes. A request for a P-256 key needs about 200.
 const MAX_REQUEST: usize = 4096;
 
-/// Bytes of an uncompressed P-256 point.
+/// The length of an uncompressed P-256 point in bytes.
 const POINT_LEN: usize = 65;
 
-/// A private key with its public half.
+/// An ECDSA P-256 key pair.
 pub struct KeyMaterial {
     pair: KeyPair,
 }
 
 impl KeyMaterial {
-    /// Makes a new key from the system's random source.
+    /// Generates a key from the operating system's random source.
     pub fn generate() -> Result<Self, IdentityError> {
         KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
             .map(|pair| Self { pair })
@@ -43,13 +43,14 @@ impl KeyMaterial {
             .map_err(|error| IdentityError::malformed("private key", error))
     }
 
-    /// The private key as PKCS#8 PEM, for storage by a caller that protects it.
+    /// Returns the private key as PKCS#8 PEM. The caller must protect it when storing it.
     #[must_use]
     pub fn expose_pem(&self) -> String {
         self.pair.serialize_pem()
     }
 
-    /// A signing request (PKCS#10, DER). It names nobody: the issuer decides the names.
+    /// Returns a certificate signing request (PKCS#10, DER) for this key. It identifies no subject, because the issuer
+    /// chooses the names.
     pub fn signing_request(&self) -> Result<Vec<u8>, IdentityError> {
         CertificateParams::default()
             .serialize_request(&self.pair)
@@ -57,7 +58,7 @@ impl KeyMaterial {
             .map_err(|error| IdentityError::crypto("signing request", error))
     }
 
-    /// The public half.
+    /// Returns the public key.
     #[must_use]
     pub fn public(&self) -> SubjectKey {
         SubjectKey { point: self.pair.public_key_raw().to_vec() }
@@ -87,7 +88,7 @@ impl fmt::Debug for KeyMaterial {
     }
 }
 
-/// A P-256 public key whose owner has proved to hold the private half.
+/// A P-256 public key whose owner has proved possession of the private key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SubjectKey {
     point: Vec<u8>,
@@ -98,32 +99,33 @@ impl SubjectKey {
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.point).verify(message, signature).is_ok()
     }
 
-    /// Takes the key out of a signing request (DER) after checking the request's own signature.
+    /// Verifies the signature of a certificate signing request (DER) and returns its public key.
     ///
     /// Names, extensions and attributes of the request are ignored. Fails on any key but ECDSA P-256, on a wrong
     /// signature, on trailing bytes, and above 4 KiB.
     pub fn from_signing_request(der: &[u8]) -> Result<Self, IdentityError> {
         let refused = |reason: &str| IdentityError::Request { reason: reason.to_owned() };
         if der.len() > MAX_REQUEST {
-            return Err(refused("longer than 4096 bytes"));
+            return Err(refused("it is longer than 4096 bytes"));
         }
         let (rest, request) = X509CertificationRequest::from_der(der)
             .map_err(|error| IdentityError::malformed("signing request", error))?;
         if !rest.is_empty() {
-            return Err(refused("bytes after its end"));
+            return Err(refused("it has trailing bytes"));
         }
         let info = &request.certification_request_info;
         let key = Self::from_spki(&info.subject_pki)?;
         if request.signature_algorithm.algorithm != OID_SIG_ECDSA_WITH_SHA256 {
-            return Err(refused("not signed with ECDSA and SHA-256"));
+            return Err(refused("it is not signed with ECDSA and SHA-256"));
         }
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key.point)
             .verify(info.raw, &request.signature_value.data)
-            .map_err(|_| refused("its signature does not fit its key"))?;
+            .map_err(|_| refused("its signature does not match its public key"))?;
         Ok(key)
     }
 
-    /// SHA-256 over the key's SubjectPublicKeyInfo: what a token is bound to when it is redeemed.
+    /// Returns the SHA-256 digest of the key's SubjectPublicKeyInfo. A join token is bound to this digest when it is
+    /// redeemed.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
         sha256(&self.subject_public_key_info())

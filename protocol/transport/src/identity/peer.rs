@@ -1,47 +1,47 @@
-//! Reading certificates: who a peer is, and our own certificate with its key.
+//! Parses certificates: the identity of a peer, and this process's own certificate and key.
 //!
-//! Reading is not verifying. Chains are verified during the TLS handshake; what is read here comes either from a
-//! finished handshake or from our own storage.
+//! This module does not verify certificate chains; the TLS handshake does. Its input comes from a completed handshake
+//! or from local storage.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
 use super::{IdentityError, KeyMaterial, SpiffeId, Subject, SubjectKey, TrustDomainName, trust::certificates_from_pem};
 
-/// Certificates in one chain: leaf, issuer, root, and one spare for a cross-signed root.
+/// The maximum length of a certificate chain: leaf, issuer, root, and a cross-signed root.
 const MAX_CHAIN: usize = 4;
 
-/// What a verified certificate says about its holder.
+/// The identity in a verified hub or agent certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
     pub trust_domain: TrustDomainName,
-    /// Cluster or hub.
+    /// The cluster or hub that the certificate identifies.
     pub subject: Subject,
-    /// Serial number; the hub's state says whether it is the current one.
+    /// The serial number. The hub's replicated state records which serial number is current.
     pub serial: u128,
-    /// Start of validity, Unix seconds.
+    /// The start of the validity period, in Unix seconds.
     pub not_before_unix: u64,
-    /// End of validity, Unix seconds.
+    /// The end of the validity period, in Unix seconds.
     pub not_after_unix: u64,
-    /// SHA-256 over the public key, as [`SubjectKey::digest`].
+    /// The SHA-256 digest of the public key, as returned by [`SubjectKey::digest`].
     pub key_digest: [u8; 32],
-    /// The same of the key that signed it; `None` where only the leaf was read.
+    /// The SHA-256 digest of the public key that signed the certificate, or `None` if only the leaf was parsed.
     pub issuer_digest: Option<[u8; 32]>,
 }
 
 impl PeerIdentity {
-    /// Reads a leaf certificate (DER).
+    /// Parses a leaf certificate (DER).
     pub fn from_der(der: &[u8]) -> Result<Self, IdentityError> {
         let malformed = |reason: &str| IdentityError::malformed("peer certificate", reason);
         let (rest, certificate) =
             X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("peer certificate", error))?;
         if !rest.is_empty() {
-            return Err(malformed("bytes after its end"));
+            return Err(malformed("it has trailing bytes"));
         }
         let id = spiffe_of(&certificate)?;
         let key = SubjectKey::from_spki(certificate.public_key())?;
         let validity = certificate.validity();
-        let seconds = |time: i64| u64::try_from(time).map_err(|_| malformed("dates before 1970"));
+        let seconds = |time: i64| u64::try_from(time).map_err(|_| malformed("its validity period starts before 1970"));
         Ok(Self {
             trust_domain: id.trust_domain().clone(),
             subject: id.subject().clone(),
@@ -53,13 +53,13 @@ impl PeerIdentity {
         })
     }
 
-    /// Reads a chain (DER, leaf first); `None` when it is empty.
+    /// Parses a certificate chain (DER, leaf first). Returns `None` if the chain is empty.
     pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Option<Self>, IdentityError> {
         let Some((leaf, others)) = chain.split_first() else { return Ok(None) };
         Ok(Some(Self { issuer_digest: signer(leaf, others), ..Self::from_der(leaf)? }))
     }
 
-    /// When to renew: two thirds of the lifetime after its start, Unix seconds.
+    /// Returns the time in Unix seconds at which to renew the certificate: after two thirds of its lifetime.
     #[must_use]
     pub fn renew_at_unix(&self) -> u64 {
         let lifetime = self.not_after_unix.saturating_sub(self.not_before_unix);
@@ -67,7 +67,7 @@ impl PeerIdentity {
     }
 }
 
-/// Our own certificate chain with its key, as used for TLS.
+/// This process's own TLS certificate chain and private key.
 #[derive(Debug, Clone)]
 pub struct Identity {
     chain: Vec<CertificateDer<'static>>,
@@ -77,14 +77,15 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Puts a chain (PEM, leaf first) and its key together. Fails when they do not belong together.
+    /// Combines a certificate chain (PEM, leaf first) with its private key. Fails if the leaf was issued for another
+    /// key.
     pub fn new(chain_pem: &str, key: KeyMaterial) -> Result<Self, IdentityError> {
         let chain = certificates_from_pem(chain_pem)?;
         if chain.len() > MAX_CHAIN {
-            return Err(IdentityError::malformed("certificate chain", "more than 4 certificates"));
+            return Err(IdentityError::malformed("certificate chain", "it contains more than 4 certificates"));
         }
         let first =
-            chain.first().ok_or_else(|| IdentityError::malformed("certificate chain", "no certificate in it"))?;
+            chain.first().ok_or_else(|| IdentityError::malformed("certificate chain", "it contains no certificate"))?;
         let leaf = PeerIdentity::from_der(first)?;
         if leaf.key_digest != key.public().digest() {
             return Err(IdentityError::mismatch("certificate", "it was issued for another key"));
@@ -92,13 +93,13 @@ impl Identity {
         Ok(Self { chain, chain_pem: chain_pem.to_owned(), key, leaf })
     }
 
-    /// What peers will read out of our certificate.
+    /// Returns the identity that peers see in this certificate.
     #[must_use]
     pub fn describe(&self) -> &PeerIdentity {
         &self.leaf
     }
 
-    /// The chain as PEM, leaf first.
+    /// Returns the certificate chain as PEM, leaf first.
     #[must_use]
     pub fn chain_pem(&self) -> &str {
         &self.chain_pem
@@ -114,14 +115,14 @@ impl Identity {
     }
 }
 
-/// The SPIFFE id in a leaf certificate (DER).
+/// Returns the SPIFFE id in a leaf certificate (DER).
 pub(crate) fn certificate_spiffe(der: &[u8]) -> Result<SpiffeId, IdentityError> {
     let (_, certificate) =
         X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("peer certificate", error))?;
     spiffe_of(&certificate)
 }
 
-/// All URI names of a certificate.
+/// Returns all URI subject alternative names of a certificate.
 pub(crate) fn certificate_uris(certificate: &X509Certificate<'_>) -> Result<Vec<String>, IdentityError> {
     let names =
         certificate.subject_alternative_name().map_err(|error| IdentityError::malformed("certificate names", error))?;
@@ -135,7 +136,8 @@ pub(crate) fn certificate_uris(certificate: &X509Certificate<'_>) -> Result<Vec<
         .collect())
 }
 
-/// Whose key signed a certificate. Its peer chose what else is in the chain, so only the signature counts.
+/// Returns the digest of the key in `others` that signed `leaf`. The peer controls the rest of the chain, so the
+/// signature is checked instead of trusting the order.
 fn signer(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Option<[u8; 32]> {
     let (_, leaf) = X509Certificate::from_der(leaf).ok()?;
     others.iter().find_map(|other| {
@@ -145,14 +147,17 @@ fn signer(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Option<[u
     })
 }
 
-/// A leaf has exactly one URI name (X509-SVID section 2): two would leave open which one counts.
+/// Returns the SPIFFE id of a leaf certificate. The certificate must have exactly one URI name (X509-SVID section 2),
+/// because two would be ambiguous.
 fn spiffe_of(certificate: &X509Certificate<'_>) -> Result<SpiffeId, IdentityError> {
     if certificate.is_ca() {
-        return Err(IdentityError::malformed("peer certificate", "it is a certificate authority"));
+        return Err(IdentityError::malformed("peer certificate", "it is a CA certificate, not a leaf certificate"));
     }
     match certificate_uris(certificate)?.as_slice() {
         [uri] => uri.parse(),
-        uris => Err(IdentityError::malformed("peer certificate", format!("{} URI names instead of one", uris.len()))),
+        uris => {
+            Err(IdentityError::malformed("peer certificate", format!("it has {} URI names instead of one", uris.len())))
+        }
     }
 }
 
@@ -165,5 +170,5 @@ fn serial_of(certificate: &X509Certificate<'_>) -> Result<u128, IdentityError> {
             (count < 16).then(|| ((serial << 8) | u128::from(*byte), count.saturating_add(1)))
         })
         .map(|(serial, _)| serial)
-        .ok_or_else(|| IdentityError::malformed("peer certificate", "serial above 128 bits"))
+        .ok_or_else(|| IdentityError::malformed("peer certificate", "its serial number is longer than 128 bits"))
 }

@@ -1,6 +1,6 @@
-//! Replacing a root: the new one is signed by the old one, so that whoever knows only the old one still gets through.
+//! Root CA rotation. The old root cross-signs the new one, so clients that trust only the old root can still connect.
 //!
-//! Both roots carry the same name; key identifiers tell them apart.
+//! Both roots have the same name and are distinguished by their key identifiers.
 
 use x509_parser::{certificate::X509Certificate, extensions::ParsedExtension, prelude::FromDer};
 
@@ -10,14 +10,18 @@ use super::{
 };
 
 impl TrustDomain {
-    /// A certificate (PEM) for the key of `successor`, signed by this root. A hub that shows it after its issuer's certificate
-    /// is believed by those who know only this root; its pin is the successor's.
+    /// Returns a certificate (PEM) for the key of `successor`, signed by this root. Clients that trust only this root
+    /// accept a hub that presents it after its issuer certificate. Its pin is the same as the successor's.
     ///
     /// # Errors
-    /// [`IdentityError`] when the successor is of another trust domain, or signing fails.
+    /// Returns [`IdentityError`] if the successor belongs to another trust domain, or if signing fails.
     pub fn cross_sign(&self, successor: &Self, serial: u128, validity: Validity) -> Result<String, IdentityError> {
         if self.name() != successor.name() {
-            let reason = format!("it is of {}, this root is of {}", successor.name(), self.name());
+            let reason = format!(
+                "it belongs to trust domain {}, but the current root belongs to {}",
+                successor.name(),
+                self.name()
+            );
             return Err(IdentityError::mismatch("new root", reason));
         }
         let subject = format!("Windlass root {}", successor.name());
@@ -31,7 +35,8 @@ impl TrustDomain {
 }
 
 impl Identity {
-    /// The root of the bundle that this chain was issued below; `None` when that root is not in the bundle.
+    /// Returns the pin of the root in `bundle` that issued this certificate chain, or `None` if that root is not in the
+    /// bundle.
     #[must_use]
     pub fn root_among(&self, bundle: &TrustBundle) -> Option<RootPin> {
         let authorities: Vec<Vec<u8>> =
@@ -43,10 +48,10 @@ impl Identity {
     }
 }
 
-/// As a certificate has it, if it does.
+/// An X.509 key identifier, or `None` if the certificate lacks the extension.
 type KeyId = Option<Vec<u8>>;
 
-/// Identifiers of a certificate's own key and of the key that signed it.
+/// Returns the subject key identifier and the authority key identifier of a certificate.
 fn key_ids(der: &[u8]) -> Option<(KeyId, KeyId)> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let (mut own, mut by) = (None, None);

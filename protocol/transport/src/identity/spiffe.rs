@@ -1,15 +1,15 @@
-//! SPIFFE ids of Windlass: the only names that certificates are trusted for.
+//! The SPIFFE ids that identify hubs and agents. No other name in their certificates is trusted.
 //!
-//! Never percent-decodes or normalises: a name is accepted as written or refused.
+//! Ids are never percent-decoded or normalised: a name is either accepted as written or rejected.
 
 use std::{fmt, str::FromStr};
 
 use super::IdentityError;
 
-/// Longest path segment; keeps an id far below the 2,048 bytes that SPIFFE allows.
+/// The maximum length of a path segment. It keeps an id far below the 2,048 bytes that SPIFFE allows.
 const MAX_SEGMENT: usize = 253;
 
-/// Name of a trust domain, such as `windlass.example.org`.
+/// The name of a SPIFFE trust domain, such as `windlass.example.org`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TrustDomainName(String);
 
@@ -21,19 +21,19 @@ impl TrustDomainName {
             return Err(IdentityError::Name {
                 what: "trust domain",
                 value: shortened(name),
-                rule: "1 to 255 of a-z 0-9 . - _",
+                rule: "1 to 255 lower-case letters, digits, '.', '-' or '_'",
             });
         }
         Ok(Self(name.to_owned()))
     }
 
-    /// The name alone.
+    /// Returns the name without the `spiffe://` prefix.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// `spiffe://<name>`, the id that root and issuers carry.
+    /// Returns `spiffe://<name>`, the id in root and issuer certificates.
     #[must_use]
     pub fn uri(&self) -> String {
         format!("spiffe://{}", self.0)
@@ -54,21 +54,21 @@ impl FromStr for TrustDomainName {
     }
 }
 
-/// What a certificate stands for inside its trust domain.
+/// The agent or hub that a certificate identifies within its trust domain.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The agent of one cluster.
     Cluster {
-        /// Name set by the administrator.
+        /// The cluster name that the administrator chose.
         name: String,
-        /// Uid of the Cluster object: a name given anew has another one.
+        /// The uid of the Cluster object. It changes if the cluster is removed and added again under the same name.
         uid: String,
     },
     /// One hub node.
     Hub { node: String },
 }
 
-/// A whole SPIFFE id. Fields are checked at construction, hence private.
+/// A complete SPIFFE id. The fields are private because the constructors validate them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SpiffeId {
     trust_domain: TrustDomainName,
@@ -76,13 +76,13 @@ pub struct SpiffeId {
 }
 
 impl SpiffeId {
-    /// `spiffe://<trust-domain>/cluster/<name>/<uid>`.
+    /// Returns the id of an agent: `spiffe://<trust-domain>/cluster/<name>/<uid>`.
     pub fn cluster(trust_domain: TrustDomainName, name: &str, uid: &str) -> Result<Self, IdentityError> {
         let subject = Subject::Cluster { name: segment("cluster name", name)?, uid: segment("cluster uid", uid)? };
         Ok(Self { trust_domain, subject })
     }
 
-    /// `spiffe://<trust-domain>/hub/<node>`.
+    /// Returns the id of a hub: `spiffe://<trust-domain>/hub/<node>`.
     pub fn hub(trust_domain: TrustDomainName, node: &str) -> Result<Self, IdentityError> {
         let subject = Subject::Hub { node: segment("hub node", node)? };
         Ok(Self { trust_domain, subject })
@@ -93,7 +93,7 @@ impl SpiffeId {
         &self.trust_domain
     }
 
-    /// Cluster or hub.
+    /// Returns the cluster or hub that this id identifies.
     #[must_use]
     pub fn subject(&self) -> &Subject {
         &self.subject
@@ -137,13 +137,13 @@ fn segment(what: &'static str, value: &str) -> Result<String, IdentityError> {
         return Err(IdentityError::Name {
             what,
             value: shortened(value),
-            rule: "1 to 253 of a-z A-Z 0-9 . - _, not . or ..",
+            rule: "1 to 253 letters, digits, '.', '-' or '_', other than '.' and '..'",
         });
     }
     Ok(value.to_owned())
 }
 
-/// The start of a refused value: an error message must not grow with hostile input.
+/// Truncates a rejected value to 80 characters, so that untrusted input cannot make an error message large.
 fn shortened(value: &str) -> String {
     value.chars().take(80).collect()
 }

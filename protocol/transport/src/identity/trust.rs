@@ -1,4 +1,4 @@
-//! What is trusted: a pin of one root before enrolment, a bundle of roots afterwards.
+//! Trust anchors: the pin of one root certificate before enrolment, and a bundle of root certificates afterwards.
 
 use std::{fmt, str::FromStr};
 
@@ -11,25 +11,25 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 use super::{IdentityError, TrustDomainName, key::sha256, peer::certificate_uris};
 
-/// Roots in one bundle: the current one, its successor, and room for a botched rotation.
+/// The maximum number of roots in a bundle. It allows for the current root, its successor, and failed rotations.
 const MAX_ROOTS: usize = 8;
 
-/// Longest bundle in bytes of PEM; a root takes about 800.
+/// The maximum size of a trust bundle in bytes of PEM. One root needs about 800.
 const MAX_BUNDLE: usize = 64 * 1024;
 
-/// SHA-256 over the SubjectPublicKeyInfo of a root; printed as `sha256:<hex>`.
+/// The SHA-256 digest of a root certificate's SubjectPublicKeyInfo, displayed as `sha256:<hex>`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RootPin([u8; 32]);
 
 impl RootPin {
-    /// The pin of a root certificate (DER).
+    /// Returns the pin of a root certificate (DER).
     pub(crate) fn of_der(der: &[u8]) -> Result<Self, IdentityError> {
         let (_, certificate) =
             X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("root certificate", error))?;
         Ok(Self(sha256(certificate.public_key().raw)))
     }
 
-    /// The digest itself.
+    /// Returns the raw SHA-256 digest.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
@@ -55,7 +55,7 @@ impl FromStr for RootPin {
         let refused = || IdentityError::Name {
             what: "root pin",
             value: text.chars().take(80).collect(),
-            rule: "sha256: and 64 hexadecimal digits",
+            rule: "'sha256:' followed by 64 hexadecimal digits",
         };
         let digits = text.strip_prefix("sha256:").unwrap_or(text);
         if digits.len() != 64 || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -73,7 +73,7 @@ impl FromStr for RootPin {
     }
 }
 
-/// The roots of one trust domain, 1 to 8: more than one while a root is being replaced.
+/// The 1 to 8 root certificates of a trust domain. There is more than one during a root rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrustBundle {
     trust_domain: TrustDomainName,
@@ -86,36 +86,36 @@ impl TrustBundle {
     pub fn from_pem(pem: &str) -> Result<Self, IdentityError> {
         let malformed = |reason: &str| IdentityError::malformed("trust bundle", reason);
         if pem.len() > MAX_BUNDLE {
-            return Err(malformed("longer than 64 KiB"));
+            return Err(malformed("it is larger than 64 KiB"));
         }
         let roots = certificates_from_pem(pem)?;
         if roots.len() > MAX_ROOTS {
-            return Err(malformed("more than 8 roots"));
+            return Err(malformed("it contains more than 8 root certificates"));
         }
         let mut trust_domain = None;
         for root in &roots {
             let domain = root_domain(root)?;
             if trust_domain.get_or_insert_with(|| domain.clone()) != &domain {
-                return Err(malformed("roots of different trust domains"));
+                return Err(malformed("its root certificates belong to different trust domains"));
             }
         }
-        let trust_domain = trust_domain.ok_or_else(|| malformed("no certificate in it"))?;
+        let trust_domain = trust_domain.ok_or_else(|| malformed("it contains no certificate"))?;
         Ok(Self { trust_domain, pem: pem.to_owned(), roots })
     }
 
-    /// The trust domain that all roots share.
+    /// Returns the trust domain that all the roots belong to.
     #[must_use]
     pub fn trust_domain(&self) -> &TrustDomainName {
         &self.trust_domain
     }
 
-    /// The bundle as PEM, as it was read.
+    /// Returns the PEM that the bundle was parsed from.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// Pins of all roots, in order.
+    /// Returns the pins of all roots, in bundle order.
     pub fn pins(&self) -> Result<Vec<RootPin>, IdentityError> {
         self.roots.iter().map(|root| RootPin::of_der(root)).collect()
     }
@@ -133,13 +133,14 @@ impl TrustBundle {
     }
 }
 
-/// The trust domain named by a root or issuer: one URI `spiffe://<trust-domain>` without a path.
+/// Returns the trust domain of a root or issuer certificate, which must have exactly one URI name:
+/// `spiffe://<trust-domain>`.
 pub(crate) fn root_domain(der: &[u8]) -> Result<TrustDomainName, IdentityError> {
     let malformed = |reason: &str| IdentityError::malformed("authority certificate", reason);
     let (_, certificate) =
         X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("authority certificate", error))?;
     if !certificate.is_ca() {
-        return Err(malformed("not a certificate authority"));
+        return Err(malformed("it is not a CA certificate"));
     }
     let uris = certificate_uris(&certificate)?;
     let [uri] = uris.as_slice() else {

@@ -1,10 +1,10 @@
-//! Certificates: issued, stored, read back, refused.
+//! Tests for issuing, storing, parsing and rejecting certificates.
 
 use super::*;
 use crate::identity::{IdentityError, PeerIdentity, RootPin, Subject};
 
 #[test]
-fn an_agent_certificate_says_what_the_issuer_decided() {
+fn an_agent_certificate_has_the_names_that_the_issuer_chose() {
     let world = World::new("fleet.example");
     let agent = world.agent(Validity::new(1_000, 4_000).unwrap());
     let read = agent.describe();
@@ -44,7 +44,7 @@ fn authorities_survive_storage() {
 }
 
 #[test]
-fn parts_of_different_owners_do_not_combine() {
+fn mismatched_keys_and_certificates_are_rejected() {
     let one = World::new("one.example");
     let other = World::new("other.example");
     let stranger = || KeyMaterial::generate().unwrap();
@@ -61,7 +61,7 @@ fn parts_of_different_owners_do_not_combine() {
 }
 
 #[test]
-fn a_bundle_holds_the_old_root_and_the_new() {
+fn a_bundle_can_contain_the_old_and_the_new_root() {
     let name = TrustDomainName::new("fleet.example").unwrap();
     let root = |serial| {
         let key = KeyMaterial::generate().unwrap();
@@ -79,7 +79,7 @@ fn signing_requests_prove_their_key() {
     let key = KeyMaterial::generate().unwrap();
     let request = key.signing_request().unwrap();
     assert_eq!(SubjectKey::from_signing_request(&request).unwrap(), key.public());
-    // Whatever byte is bent, no other key is ever accepted.
+    // Corrupting any byte must never make a different key acceptable.
     for index in 0..request.len() {
         let mut bent = request.clone();
         bent[index] ^= 1;
@@ -131,7 +131,7 @@ fn debug_never_shows_a_key() {
 }
 
 #[test]
-fn garbage_is_no_certificate() {
+fn invalid_data_is_not_parsed_as_a_certificate() {
     assert!(PeerIdentity::from_der(&[]).is_err());
     assert!(PeerIdentity::from_der(&[0x30; 64]).is_err());
     assert!(RootPin::of_der(&[1, 2, 3]).is_err());
@@ -139,7 +139,7 @@ fn garbage_is_no_certificate() {
 }
 
 #[tokio::test]
-async fn a_successor_is_believed_by_those_who_know_only_the_old_root() {
+async fn clients_that_trust_only_the_old_root_accept_a_cross_signed_root() {
     let name = TrustDomainName::new("fleet.example").unwrap();
     let root = |serial| {
         let key = KeyMaterial::generate().unwrap();

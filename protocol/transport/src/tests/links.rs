@@ -1,4 +1,4 @@
-//! Connections between known peers: who is let in, and what streams do.
+//! Tests for authenticated connections: certificate verification and stream behaviour.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ enum Message {
     Blob(Vec<u8>),
 }
 
-/// The reason with which dialling failed.
+/// Returns the cause of a failed handshake.
 fn refusal(result: Result<Connection, DialError>) -> Closed {
     match result {
         Err(DialError::Handshake { source, .. }) => source,
@@ -69,14 +69,15 @@ async fn another_trust_domain_is_refused_by_both_sides() {
     let end = refusal(soon(dial(&dialer, &listener, &theirs.enrolled())).await);
     assert!(matches!(end, Closed::Untrusted { .. }), "{end}");
 
-    // Believes our hub, but shows a certificate of theirs: refused by the hub, noticed after the handshake.
+    // This client trusts the hub but has a certificate from another trust domain. It sees the rejection after the
+    // handshake.
     let mixed = ClientTls::enrolled(ours.bundle(), theirs.agent(around_now(DAY)));
     let client = soon(dial(&dialer, &listener, &mixed)).await.unwrap();
     let end = soon(client.closed()).await;
     assert!(matches!(end, Closed::Untrusted { .. }), "{end}");
     assert_eq!(listener.control().stats().accepted, 0);
 
-    // A root of the same name is still another root.
+    // A different root with the same name is not trusted.
     let namesake = World::new("fleet.example");
     let forged = ClientTls::enrolled(ours.bundle(), namesake.agent(around_now(DAY)));
     let client = soon(dial(&dialer, &listener, &forged)).await.unwrap();
@@ -108,7 +109,7 @@ async fn expired_certificates_are_refused_by_both_sides() {
 async fn an_agent_cannot_pose_as_a_hub() {
     let world = World::new("fleet.example");
     let agent = world.agent(around_now(DAY));
-    // `ServerTls` refuses to be built from it, so the impostor makes its own.
+    // `ServerTls` rejects an agent certificate, so build the rustls configuration directly.
     let mut tls = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
@@ -156,9 +157,9 @@ async fn a_replaced_certificate_serves_new_connections() {
     listener.control().update_tls(&renewed.unwrap()).unwrap();
     let (new, _new_server) = soon(connect(&dialer, &mut listener, &world.enrolled())).await;
     assert_eq!(serial(&new), 20);
-    assert!(old.close_reason().is_none(), "open connections live on");
+    assert!(old.close_reason().is_none(), "open connections stay open");
 
-    // The bundle is replaced with it: peers of another root are accepted from now on, old ones are not.
+    // The trust bundle is replaced too, so only peers of the new root are accepted from now on.
     listener.control().update_tls(&next.server()).unwrap();
     let (_client, server) = soon(connect(&dialer, &mut listener, &next.enrolled())).await;
     assert!(matches!(server.peer(), Peer::Authenticated(_)));
@@ -167,7 +168,7 @@ async fn a_replaced_certificate_serves_new_connections() {
 }
 
 #[tokio::test]
-async fn a_stalled_transfer_does_not_hold_up_other_streams() {
+async fn a_stalled_transfer_does_not_block_other_streams() {
     let world = World::new("fleet.example");
     let mut listener = world.listen(ListenerLimits::default());
     let tuning = Tuning { send_window: 1024 * 1024, ..Tuning::default() };
@@ -184,7 +185,7 @@ async fn a_stalled_transfer_does_not_hold_up_other_streams() {
         bulk.finish().await.unwrap();
         bulk.delivered().await.unwrap();
     });
-    // Nobody reads the bulk stream yet: it fills its window and stands.
+    // The bulk stream is not read yet, so it fills its window and stalls.
     let mut stalled = soon(server.accept_uni()).await.unwrap();
     let (mut send, _receive) = soon(client.open_bi()).await.unwrap();
     for round in 0..100 {
@@ -246,7 +247,7 @@ async fn frames_have_limits_and_deadlines() {
     let dialer = dialer();
     let (client, server) = soon(connect(&dialer, &mut listener, &world.enrolled())).await;
 
-    // Too long for the receiver, who refuses it from the header and stops the stream.
+    // The receiver rejects the oversized frame from its header and stops the stream.
     let mut send = soon(client.open_uni()).await.unwrap();
     soon(send.send(&Message::Blob(vec![0; 2000]))).await.unwrap();
     let mut receive = soon(server.accept_uni()).await.unwrap();
@@ -274,14 +275,14 @@ async fn frames_have_limits_and_deadlines() {
     let mut receive = soon(server.accept_uni()).await.unwrap();
     assert!(matches!(soon(receive.recv::<Message>()).await, Err(StreamError::Deadline { .. })));
 
-    // A frame cut by the end of the stream is an error, not an end.
+    // A frame that is truncated by the end of the stream is an error.
     let mut cut = soon(client.open_uni()).await.unwrap();
     soon(cut.send_frame(whole[..30].to_vec().into())).await.unwrap();
     soon(cut.finish()).await.unwrap();
     let mut receive = soon(server.accept_uni()).await.unwrap();
     assert!(matches!(soon(receive.recv::<Message>()).await, Err(StreamError::Codec(CodecError::Truncated { .. }))));
 
-    // Silence can be bounded, too, and the stream lives on.
+    // Waiting for a frame can time out too, and the stream stays usable.
     let mut quiet = soon(client.open_uni()).await.unwrap();
     soon(quiet.send(&Message::Ping(2))).await.unwrap();
     let mut receive = soon(server.accept_uni()).await.unwrap();
@@ -313,14 +314,14 @@ async fn a_connection_survives_a_change_of_address() {
 }
 
 #[tokio::test]
-async fn what_is_no_address_is_told() {
+async fn an_invalid_address_is_reported() {
     let world = World::new("fleet.example");
     let error = soon(dialer().dial("not an address:x", &world.enrolled())).await.unwrap_err();
     assert!(matches!(error, DialError::Address { .. }));
 }
 
 #[tokio::test]
-async fn a_closed_listener_tells_its_peers_and_ends() {
+async fn closing_a_listener_notifies_its_peers() {
     let world = World::new("fleet.example");
     let mut listener = world.listen(ListenerLimits::default());
     let dialer = dialer();

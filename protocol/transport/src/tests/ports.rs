@@ -1,4 +1,4 @@
-//! Two protocols on two ports, one socket for both directions, longer answers to strangers, and raw content.
+//! Tests for ALPN on the two ports, shared sockets, large responses to unauthenticated peers, and raw content.
 
 use tokio::io::AsyncReadExt;
 
@@ -44,7 +44,7 @@ async fn hubs_dial_each_other_from_the_sockets_they_listen_on() {
 }
 
 #[tokio::test]
-async fn strangers_may_be_sent_more_than_they_send() {
+async fn unauthenticated_peers_may_receive_more_than_they_send() {
     let world = World::new("fleet.example");
     let limits = UnauthenticatedLimits { answer: 64 * 1024, ..UnauthenticatedLimits::default() };
     let mut listener = peer_port(&world, "n1", ListenerLimits { unauthenticated: limits, ..ListenerLimits::default() });
@@ -84,7 +84,7 @@ async fn raw_content_follows_frames_and_never_ends_early() {
     soon(answer.send("thanks")).await.unwrap();
     assert_eq!(soon(answers.recv::<String>()).await.unwrap().unwrap(), "thanks");
 
-    // A sender that gives up is an error at the reader.
+    // If the sender resets the stream, the reader gets an error.
     let (mut send, _answers) = soon(client.open_bi()).await.unwrap();
     soon(send.send("header")).await.unwrap();
     let (_answer, mut receive) = soon(server.accept_bi()).await.unwrap();

@@ -1,4 +1,4 @@
-//! What silence costs, and how soon it is taken for death. In virtual time.
+//! Tests for keep-alive traffic and for detecting a dead peer. They use tokio's paused clock.
 
 use std::sync::{
     Arc,
@@ -10,7 +10,7 @@ use tokio::{net::UdpSocket, task::AbortHandle, time::Instant};
 use super::*;
 use crate::endpoint::Closed;
 
-/// A line between an agent and its hub. Once it is cut, neither side hears anything, a goodbye included.
+/// A UDP relay between an agent and its hub. Aborting its task drops all packets, including connection close frames.
 struct Line {
     address: SocketAddr,
     datagrams: Arc<AtomicU32>,
@@ -48,7 +48,7 @@ async fn carry(front: UdpSocket, back: UdpSocket, datagrams: Arc<AtomicU32>) {
     }
 }
 
-/// A connection over a line that can be cut; time stands still from here on, unless all wait.
+/// Connects through a relay and pauses tokio's clock, which then advances only while all tasks wait.
 async fn connected(keep_alive: Duration) -> (Line, Connection, Connection, Listener) {
     let world = World::new("fleet.example");
     let mut listener = world.listen(ListenerLimits::default());
@@ -65,7 +65,7 @@ async fn a_dead_hub_is_noticed_after_three_keep_alives() {
     for seconds in [1, 5, 15] {
         let keep_alive = Duration::from_secs(seconds);
         let (line, client, server, _listener) = connected(keep_alive).await;
-        // The latest moment to notice: the hub dies when it has just answered.
+        // Worst case for detection: the hub dies just after it has responded.
         let (mut send, _receive) = client.open_bi().await.unwrap();
         send.send(&1_u8).await.unwrap();
         let (_answer, mut ask) = server.accept_bi().await.unwrap();
@@ -81,7 +81,7 @@ async fn a_dead_hub_is_noticed_after_three_keep_alives() {
 }
 
 #[tokio::test]
-async fn an_idle_link_carries_a_ping_and_its_answer() {
+async fn an_idle_connection_carries_only_pings_and_acknowledgements() {
     for seconds in [5, 15] {
         let (line, client, _server, _listener) = connected(Duration::from_secs(seconds)).await;
         tokio::time::sleep(Duration::from_secs(60)).await;

@@ -1,4 +1,4 @@
-//! Peers without a certificate: pinned enrolment, and the limits on strangers.
+//! Tests for peers without a certificate: enrolment with a root pin, and the limits on unauthenticated connections.
 
 use super::*;
 use crate::{
@@ -12,7 +12,7 @@ fn limits(strangers: UnauthenticatedLimits) -> ListenerLimits {
     limits
 }
 
-/// Gives up on opening a stream soon.
+/// Returns a dialer with a short timeout for opening streams.
 fn impatient() -> Dialer {
     let mut tuning = Tuning::default();
     tuning.frames.open_deadline = Duration::from_millis(200);
@@ -29,7 +29,7 @@ async fn enrolment_needs_the_pin_and_nothing_else() {
     assert_eq!(server.peer(), &Peer::Unauthenticated);
     assert!(matches!(client.peer(), Peer::Authenticated(_)));
 
-    // The exchange that enrolment makes: request out, certificate back, then a session with it.
+    // The enrolment exchange: send a signing request, receive a certificate, and connect with it.
     let key = KeyMaterial::generate().unwrap();
     let (mut send, mut receive) = soon(client.open_bi()).await.unwrap();
     soon(send.send(&key.signing_request().unwrap())).await.unwrap();
@@ -62,7 +62,7 @@ async fn a_wrong_pin_is_refused() {
 }
 
 #[tokio::test]
-async fn a_stranger_has_one_stream() {
+async fn an_unauthenticated_peer_may_open_one_stream() {
     let world = World::new("fleet.example");
     let mut listener = world.listen(limits(UnauthenticatedLimits::default()));
     let dialer = impatient();
@@ -74,7 +74,7 @@ async fn a_stranger_has_one_stream() {
     assert!(matches!(soon(client.open_bi()).await, Err(StreamError::Deadline { .. })));
     assert!(matches!(soon(client.open_uni()).await, Err(StreamError::Deadline { .. })));
 
-    // Nor a second one after the first has ended on both sides.
+    // A second stream is refused even after both sides have finished the first.
     {
         let (mut answer, mut ask) = soon(server.accept_bi()).await.unwrap();
         let hello: String = soon(ask.recv()).await.unwrap().unwrap();
@@ -88,7 +88,7 @@ async fn a_stranger_has_one_stream() {
 }
 
 #[tokio::test]
-async fn a_stranger_sends_few_bytes() {
+async fn an_unauthenticated_peer_has_a_byte_limit() {
     let world = World::new("fleet.example");
     let few = UnauthenticatedLimits { bytes: 4096, ..UnauthenticatedLimits::default() };
     let mut listener = world.listen(limits(few));
@@ -122,11 +122,11 @@ async fn a_stranger_sends_few_bytes() {
 }
 
 #[tokio::test]
-async fn a_stranger_that_is_not_read_cannot_fill_memory() {
+async fn unread_data_from_an_unauthenticated_peer_is_bounded() {
     let world = World::new("fleet.example");
     let mut listener = world.listen(limits(UnauthenticatedLimits::default()));
     let tuning = Tuning {
-        // The client's own buffer must not take what the hub does not.
+        // Keep the client's buffer small, so that it cannot absorb the data that the hub does not accept.
         send_window: 4096,
         ..Tuning::default()
     };
@@ -135,7 +135,7 @@ async fn a_stranger_that_is_not_read_cannot_fill_memory() {
     let (client, _server) = soon(connect(&dialer, &mut listener, &pinned)).await;
     let (mut send, _receive) = soon(client.open_bi()).await.unwrap();
     soon(send.send(&vec![0_u8; 14 * 1024])).await.unwrap();
-    // The second does not fit into what the hub takes unread, however long one waits.
+    // The second frame exceeds the hub's receive window, so it blocks indefinitely.
     let more = vec![0_u8; 14 * 1024];
     let waited = tokio::time::timeout(Duration::from_millis(500), send.send(&more)).await;
     assert!(waited.is_err());
@@ -143,7 +143,7 @@ async fn a_stranger_that_is_not_read_cannot_fill_memory() {
 }
 
 #[tokio::test]
-async fn a_stranger_does_not_stay() {
+async fn an_unauthenticated_connection_has_a_time_limit() {
     let world = World::new("fleet.example");
     let short = UnauthenticatedLimits { lifetime: Duration::from_millis(100), ..UnauthenticatedLimits::default() };
     let mut listener = world.listen(limits(short));
@@ -152,14 +152,14 @@ async fn a_stranger_does_not_stay() {
     let (client, _server) = soon(connect(&dialer, &mut listener, &pinned)).await;
     let end = soon(client.closed()).await;
     assert!(matches!(&end, Closed::Peer { code: CloseCode::DEADLINE, .. }), "{end}");
-    // A known peer is not touched by that limit.
+    // The limit does not apply to an authenticated peer.
     let (known, _server) = soon(connect(&dialer, &mut listener, &world.enrolled())).await;
     let stays = tokio::time::timeout(Duration::from_millis(300), known.closed()).await;
     assert!(stays.is_err());
 }
 
 #[tokio::test]
-async fn strangers_are_few() {
+async fn the_number_of_unauthenticated_connections_is_limited() {
     let world = World::new("fleet.example");
     let one = UnauthenticatedLimits { connections: 1, ..UnauthenticatedLimits::default() };
     let mut listener = world.listen(limits(one));
@@ -169,7 +169,7 @@ async fn strangers_are_few() {
     let second = soon(dial(&dialer, &listener, &pinned)).await.unwrap();
     let end = soon(second.closed()).await;
     assert!(matches!(end, Closed::Peer { code: CloseCode::BUSY, .. }), "{end}");
-    // A place is free again once the first has gone; known peers never needed one.
+    // The slot is free again once the first connection closes. Authenticated peers do not need one.
     let (_known, _) = soon(connect(&dialer, &mut listener, &world.enrolled())).await;
     first.close(CloseCode::DONE, "");
     soon(first_server.closed()).await;
@@ -195,7 +195,7 @@ async fn a_listener_can_insist_on_certificates() {
 }
 
 #[tokio::test]
-async fn a_flood_is_paced_and_everyone_gets_in() {
+async fn a_burst_of_connections_is_rate_limited_and_all_succeed() {
     let world = World::new("fleet.example");
     let mut limits = ListenerLimits { handshakes: 4, handshakes_per_second: 200, ..ListenerLimits::default() };
     limits.tuning.socket_buffer = 1024 * 1024;
@@ -215,7 +215,7 @@ async fn a_flood_is_paced_and_everyone_gets_in() {
     }
     let stats = listener.control().stats();
     assert_eq!(stats.accepted, count);
-    assert!(stats.retried > 0, "under pressure addresses are proved first");
+    assert!(stats.retried > 0, "under load, clients must validate their address first");
     while let Some(dialed) = soon(dials.join_next()).await {
         dialed.unwrap().unwrap();
     }

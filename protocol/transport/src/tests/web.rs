@@ -1,4 +1,4 @@
-//! The HTTPS listener: ALPN, names, replaced certificates, silent clients.
+//! Tests for the HTTPS listener: ALPN, host names, certificate replacement and idle clients.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
     root::fetch_root,
 };
 
-/// An ordinary HTTPS client: believes the root, verifies the host name.
+/// Connects like an ordinary HTTPS client, which trusts the root and verifies the host name.
 async fn browse(
     world: &World,
     address: SocketAddr,
@@ -85,7 +85,7 @@ async fn a_replaced_certificate_is_shown_to_new_clients() {
 }
 
 #[tokio::test]
-async fn silent_clients_give_their_slot_back() {
+async fn idle_clients_release_their_handshake_slot() {
     let world = World::new("fleet.example");
     let limits = HttpsLimits { handshakes: 1, handshake_timeout: Duration::from_millis(100), ..HttpsLimits::default() };
     let mut listener = HttpsListener::bind(loopback(), &world.server(), limits).unwrap();
@@ -94,13 +94,13 @@ async fn silent_clients_give_their_slot_back() {
     let _client = soon(browse(&world, address, "localhost", &[])).await.unwrap();
     assert!(soon(listener.accept()).await.is_some());
     let mut rest = Vec::new();
-    // Cut off by the timeout: an end or a reset, depending on the system.
+    // The timeout closes the connection. The client sees either EOF or a reset, depending on the operating system.
     let _ = soon(silent.read_to_end(&mut rest)).await;
     assert!(rest.is_empty());
 }
 
 #[tokio::test]
-async fn garbage_is_no_handshake() {
+async fn a_plain_http_request_does_not_block_the_listener() {
     let world = World::new("fleet.example");
     let mut listener = HttpsListener::bind(loopback(), &world.server(), HttpsLimits::default()).unwrap();
     let address = listener.local_address();
@@ -121,5 +121,5 @@ async fn the_root_is_fetched_by_its_pin_alone() {
     assert_eq!(RootPin::of_der(&der).unwrap(), pin);
     let wrong = other.bundle().pins().unwrap()[0];
     let error = soon(fetch_root(&address, wrong, Duration::from_secs(5))).await.unwrap_err();
-    assert!(error.to_string().contains("no root with the pin"), "{error}");
+    assert!(error.to_string().contains(&wrong.to_string()), "{error}");
 }
