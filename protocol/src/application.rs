@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::{
+    application_status::ApplicationStatus,
     json,
     resource::SKIP_RECONCILE_ANNOTATION,
     status::{HOOK_AWAITED, HOOK_STUCK},
@@ -33,17 +34,16 @@ pub fn is_skipped(application: &Value) -> bool {
 /// Whether an operation is asked for or under way.
 #[must_use]
 pub fn is_operating(application: &Value) -> bool {
-    let phase = json::text(application, &["status", "operationState", "phase"]);
-    application.get("operation").is_some_and(Value::is_object) || matches!(phase, "Running" | "Terminating")
+    let state = ApplicationStatus::of(application).operation_state();
+    application.get("operation").is_some_and(Value::is_object) || state.is_in_progress()
 }
 
 /// Whether the operation under way lets another one follow it: the agent began it by itself, or it has nothing left but a hook that can
 /// never run. The agent waits for hooks that do run. A dry run interrupts nobody, and would wait until all is over.
 #[must_use]
 pub fn gives_way(application: &Value, is_dry_run: bool) -> bool {
-    let by = json::at(application, &["status", "operationState", "operation", "initiatedBy", "automated"]);
-    let message = json::text(application, &["status", "operationState", "message"]);
+    let state = ApplicationStatus::of(application).operation_state();
+    let message = state.message();
     let is_stuck = message.contains(HOOK_AWAITED) && message.contains(HOOK_STUCK);
-    application.get("operation").is_none_or(Value::is_null)
-        && (is_stuck || !is_dry_run && by == Some(&Value::Bool(true)))
+    application.get("operation").is_none_or(Value::is_null) && (is_stuck || !is_dry_run && state.is_automated())
 }

@@ -14,6 +14,7 @@
 
 pub mod agent_feature;
 pub mod application;
+pub mod application_status;
 pub mod ask;
 pub mod audit;
 pub mod backup;

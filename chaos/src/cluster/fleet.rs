@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use windlass_agent::{Config, cluster::EmbeddedCluster, config::Token, run_with_cluster};
-use windlass_protocol::{json, manifest::ResourceKey};
+use windlass_protocol::{application_status::ApplicationStatus, json, manifest::ResourceKey};
 
 use super::group::Group;
 use crate::host::{WAIT_DEADLINE, wait_until};
@@ -177,8 +177,8 @@ impl Delivery {
         let path = format!("{APPLICATIONS}/{}", site.name);
         wait_until(WAIT_DEADLINE, format!("Application {}", site.name), async || {
             let application = group.must(Method::GET, &path, None).await?;
-            let text = |path: &[&str]| json::text(&application, path).to_owned();
-            let (sync, health) = (text(&["status", "sync", "status"]), text(&["status", "health", "status"]));
+            let status = ApplicationStatus::of(&application);
+            let (sync, health) = (status.sync().status_text(), status.health().status_text());
             ensure!(sync == "Synced" && health == "Healthy", "{sync}, {health}");
             Ok(Some(()))
         })

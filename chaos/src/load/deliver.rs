@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
-use windlass_protocol::manifest::ResourceKey;
+use windlass_protocol::{application_status::ApplicationStatus, manifest::ResourceKey};
 
 use super::{
     crowd::{Crowd, Seen},
@@ -31,7 +31,7 @@ fn map(value: &str) -> Value {
 async fn applications(stage: &Stage, status: &str) -> Result<usize> {
     let list = stage.group.must(Method::GET, APPLICATIONS, None).await?;
     let items = list.get("items").and_then(Value::as_array).context("a list")?;
-    let is = |item: &&Value| item.pointer("/status/sync/status").and_then(Value::as_str) == Some(status);
+    let is = |item: &&Value| ApplicationStatus::of(item).sync().status_text() == status;
     Ok(items.iter().filter(is).count())
 }
 

@@ -3,6 +3,7 @@
 
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, status};
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::{NamespacedName, RequestId},
     json,
     message::Assignment,
@@ -169,7 +170,7 @@ impl World {
         )?;
         let sync = status::sync_status(record);
         let health = status::health_status(record);
-        if json::text(&value, &["status", "sync", "status"]) != sync.as_str() {
+        if ApplicationStatus::of(&value).sync().status() != Some(sync) {
             return Err("status.sync of the object is not what the receipts say".to_owned());
         }
         let Some(automated) = spec.automated() else {

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{
     application,
+    application_status::ApplicationStatus,
     glob::{self, Dialect},
     ids::NamespacedName,
-    json,
     manifest::{self, TRACKING_ANNOTATION},
     resource::{ApplicationSpec, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL, parse},
     status::{Health, HealthStatus, OperationPhase},
@@ -317,7 +317,7 @@ fn tracker(object: &Value) -> Option<NamespacedName> {
 pub fn is_planned(state: &State, set: &ObjectKey) -> bool {
     let is_new = |name: &NamespacedName| {
         let record = state.object(&ObjectKey::application(name)).filter(|record| !record.deleting);
-        let told = |record: &ObjectRecord| record.value().pointer("/status/conditions/0").is_some();
+        let told = |record: &ObjectRecord| !ApplicationStatus::of(&record.value()).conditions_json().is_empty();
         record.is_some_and(|record| state.assignment(name).is_none() && !told(record))
     };
     !state.members_of(&set.clone().into()).iter().any(is_new)
@@ -339,12 +339,11 @@ pub(crate) fn awaits_children(state: &State, parent: &NamespacedName) -> bool {
 #[must_use]
 pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Health {
     let value = record.value();
-    let text = |path: &[&str]| json::text(&value, path).to_owned();
-    let said = text(&["status", "health", "status"]).parse().unwrap_or(HealthStatus::Progressing);
-    let shown = Health::new(said, text(&["status", "health", "message"]));
+    let status = ApplicationStatus::of(&value);
+    let shown = Health::new(status.health().status().unwrap_or(HealthStatus::Progressing), status.health().message());
     let waits = |why: String| Health::new(HealthStatus::Progressing, why);
     let Some(assignment) = state.assignment(name).filter(|assignment| assignment.uid == record.uid) else {
-        let problem = value.pointer("/status/conditions/0/message").and_then(Value::as_str);
+        let problem = status.conditions_json().first().and_then(|condition| condition.get("message")?.as_str());
         return waits(problem.unwrap_or("waiting to be planned").to_owned());
     };
     let Ok(spec) = parse::<ApplicationSpec>("spec", value.get("spec").unwrap_or(&Value::Null)) else { return shown };
@@ -381,6 +380,7 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use windlass_protocol::json;
 
     use super::*;
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_protocol::{
+    application_status::{self, ApplicationStatus},
     audit::Decision,
     ids::NamespacedName,
     json, manifest,
@@ -192,7 +193,7 @@ fn written(state: &State, write: &Write) -> Option<(&'static str, String, String
                 Some(_) => "sync",
                 None => "update",
             };
-            let target = json::text(&old, &["status", "sync", "revision"]);
+            let target = ApplicationStatus::of(&old).sync().revision();
             (verb, listed(fields.chain((is_sync && !target.is_empty()).then(|| format!("Git was at {target}")))))
         }
     };
@@ -238,7 +239,7 @@ fn told(key: &ObjectKey, FieldChange { path, old, new }: &FieldChange<'_>) -> St
             ["metadata", "labels" | "finalizers", ..]
             | ["spec", "project" | "destination" | "destinations" | "syncPolicy" | "servers" | "steps", ..]
             | ["spec", "source", "targetRevision" | "path" | "chart"]
-            | ["status", "operationState", "phase"],
+            | application_status::path::OPERATION_PHASE,
         ) => format!("{field}: {old} -> {new}"),
         _ => field,
     }

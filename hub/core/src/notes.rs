@@ -3,7 +3,7 @@
 //! Pure: who writes the Events, how often and how many is the shell's business. Never tells anything of a Secret.
 
 use serde_json::Value;
-use windlass_protocol::{json, resource::Kind};
+use windlass_protocol::{application_status::ApplicationStatus, json, resource::Kind};
 
 use crate::effect::{Change, ChangeType};
 
@@ -77,9 +77,11 @@ pub fn of_change(change: &Change) -> Vec<Note> {
 
 fn application(old: &Value, new: &Value) -> Vec<Note> {
     let mut notes = Vec::new();
-    for (field, name) in [("sync", "sync"), ("health", "health")] {
-        let text = |value: &Value| json::text(value, &["status", field, "status"]).to_owned();
-        let (before, after) = (text(old), text(new));
+    let (previous, current) = (ApplicationStatus::of(old), ApplicationStatus::of(new));
+    for (name, before, after) in [
+        ("sync", previous.sync().status_text(), current.sync().status_text()),
+        ("health", previous.health().status_text(), current.health().status_text()),
+    ] {
         if before != after && !after.is_empty() {
             notes.push(Note::normal("ResourceUpdated", format!("Updated {name} status: {before} -> {after}")));
         }
@@ -90,24 +92,22 @@ fn application(old: &Value, new: &Value) -> Vec<Note> {
 
 /// The start or the end of an operation.
 fn operation(old: &Value, new: &Value) -> Option<Note> {
-    let at = |value: &Value, path: &[&str]| {
-        let path: Vec<&str> = ["status", "operationState"].iter().chain(path).copied().collect();
-        json::text(value, &path).to_owned()
-    };
-    let (phase, started) = (at(new, &["phase"]), at(new, &["startedAt"]));
-    let same = started == at(old, &["startedAt"]);
-    if phase.is_empty() || (same && phase == at(old, &["phase"])) {
+    let (previous, state) =
+        (ApplicationStatus::of(old).operation_state(), ApplicationStatus::of(new).operation_state());
+    let phase = state.phase_text();
+    let same = state.started_at() == previous.started_at();
+    if phase.is_empty() || (same && phase == previous.phase_text()) {
         return None;
     }
     // Whoever names none asks for the commit that is compared.
-    let compared = json::text(new, &["status", "sync", "revision"]).to_owned();
-    let known = [at(new, &["operation", "sync", "revision"]), at(new, &["syncResult", "revision"]), compared];
+    let compared = ApplicationStatus::of(new).sync().revision();
+    let known = [state.requested_revision(), state.sync_result().revision(), compared];
     let revision = known.into_iter().find(|revision| !revision.is_empty()).unwrap_or_default();
-    let message = at(new, &["message"]);
-    match phase.as_str() {
+    let message = state.message();
+    match phase {
         "Running" if same => None,
         "Running" => {
-            let user = at(new, &["operation", "initiatedBy", "username"]);
+            let user = state.username();
             let text = if user.is_empty() {
                 format!("Initiated automated sync to '{revision}'")
             } else {

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_protocol::{
     application,
+    application_status::ApplicationStatus,
     checks::Question,
     ids::{Digest, NamespacedName, StateRevision},
     json, manifest,
@@ -335,8 +336,12 @@ fn names(state: &State, cluster: &str) -> Vec<String> {
 pub const UNVERIFIED: &str = "cannot be verified:";
 
 fn is_unverified(application: &ObjectRecord) -> bool {
-    let says =
-        |value: Value| value.pointer("/status/conditions").is_some_and(|all| all.to_string().contains(UNVERIFIED));
+    let says = |value: Value| {
+        ApplicationStatus::of(&value)
+            .conditions_json()
+            .iter()
+            .any(|condition| condition.to_string().contains(UNVERIFIED))
+    };
     is_unread(application) && application.body.contains(UNVERIFIED) && says(application.value())
 }
 

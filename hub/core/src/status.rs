@@ -8,6 +8,7 @@ mod version5;
 use serde_json::{Value, json};
 use windlass_protocol::{
     application,
+    application_status::{ApplicationStatus, ApplicationStatusMut},
     ids::NamespacedName,
     json,
     resource::{Kind, SKIP_RECONCILE_ANNOTATION},
@@ -52,19 +53,20 @@ pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: 
     let before = value.get("status").cloned().unwrap_or_else(|| json!({}));
     let mut status = before.clone();
     let now = wall.rfc3339();
-    json::set(&mut status, &["sync", "status"], json!(standing.sync().as_str()));
+    let mut writer = ApplicationStatusMut::new(&mut status);
+    writer.set_sync_status(standing.sync());
     match standing.revision() {
-        Some(revision) => json::set(&mut status, &["sync", "revision"], json!(revision)),
-        None if standing.is_failing() => drop(json::remove(&mut status, &["sync", "revision"])),
+        Some(revision) => writer.set_sync_revision(revision),
+        None if standing.is_failing() => writer.remove_sync_revision(),
         None => {}
     }
     let listed = sources::listed(value.get("spec"), standing.version);
     if let Some(sync) = status.get_mut("sync").filter(|_| Feature::SeveralSources.is_in(standing.version)) {
         sources::revisions(sync, listed);
     }
-    let health = standing.health().as_str();
+    let health = standing.health();
     let Some(record) = standing.assignment else {
-        json::set(&mut status, &["health", "status"], json!(health));
+        ApplicationStatusMut::new(&mut status).set_health_status(health);
         finish(value, &before, status, &now);
         return;
     };
@@ -73,20 +75,22 @@ pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: 
         "destination": value.pointer("/spec/destination").cloned().unwrap_or_default(),
     });
     sources::list(&mut compared, listed);
-    json::set(&mut status, &["sync", "comparedTo"], compared);
-    if json::text(&status, &["health", "status"]) != health {
-        json::set(&mut status, &["health"], json!({"status": health, "lastTransitionTime": now}));
+    let has_health_changed = ApplicationStatus::new(&status).health().status() != Some(health);
+    let mut writer = ApplicationStatusMut::new(&mut status);
+    writer.set_compared_to(compared);
+    if has_health_changed {
+        writer.set_health(json!({"status": health.as_str(), "lastTransitionTime": now}));
     }
     let message = standing.message();
     if message.is_empty() {
-        json::remove(&mut status, &["health", "message"]);
+        writer.remove_health_message();
     } else {
-        json::set(&mut status, &["health", "message"], json!(message));
+        writer.set_health_message(&message);
     }
     if Feature::ShownOperations.is_in(standing.version) {
         reported.iter().for_each(|reported| operation::tell(&mut status, value, standing, reported, &now));
         if operation::is_unheard(&status) {
-            json::set(&mut status, &["operationState", "message"], json!(standing.waits_for()));
+            ApplicationStatusMut::new(&mut status).set_operation_message(&standing.waits_for());
         }
     } else if let Some(report) = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref()) {
         version5::operation(&mut status, value, record, report, &now);
@@ -98,7 +102,7 @@ pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: 
 pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
     if standing.is_unheard() {
         // They are stored with the target, and nobody knows of any that runs.
-        json::remove(value, &["status", "summary", "images"]);
+        ApplicationStatusMut::of(value).remove_images();
     }
     let mut said = standing.conditions(now);
     if application::is_skipped(value) {
@@ -108,9 +112,9 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
         );
         said.push(Condition::new(RECONCILE_SKIPPED, message));
     }
-    let is_dry_run = value.pointer("/status/operationState/operation/sync/dryRun") == Some(&json!(true));
-    let tried = json::text(value, &["status", "operationState", "syncResult", "revision"]);
-    let is_other = is_dry_run || tried != json::text(value, &["status", "sync", "revision"]);
+    let status = ApplicationStatus::of(value);
+    let tried = status.operation_state().sync_result().revision();
+    let is_other = status.operation_state().is_dry_run() || tried != status.sync().revision();
     if let Some(revision) = standing.unfinished().filter(|_| is_other && !tried.is_empty()) {
         said.push(Condition::new(
             conditions::SYNC_ERROR,
@@ -118,10 +122,9 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
         ));
     }
     if !said.is_empty() {
-        let mut conditions = serde_json::to_value(said).unwrap_or_default();
-        let known = json::at(value, &["status", "conditions"]).and_then(Value::as_array).cloned();
-        conditions.as_array_mut().into_iter().for_each(|list| list.extend(known.iter().flatten().cloned()));
-        json::set(value, &["status", "conditions"], conditions);
+        let stored = status.conditions_json().iter().cloned();
+        let conditions = said.iter().map(|condition| json!(condition)).chain(stored).collect();
+        ApplicationStatusMut::of(value).set_conditions(conditions);
     }
 }
 
@@ -201,8 +204,9 @@ pub fn deletion(value: &mut Value, online: bool, now: &str) {
 
 /// Nobody knows how an Application is whose agent does not answer.
 pub(crate) fn unknown(value: &mut Value) {
-    json::set(value, &["status", "sync", "status"], json!(SyncStatus::Unknown.as_str()));
-    json::set(value, &["status", "health"], json!({"status": HealthStatus::Unknown.as_str()}));
+    let mut status = ApplicationStatusMut::of(value);
+    status.set_sync_status(SyncStatus::Unknown);
+    status.set_health(json!({"status": HealthStatus::Unknown.as_str()}));
 }
 
 /// The status of an Application that its set took away and that can still be brought back.
@@ -219,8 +223,7 @@ pub fn held(value: &mut Value, time: Millis, now: &str) {
 
 /// Replaces `status.conditions`; a condition that stays keeps its time.
 pub fn set_conditions(status: &mut Value, conditions: &[Condition], now: &str) {
-    let old = status.get("conditions").cloned().unwrap_or_default();
-    let old: Vec<Condition> = serde_json::from_value(old).unwrap_or_default();
+    let old = ApplicationStatus::new(status).parse_conditions();
     let new: Vec<Condition> = conditions
         .iter()
         .map(|condition| {
@@ -238,7 +241,7 @@ pub fn set_conditions(status: &mut Value, conditions: &[Condition], now: &str) {
 
 fn finish(value: &mut Value, before: &Value, mut status: Value, now: &str) {
     if *before != status {
-        json::set(&mut status, &["reconciledAt"], json!(now));
+        ApplicationStatusMut::new(&mut status).set_reconciled_at(now);
         json::set(value, &["status"], status);
     }
 }

@@ -1,7 +1,7 @@
 //! The columns of each kind in tables, as Argo CD's CRDs and Kubernetes have them.
 
 use serde_json::{Value, json};
-use windlass_protocol::{json, resource::Kind, time::Millis};
+use windlass_protocol::{application_status, json, resource::Kind, time::Millis};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Column {
@@ -44,9 +44,9 @@ const AGE: Column = column("Age", "string", 0, Cell::Age, "Time since the creati
 const PLAIN: &[Column] = &[NAME, AGE];
 const APPLICATIONS: &[Column] = &[
     NAME,
-    column("Sync Status", "string", 0, Cell::At(&["status", "sync", "status"]), "Compared with the target."),
-    column("Health Status", "string", 0, Cell::At(&["status", "health", "status"]), "Worst of all resources."),
-    column("Revision", "string", 10, Cell::At(&["status", "sync", "revision"]), "Revision of the target."),
+    column("Sync Status", "string", 0, Cell::At(application_status::path::SYNC_STATUS), "Compared with the target."),
+    column("Health Status", "string", 0, Cell::At(application_status::path::HEALTH_STATUS), "Worst of all resources."),
+    column("Revision", "string", 10, Cell::At(application_status::path::SYNC_REVISION), "Revision of the target."),
     column("Project", "string", 10, Cell::At(&["spec", "project"]), "Project of the Application."),
 ];
 const CLUSTERS: &[Column] = &[

@@ -14,6 +14,10 @@ use windlass_hub_core::{
     status::reported_start,
 };
 use windlass_protocol::{
+    application_status::{
+        ApplicationStatus, ApplicationStatusMut,
+        path::{RESOURCES, SYNC_RESULT_RESOURCES},
+    },
     ids::NamespacedName,
     json, message,
     resource::{CONTROL_NAMESPACE, KINDS, Kind},
@@ -36,11 +40,6 @@ pub(super) struct Detail<'a> {
 /// A path in an object, and the text that stands there.
 type Text<'a> = (&'a [&'a str], &'a RawValue);
 
-const RESOURCES: &[&str] = &["status", "resources"];
-const SYNC_RESULT: &[&str] = &["status", "operationState", "syncResult"];
-const IMAGES: &[&str] = &["status", "summary", "images"];
-const RESULTS: &[&str] = &["status", "operationState", "syncResult", "resources"];
-
 impl<'a> Detail<'a> {
     /// Reads one; nothing comes of what is not here, or no detail.
     pub(super) fn read(text: Option<&'a str>) -> Self {
@@ -52,7 +51,7 @@ impl<'a> Detail<'a> {
 
     /// Its lists, with where they belong.
     pub(super) fn lists(&self) -> Vec<Text<'a>> {
-        [(RESOURCES, self.resources), (RESULTS, self.sync_result)]
+        [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]
             .into_iter()
             .filter_map(|(path, list)| Some((path, list?)))
             .collect()
@@ -65,24 +64,24 @@ impl<'a> Detail<'a> {
         }
         if let Some(images) = &self.images {
             // The hub alone knows those of the target only, which may wait for its step.
-            json::set(value, IMAGES, json!(images));
+            ApplicationStatusMut::of(value).set_images(json!(images));
         }
         // What a new operation does comes with the next detail; until then nothing is known of it.
-        let shown = json::at(value, &["status", "operationState"]).map_or("", reported_start);
+        let state = ApplicationStatus::of(value).operation_state();
+        let shown = reported_start(state);
         let is_of_shown = self.sync_started_at.is_empty() || self.sync_started_at == shown;
-        if self.sync_result.is_some() && is_of_shown && json::at(value, SYNC_RESULT).is_some() {
-            json::set(value, RESULTS, Value::Null);
+        if self.sync_result.is_some() && is_of_shown && state.sync_result().exists() {
+            json::set(value, SYNC_RESULT_RESOURCES, Value::Null);
         }
         if !self.conditions.is_empty() {
-            let ours = json::at(value, &["status", "conditions"]).and_then(Value::as_array).cloned();
-            let ours = ours.unwrap_or_default();
+            let ours = ApplicationStatus::of(value).conditions_json();
             let known = |one: &&Value| {
                 let same = |field: &str, other: &Value| one.get(field) == other.get(field);
                 ours.iter().any(|other| same("type", other) && same("message", other))
             };
             let new = self.conditions.iter().filter(|one| !known(one));
             let all: Vec<Value> = ours.iter().chain(new).cloned().collect();
-            json::set(value, &["status", "conditions"], Value::Array(all));
+            ApplicationStatusMut::of(value).set_conditions(all);
         }
     }
 

@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::json;
 use windlass_hub_core::{ObjectKey, rules::access::masked_annotations};
-use windlass_protocol::{ids::NamespacedName, json, resource::Kind, secrets};
+use windlass_protocol::{application_status::ApplicationStatus, ids::NamespacedName, resource::Kind, secrets};
 
 use super::{
     answer, body,
@@ -33,8 +33,7 @@ impl ApiServer {
             let state = self.context.replica.state();
             let record = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
             let application = record.value();
-            let known = ["status", "sync", "revision"];
-            if revision.is_empty() || revision == json::text(&application, &known) {
+            if revision.is_empty() || revision == ApplicationStatus::of(&application).sync().revision() {
                 backend.manifests(&name).await?
             } else {
                 backend.preview(&name, application, revision).await?

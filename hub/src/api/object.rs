@@ -18,6 +18,7 @@ use windlass_hub_core::{
     status,
 };
 use windlass_protocol::{
+    application_status,
     ids::NamespacedName,
     json,
     resource::{Kind, SECRET_TYPE_LABEL},
@@ -212,7 +213,7 @@ pub(super) fn drop_detail(value: &mut Value) {
     json::remove(value, &["status", "resourcesCount"]);
     json::remove(value, &["status", "resources"]);
     json::remove(value, &["status", "applicationStatus"]);
-    json::remove(value, &["status", "operationState", "syncResult", "resources"]);
+    json::remove(value, application_status::path::SYNC_RESULT_RESOURCES);
 }
 
 /// `PartialObjectMetadata` of an object.

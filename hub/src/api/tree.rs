@@ -3,7 +3,9 @@
 
 use serde_json::{Value, json};
 use windlass_hub_core::{ObjectKey, app_of_apps};
-use windlass_protocol::{ask::TreeNode, json as fields, manifest::ResourceKey, resource::Kind};
+use windlass_protocol::{
+    application_status::ApplicationStatus, ask::TreeNode, json as fields, manifest::ResourceKey, resource::Kind,
+};
 
 use super::{answer, object::View};
 
@@ -35,9 +37,8 @@ pub(super) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
 }
 
 fn grow(view: &View, application: &Value, parent: Option<&str>, depth: usize, nodes: &mut Vec<Value>) {
-    let resources = fields::at(application, &["status", "resources"]).and_then(Value::as_array);
-    for resource in resources.into_iter().flatten().filter(|resource| resource.get("hook") != Some(&Value::Bool(true)))
-    {
+    let resources = ApplicationStatus::of(application).resources();
+    for resource in resources.iter().filter(|resource| resource.get("hook") != Some(&Value::Bool(true))) {
         if nodes.len() >= NODES_MAX {
             return;
         }

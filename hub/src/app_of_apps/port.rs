@@ -9,6 +9,7 @@ use windlass_engine::{
 };
 use windlass_hub_core::{Command, ObjectKey, State, app_of_apps, status::RollingView};
 use windlass_protocol::{
+    application_status::{ApplicationStatus, ApplicationStatusMut},
     ids::{Incarnation, NamespacedName},
     json as fields,
     manifest::{OWNER_LABEL, ResourceKey},
@@ -84,13 +85,13 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
         }
         Kind::Application => {
             let health = app_of_apps::readiness(state, &key.name, record);
-            let own = |field: &str| fields::text(&object, &["status", "health", field]);
-            is_unready = own("status") != health.status.as_str();
-            if is_unready || own("message") != health.message {
+            let own = ApplicationStatus::of(&object).health();
+            is_unready = own.status() != Some(health.status);
+            if is_unready || own.message() != health.message {
                 // What it compares with is not what its spec asks for by now.
-                fields::remove(&mut object, &["status", "sync"]);
+                ApplicationStatusMut::of(&mut object).remove_sync();
             }
-            fields::set(&mut object, &["status", "health"], json!(health));
+            ApplicationStatusMut::of(&mut object).set_health(json!(health));
         }
         Kind::ApplicationSet => {
             is_unready = !app_of_apps::is_planned(state, key);

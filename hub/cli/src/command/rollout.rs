@@ -9,7 +9,9 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_protocol::{
-    application, json,
+    application,
+    application_status::{ApplicationStatus, ConditionView},
+    json,
     resource::{CONTROL_NAMESPACE, DECISION_ANNOTATION, Decision, Kind},
     status::conditions,
 };
@@ -212,12 +214,13 @@ fn releases(rollout: &Value, application: &Value) -> bool {
     let members = json::at(rollout, &["status", "members"]).and_then(Value::as_u64).unwrap_or_default();
     let is_whole = u64::try_from(listed.len()).is_ok_and(|listed| listed >= members);
     let its_name = view::qualified(rollout);
-    let names_it = |condition: &Value| {
-        let mut words = json::text(condition, &["message"]).split([' ', ':', ',']);
-        json::text(condition, &["type"]) == conditions::ROLLOUT_PENDING && words.any(|word| word == its_name)
+    let names_it = |condition: ConditionView<'_>| {
+        let mut words = condition.message().split([' ', ':', ',']);
+        condition.kind() == conditions::ROLLOUT_PENDING && words.any(|word| word == its_name)
     };
-    let has_its_commit = !revision.is_empty() && json::text(application, &["status", "sync", "revision"]) == revision;
-    !is_whole && (has_its_commit || view::items(application, &["status", "conditions"]).any(names_it))
+    let status = ApplicationStatus::of(application);
+    let has_its_commit = !revision.is_empty() && status.sync().revision() == revision;
+    !is_whole && (has_its_commit || status.conditions().any(names_it))
 }
 
 /// The newest Rollout of an ApplicationSet, in a line: its name, and where it stands; before the first, what is waited for.

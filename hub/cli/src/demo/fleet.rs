@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing_subscriber::EnvFilter;
 use windlass_agent::{Config as AgentConfig, cluster::EmbeddedCluster, config::Token, limits::Limits};
-use windlass_protocol::resource::ROLLOUT_POLICY_ANNOTATION;
+use windlass_protocol::{application_status::ApplicationStatus, resource::ROLLOUT_POLICY_ANNOTATION};
 
 use crate::command::rollout::explained;
 
@@ -169,13 +169,13 @@ impl Fleet {
         }
         let list = list.context("no hub answers")?;
         let row = |application: DynamicObject| {
-            let text =
-                |path: &str| application.data.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
+            let status = ApplicationStatus::of(&application.data);
+            let cluster = application.data.pointer("/spec/destination/name").and_then(Value::as_str);
             Row {
-                cluster: text("/spec/destination/name"),
-                revision: text("/status/sync/revision"),
-                sync: text("/status/sync/status"),
-                health: text("/status/health/status"),
+                cluster: cluster.unwrap_or_default().to_owned(),
+                revision: status.sync().revision().to_owned(),
+                sync: status.sync().status_text().to_owned(),
+                health: status.health().status_text().to_owned(),
                 name: application.metadata.name.unwrap_or_default(),
             }
         };

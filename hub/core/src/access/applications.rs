@@ -3,6 +3,7 @@
 use serde_json::Value;
 use windlass_protocol::{
     application,
+    application_status::{self, ApplicationStatus},
     ids::NamespacedName,
     json,
     manifest::ResourceKey,
@@ -141,7 +142,7 @@ pub(crate) fn is_rollback(application: &Value, sync: &Value) -> bool {
     let is_plain = !is_forced(sync) && given(sync, "resources").is_none() && items(sync.get("syncOptions")).all(is_own);
     is_plain
         && (is_whole || names_revision(application, sync))
-        && items(application.pointer("/status/history")).any(is_it)
+        && ApplicationStatus::of(application).history().iter().any(is_it)
 }
 
 fn is_forced(sync: &Value) -> bool {
@@ -152,13 +153,14 @@ fn is_forced(sync: &Value) -> bool {
 
 /// Whether it names a revision that is neither the target nor the commit that the target is at.
 fn names_revision(application: &Value, sync: &Value) -> bool {
-    let is_other = |asked: &Value, source: &str, known: &str| {
+    let is_other = |asked: &Value, source: &str, known: Option<&Value>| {
         let target = application.pointer(source).and_then(|source| given(source, "targetRevision")?.as_str());
-        asked != "" && asked != target.unwrap_or("HEAD") && Some(asked) != application.pointer(known)
+        asked != "" && asked != target.unwrap_or("HEAD") && Some(asked) != known
     };
+    let compared = ApplicationStatus::of(application).sync();
+    let revision = json::at(application, application_status::path::SYNC_REVISION);
     let mut several = items(sync.get("revisions")).enumerate();
-    given(sync, "revision").is_some_and(|asked| is_other(asked, "/spec/source", "/status/sync/revision"))
-        || several.any(|(place, asked)| {
-            is_other(asked, &format!("/spec/sources/{place}"), &format!("/status/sync/revisions/{place}"))
-        })
+    given(sync, "revision").is_some_and(|asked| is_other(asked, "/spec/source", revision))
+        || several
+            .any(|(place, asked)| is_other(asked, &format!("/spec/sources/{place}"), compared.revisions().get(place)))
 }

@@ -3,7 +3,7 @@
 use serde::Deserialize as _;
 use serde_json::Value;
 use windlass_protocol::{
-    application, json, manifest,
+    application, application_status, json, manifest,
     resource::{
         AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, CONTROL_NAMESPACE, DECISION_ANNOTATION,
         Decision, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, OWN_SCHEME, SECRET_TYPE_LABEL,
@@ -91,7 +91,7 @@ impl Guarded<'_> {
     /// For a field that asks for something; `None` for one that is a plain update.
     fn on_field(&self, key: &ObjectKey, change: &FieldChange<'_>, old: &Value, new: &Value) -> Option<Permission> {
         match (key.kind, change.path.as_slice()) {
-            (Kind::Application, ["status", "operationState", "phase"]) if change.new == "Terminating" => {
+            (Kind::Application, application_status::path::OPERATION_PHASE) if change.new == "Terminating" => {
                 Some(self.on_operation(key, old, &Value::Null))
             }
             (_, ["status", ..]) => Some(Permission::administrators().because("the hub writes the status")),

@@ -2,10 +2,12 @@
 
 use serde_json::{Value, json};
 use windlass_protocol::{
+    application_status::ApplicationStatusMut,
     ids::{NamespacedName, OperationId},
     json,
     message::Operation,
     resource::{APPROVE_PRUNE_OPTION, BY_STEP_OPTION, Kind, REFRESH_ANNOTATION},
+    status::OperationPhase,
 };
 
 use super::{Transaction, not_found};
@@ -156,7 +158,7 @@ impl Transaction {
                 "phase": "Error", "message": message, "startedAt": now, "finishedAt": now,
                 "operation": {"sync": {}}, "retryCount": 0,
             });
-            json::set(status, &["operationState"], state);
+            ApplicationStatusMut::new(status).set_operation_state(state);
         });
         Ok(())
     }
@@ -165,7 +167,7 @@ impl Transaction {
         let now = self.wall.rfc3339();
         self.edit_application(application, uid, |value| {
             json::remove(value, &["metadata", "annotations", REFRESH_ANNOTATION]);
-            json::set(value, &["status", "reconciledAt"], json!(now));
+            ApplicationStatusMut::of(value).set_reconciled_at(&now);
         })?;
         if let Some(record) = self.state.assignment(application) {
             let (cluster, application) = (record.cluster.clone(), application.clone());
@@ -204,7 +206,8 @@ fn keep_asked(old: &Value, new: &mut Value) {
 
 /// The operation that a status shows ended before it began.
 fn end(status: &mut Value, now: &str) {
-    json::set(status, &["operationState", "phase"], json!("Failed"));
-    json::set(status, &["operationState", "message"], json!(operation::TERMINATED));
-    json::set(status, &["operationState", "finishedAt"], json!(now));
+    let mut status = ApplicationStatusMut::new(status);
+    status.set_operation_phase(OperationPhase::Failed);
+    status.set_operation_message(operation::TERMINATED);
+    status.set_operation_finished_at(now);
 }

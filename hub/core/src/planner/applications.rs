@@ -7,6 +7,7 @@ use std::{
 
 use serde_json::Value;
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
     json::{self, Json},
     manifest,
@@ -354,7 +355,7 @@ pub fn left_alone(name: &NamespacedName, record: &ObjectRecord) -> Option<Target
 }
 
 fn has_no_status(status: Option<&Value>) -> bool {
-    status.is_none_or(|status| json::text(status, &["sync", "status"]).is_empty())
+    status.is_none_or(|status| ApplicationStatus::new(status).sync().status_text().is_empty())
 }
 
 fn unplanned(name: &NamespacedName, record: &ObjectRecord, value: &Value) -> TargetChange {
@@ -435,8 +436,7 @@ fn is_news(state: &State, change: &TargetChange) -> bool {
     if has_no_status(Some(&status)) {
         return true;
     }
-    let known: Vec<Condition> =
-        serde_json::from_value(status.get("conditions").cloned().unwrap_or_default()).unwrap_or_default();
+    let known = ApplicationStatus::new(&status).parse_conditions();
     let known = known.iter().map(|condition| (&condition.kind, &condition.message));
     if !known.eq(change.conditions.iter().map(|condition| (&condition.kind, &condition.message))) {
         return true;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::Value;
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::{NamespacedName, OperationId},
     json,
     manifest::ResourceKey,
@@ -13,6 +14,7 @@ use windlass_protocol::{
     resource::{APPLY_ONLY_OPTION, ApplicationOperation, Kind, REFRESH_ANNOTATION, parse},
     retry::OperationRetry,
     sources,
+    status::OperationPhase,
 };
 
 use super::applications::retry;
@@ -108,7 +110,7 @@ pub fn asked_of(state: &State, application: &NamespacedName, record: &Arc<Object
         let operation = parsed.map(|parsed| Box::new(parsed.value)).map_err(|error| error.to_string());
         found.push(Asked::Operation { application: application.clone(), record: Arc::clone(record), operation });
     }
-    let terminating = json::text(&value, &["status", "operationState", "phase"]) == "Terminating";
+    let terminating = ApplicationStatus::of(&value).operation_state().phase() == Some(OperationPhase::Terminating);
     // Once the agent is told, the phase stands until it answers.
     let told = || state.assignment(application).is_none_or(|it| it.operation.as_ref().is_some_and(|it| it.terminate));
     if terminating && !told() {

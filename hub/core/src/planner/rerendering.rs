@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::Digest,
     json,
     message::BundleRef,
@@ -75,7 +76,7 @@ pub fn rollback_version(state: &State, application: &Value, operation: &Applicat
         // A client that names no entry means the newest deployment of the revision.
         None => !sync.revision.is_empty() && json::text(entry, &["revision"]) == sync.revision,
     };
-    let entry = json::at(application, &["status", "history"])?.as_array()?.iter().rfind(is_restored)?;
+    let entry = ApplicationStatus::of(application).history().iter().rfind(is_restored)?;
     state.earlier_version_at(Millis::parse_rfc3339(json::text(entry, &["deployedAt"]))?)
 }
 

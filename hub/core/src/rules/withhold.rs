@@ -3,9 +3,9 @@
 //! Agents without scope enforcement report the health and the differing fields of any object that a manifest names, and copy the API
 //! server's messages about Secrets. The hub corrects these reports when it serves them.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_protocol::{
-    json,
+    application_status::{ApplicationStatus, ApplicationStatusMut},
     message::Detail,
     secrets,
     status::{Health, HealthStatus, ResourceStatus, SyncStatus, conditions},
@@ -77,29 +77,25 @@ impl Corrections {
     /// Corrects the status of the Application, which summarises the detail.
     pub fn apply(&self, application: &mut Value) {
         if let Some(health) = &self.health {
-            if json::text(application, &["status", "sync", "status"]) == SyncStatus::Synced.as_str() {
-                json::set(application, &["status", "sync", "status"], json!(SyncStatus::OutOfSync));
+            if ApplicationStatus::of(application).sync().status() == Some(SyncStatus::Synced) {
+                ApplicationStatusMut::of(application).set_sync_status(SyncStatus::OutOfSync);
             }
-            if json::text(application, &["status", "health", "status"]) != HealthStatus::Unknown.as_str() {
-                json::set(application, &["status", "health", "status"], json!(health.status));
-                json::set(application, &["status", "health", "message"], json!(health.message));
+            if ApplicationStatus::of(application).health().status() != Some(HealthStatus::Unknown) {
+                let mut status = ApplicationStatusMut::of(application);
+                status.set_health_status(health.status);
+                status.set_health_message(&health.message);
             }
         }
-        if !self.has_redactions {
-            return;
-        }
-        let conditions = json::at(application, &["status", "conditions"]).and_then(Value::as_array).map_or(0, Vec::len);
-        let places = (0..conditions).map(|index| format!("conditions/{index}"));
-        for place in places.chain(["health".to_owned(), "operationState".to_owned()]) {
-            if let Some(Value::String(message)) = application.pointer_mut(&format!("/status/{place}/message")) {
-                *message = secrets::redact(message, &[]);
-            }
+        if self.has_redactions {
+            ApplicationStatusMut::of(application).rewrite_messages(|message| secrets::redact(message, &[]));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn corrected(resource: &Value, mut status: Value) -> (Value, Value) {

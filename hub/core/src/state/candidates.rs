@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use serde_json::Value;
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
-    json,
     message::BundleRef,
     resource::{Decision, Kind},
     status::HealthStatus,
@@ -399,6 +398,5 @@ pub(crate) const BY_ROLLOUT: &str = "rollout ";
 /// Whether an Application has a condition that is an error, by Argo CD's names.
 fn says_error(application: &ObjectRecord) -> bool {
     let value = application.value();
-    let conditions = json::at(&value, &["status", "conditions"]).and_then(Value::as_array);
-    conditions.into_iter().flatten().any(|condition| json::text(condition, &["type"]).ends_with("Error"))
+    ApplicationStatus::of(&value).conditions().any(|condition| condition.kind().ends_with("Error"))
 }

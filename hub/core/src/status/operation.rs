@@ -7,6 +7,7 @@ mod times;
 
 use serde_json::{Value, json};
 use windlass_protocol::{
+    application_status::{ApplicationStatus, ApplicationStatusMut, OperationState},
     ids::{Digest, OperationId},
     json,
     message::OperationReport,
@@ -54,15 +55,13 @@ pub(crate) enum Begun<'a> {
 
 /// The number of the operation that a status shows, if somebody asked for it.
 pub(crate) fn number(status: &Value) -> Option<u64> {
-    let infos = status.pointer("/operationState/operation/info")?.as_array()?;
-    let info = infos.iter().find(|info| json::text(info, &["name"]) == OPERATION_INFO)?;
-    json::text(info, &["value"]).parse().ok()
+    ApplicationStatus::new(status).operation_state().number()
 }
 
 /// Whether the operation that a status shows was asked for, and no agent has spoken of it yet.
 pub(crate) fn is_unheard(status: &Value) -> bool {
-    let state = status.get("operationState").unwrap_or(&Value::Null);
-    matches!(json::text(state, &["phase"]), "Running" | "Terminating") && state.get("syncResult").is_none()
+    let state = ApplicationStatus::new(status).operation_state();
+    state.is_in_progress() && !state.sync_result().exists()
 }
 
 /// Shows an operation as it was asked for.
@@ -83,14 +82,15 @@ pub(crate) fn ask(status: &mut Value, asked: Value, id: OperationId, begun: &Beg
     }
     json::set(&mut state, &["phase"], json!(phase.as_str()));
     json::set(&mut state, &["message"], json!(message));
-    json::set(status, &["operationState"], state);
+    ApplicationStatusMut::new(status).set_operation_state(state);
 }
 
 /// Takes over what an agent says of an operation.
 pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, reported: &Reported, now: &str) {
     let report = &reported.report;
     let is_stamped = Feature::StampedOperations.is_in(standing.version);
-    let known = status.get("operationState").filter(|_| is_same(status, reported, is_stamped));
+    let known =
+        ApplicationStatus::new(status).operation_state().as_json().filter(|_| is_same(status, reported, is_stamped));
     let known = known.cloned().unwrap_or_default();
     let mut operation = operation(&known, standing, report);
     let mut times = OperationTimes::as_reported(report);
@@ -98,7 +98,7 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
         times = OperationTimes::stamped(report, reported.sent_at, now, &known);
         times.record_reported_start(&mut operation, report);
     }
-    let revision = Some(json::text(&known, &["syncResult", "revision"])).filter(|revision| !revision.is_empty());
+    let revision = Some(OperationState::new(&known).sync_result().revision()).filter(|revision| !revision.is_empty());
     let revision = revision.or(reported.revision.as_deref());
     let revision = revision.or_else(|| standing.revision_of(&report.bundle)).unwrap_or_default();
     let source = json::at(&operation, &["sync", "source"]).filter(|source| source.is_object());
@@ -116,7 +116,7 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
     if is_overtaken(status, report, times.started_at.min(report.started_at)) {
         return;
     }
-    let ending = json::text(&known, &["phase"]) == "Terminating";
+    let ending = OperationState::new(&known).phase() == Some(OperationPhase::Terminating);
     let phase = match report.phase {
         // Asked to end, and the agent has not answered yet.
         OperationPhase::Running if ending => OperationPhase::Terminating,
@@ -130,12 +130,13 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
         "message": report.message,
         "startedAt": times.started_at.rfc3339(),
         "retryCount": report.retries,
-        "syncResult": result,
     });
     if let Some(finished) = times.finished_at {
         json::set(&mut state, &["finishedAt"], json!(finished.rfc3339()));
     }
-    json::set(status, &["operationState"], state);
+    let mut status = ApplicationStatusMut::new(status);
+    status.set_operation_state(state);
+    status.set_sync_result(result);
 }
 
 /// What was asked for, as far as it is known; for an agent's own operations, what they do.
@@ -169,8 +170,8 @@ fn is_same(status: &Value, reported: &Reported, is_stamped: bool) -> bool {
     match report.id {
         Some(id) => number(status) == Some(id.0),
         None => {
-            let state = status.get("operationState").unwrap_or(&Value::Null);
-            let started = if is_stamped { reported_start(state) } else { json::text(state, &["startedAt"]) };
+            let state = ApplicationStatus::new(status).operation_state();
+            let started = if is_stamped { reported_start(state) } else { state.started_at() };
             // Two may begin within one second.
             reported.is_known && number(status).is_none() && started == report.started_at.rfc3339()
         }
@@ -183,7 +184,7 @@ fn is_overtaken(status: &Value, report: &OperationReport, started_at: Millis) ->
     match report.id {
         Some(id) => id.0 < shown,
         None => {
-            let asked = Millis::parse_rfc3339(json::text(status, &["operationState", "startedAt"]));
+            let asked = Millis::parse_rfc3339(ApplicationStatus::new(status).operation_state().started_at());
             is_unheard(status) && asked.is_some_and(|asked| started_at < asked.plus(CLOCKS_DIFFER))
         }
     }
@@ -202,10 +203,7 @@ fn is_whole(operation: &Value, reported: &Reported) -> bool {
 /// Appends to `status.history` what was deployed, once, and keeps as much as `revisionHistoryLimit` says. In every state version: what
 /// changes here gives those before it a function of their own.
 pub(super) fn remember(status: &mut Value, value: &Value, mut entry: Value, now: &str) {
-    let mut list = match status.get("history") {
-        Some(Value::Array(list)) => list.clone(),
-        _ => Vec::new(),
-    };
+    let mut list = ApplicationStatus::new(status).history().to_vec();
     let source = if entry.get("sources").is_some() { "sources" } else { "source" };
     let same =
         |old: &Value| ["revision", "deployStartedAt", source].iter().all(|field| old.get(field) == entry.get(field));
@@ -220,5 +218,5 @@ pub(super) fn remember(status: &mut Value, value: &Value, mut entry: Value, now:
     let limit = value.pointer("/spec/revisionHistoryLimit").and_then(Value::as_u64).unwrap_or(HISTORY_DEFAULT);
     let excess = (list.len() as u64).saturating_sub(limit);
     list.drain(..usize::try_from(excess).unwrap_or(usize::MAX).min(list.len()));
-    json::set(status, &["history"], Value::Array(list));
+    ApplicationStatusMut::new(status).set_history(list);
 }

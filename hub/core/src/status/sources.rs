@@ -2,7 +2,7 @@
 //! holds all revisions as one text, so that whoever compares two deployments need not know how many sources they had.
 
 use serde_json::{Value, json};
-use windlass_protocol::{json, sources};
+use windlass_protocol::{application_status::ApplicationStatus, json, sources};
 
 use crate::feature::Feature;
 
@@ -46,6 +46,5 @@ pub(super) fn set_types(status: &mut Value, types: &str, version: u32) {
 
 /// What was written of them.
 pub(crate) fn types(status: &Value) -> String {
-    let several = status.get("sourceTypes").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    sources::join(status.get("sourceType").map_or(several, std::slice::from_ref).iter().filter_map(Value::as_str))
+    sources::join(ApplicationStatus::new(status).source_types())
 }

@@ -2,7 +2,13 @@
 //! of them must.
 
 use serde_json::{Value, json};
-use windlass_protocol::{json, message::OperationReport, resource::OPERATION_INFO, status::OperationPhase};
+use windlass_protocol::{
+    application_status::{ApplicationStatus, ApplicationStatusMut, OperationState},
+    json,
+    message::OperationReport,
+    resource::OPERATION_INFO,
+    status::OperationPhase,
+};
 
 use super::operation::remember;
 use crate::state::AssignmentRecord;
@@ -17,9 +23,9 @@ pub(super) fn operation(
     let bundle = record.bundles().find(|bundle| bundle.digest == report.bundle);
     let revision = bundle.map(|bundle| bundle.revision.as_str()).unwrap_or_default();
     let asked = report.id.and_then(|id| record.operation.as_ref().filter(|operation| operation.id == id));
-    let known = status.get("operationState").filter(|known| {
+    let known = ApplicationStatus::new(status).operation_state().as_json().filter(|known| {
         let number = report.id.map(|id| json!(id.0.to_string()));
-        let same = json::text(known, &["startedAt"]) == report.started_at.rfc3339();
+        let same = OperationState::new(known).started_at() == report.started_at.rfc3339();
         same && known.pointer("/operation/info/0/value") == number.as_ref()
     });
     let initiated_by = match asked {
@@ -30,7 +36,7 @@ pub(super) fn operation(
         }
         None => json!({"automated": true}),
     };
-    let ending = known.is_some_and(|known| json::text(known, &["phase"]) == "Terminating");
+    let ending = known.is_some_and(|known| OperationState::new(known).phase() == Some(OperationPhase::Terminating));
     let phase = match report.phase {
         // Asked to end, and the agent has not answered yet.
         OperationPhase::Running if ending => OperationPhase::Terminating,
@@ -45,7 +51,6 @@ pub(super) fn operation(
         "message": report.message,
         "startedAt": report.started_at.rfc3339(),
         "retryCount": report.retries,
-        "syncResult": {"revision": revision, "source": source},
     });
     if let Some(id) = report.id {
         // Times are whole seconds and of the agent's clock: only the number tells two operations apart.
@@ -54,7 +59,9 @@ pub(super) fn operation(
     if let Some(finished) = report.finished_at {
         json::set(&mut state, &["finishedAt"], json!(finished.rfc3339()));
     }
-    json::set(status, &["operationState"], state);
+    let mut writer = ApplicationStatusMut::new(status);
+    writer.set_operation_state(state);
+    writer.set_sync_result(json!({"revision": revision, "source": source}));
     if report.phase == OperationPhase::Succeeded {
         let entry = json!({
             "revision": revision,

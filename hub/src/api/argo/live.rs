@@ -7,6 +7,7 @@ use http::Method;
 use serde_json::{Value, json};
 use windlass_hub_core::windows::{CHANGES_MAX, HORIZON, Windows, is_open};
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     json, percent,
     resource::{AppProjectSpec, Kind, SyncWindow},
     sources,
@@ -114,7 +115,7 @@ async fn managed_resources(gate: &Gate<'_>, name: &str) -> Answered {
 
 async fn manifests(gate: &Gate<'_>, name: &str) -> Answered {
     let application = applications::fetch(gate, name).await?;
-    let known = json::text(&application, &["status", "sync", "revision"]);
+    let known = ApplicationStatus::of(&application).sync().revision();
     let asked = json!({"revisions": gate.all("revisions"), "sourcePositions": gate.all("sourcePositions")});
     let revisions =
         sources::join_asked(&super::operations::by_position(&asked, sources::of_application(&application).len())?);
@@ -123,7 +124,7 @@ async fn manifests(gate: &Gate<'_>, name: &str) -> Answered {
     let destination = |field: &str| json::text(&application, &["spec", "destination", field]);
     Ok(gate::json(&json!({
         "manifests": texts, "revision": known, "namespace": destination("namespace"), "server": destination("server"),
-        "sourceType": json::text(&application, &["status", "sourceType"]), "commands": [],
+        "sourceType": ApplicationStatus::of(&application).source_type(), "commands": [],
     })))
 }
 

@@ -3,9 +3,11 @@
 use serde_json::{Value, json};
 use windlass_protocol::{
     application::{gives_way, is_operating},
+    application_status::{ApplicationStatus, ApplicationStatusMut},
     json,
     resource::{HISTORY_ID_INFO, Kind},
     sources,
+    status::OperationPhase,
 };
 
 use super::{
@@ -100,7 +102,7 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, questio
         json::set(&mut request, &["infos"], json!([{"name": HISTORY_ID_INFO, "value": id.to_string()}]));
     }
     operate(gate, account, name, &request, |application| {
-        let mut history = json::at(application, &["status", "history"]).and_then(Value::as_array).into_iter().flatten();
+        let mut history = ApplicationStatus::of(application).history().iter();
         // Argo CD knows the id alone; whoever names a commit means its newest deployment.
         let entry = if revision.is_empty() {
             history.rfind(|entry| entry.get("id").and_then(Value::as_u64) == id).filter(|_| id.is_some())
@@ -184,8 +186,8 @@ pub(super) async fn terminate(gate: &Gate<'_>, name: &str) -> Answered {
             // It has not begun: it never will.
             gate.merge(&path, &json!({"metadata": {"resourceVersion": revision}, "operation": null})).await
         } else {
-            let ending = json!({"operationState": {"phase": "Terminating"}});
-            let patch = json!({"metadata": {"resourceVersion": revision}, "status": ending});
+            let mut patch = json!({"metadata": {"resourceVersion": revision}});
+            ApplicationStatusMut::of(&mut patch).set_operation_phase(OperationPhase::Terminating);
             gate.merge(&format!("{path}/status"), &patch).await
         };
         match written {

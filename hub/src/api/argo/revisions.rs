@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use windlass_protocol::{
-    application, json,
+    application,
+    application_status::ApplicationStatus,
+    json,
     resource::{ApplicationSource, parse},
     sources,
 };
@@ -23,8 +25,8 @@ const READ_TIME_MAX: Duration = Duration::from_secs(20);
 /// tells only when it was deployed.
 pub(super) async fn metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Answered {
     let found = applications::fetch(gate, name).await?;
-    let history = json::at(&found, &["status", "history"]).and_then(Value::as_array).into_iter().flatten();
-    let entries = history.rev().chain(json::at(&found, &["status", "sync"]));
+    let status = ApplicationStatus::of(&found);
+    let entries = status.history().iter().rev().chain(status.sync().as_json());
     let (entry, place) = entries
         .filter_map(|entry| Some((entry, place_of(revision, entry)?)))
         .next()

@@ -8,7 +8,7 @@ use http::Method;
 use http_body_util::BodyExt as _;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
-use windlass_protocol::{json, resource::Kind};
+use windlass_protocol::{application_status::ApplicationStatus, json, resource::Kind};
 
 use super::{
     Answered,
@@ -127,7 +127,7 @@ async fn resource_tree(gate: &Gate<'_>, namespace: &str, name: &str) -> Answered
                 "group": "argoproj.io", "version": "v1alpha1", "kind": "Application", "namespace": text("namespace"),
                 "name": text("name"), "uid": text("uid"), "createdAt": text("creationTimestamp"), "parentRefs": [parent],
                 "resourceVersion": text("resourceVersion"),
-                "health": {"status": json::text(&application, &["status", "health", "status"])},
+                "health": {"status": ApplicationStatus::of(&application).health().status_text()},
             })
         })
         .collect();

@@ -15,11 +15,11 @@ use windlass_hub_core::{
     rules::access::{ProjectAccess, masked_annotations},
 };
 use windlass_protocol::{
+    application_status::{ApplicationStatus, ConditionView},
     ask::{
         ActionOffer, AskError, AskFailure, AskRequest, AskedAssignment, LiveObject, LogLine, TreeNode, involved_object,
     },
     ids::{Digest, NamespacedName},
-    json,
     manifest::ResourceKey,
     message::{Detail, Permitted},
     secrets,
@@ -123,8 +123,7 @@ impl ApiServer {
 fn not_assigned(state: &State, application: &NamespacedName) -> ApiError {
     let key = ObjectKey::application(application);
     let Some(record) = state.object(&key).map(|record| record.value()) else { return ApiError::not_found(&key) };
-    let conditions = json::at(&record, &["status", "conditions"]).and_then(Value::as_array);
-    let conditions = conditions.into_iter().flatten().map(|condition| json::text(condition, &["message"]));
+    let conditions = ApplicationStatus::of(&record).conditions().map(ConditionView::message);
     let message = match conditions.collect::<Vec<_>>().join("; ").as_str() {
         "" => format!("Application {application} is on no cluster, or all of it is the hub's own"),
         reasons => format!("Application {application} is on no cluster: {reasons}"),

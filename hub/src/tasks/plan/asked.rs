@@ -12,6 +12,7 @@ use windlass_hub_core::{
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::NamespacedName,
     json,
     message::{BundleRef, Operation},
@@ -422,8 +423,7 @@ fn commit(read: Option<RefState>, known: Option<RefState>, patience: Patience) -
 
 /// What stands against an Application, as its status says.
 fn conditions(record: &ObjectRecord) -> Vec<Condition> {
-    let conditions = json::at(&record.value(), &["status", "conditions"]).cloned().unwrap_or_default();
-    let conditions: Vec<Condition> = serde_json::from_value(conditions).unwrap_or_default();
+    let conditions = ApplicationStatus::of(&record.value()).parse_conditions();
     conditions
         .into_iter()
         .filter(|one| matches!(one.kind.as_str(), conditions::COMPARISON_ERROR | conditions::INVALID_SPEC_ERROR))

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 use windlass_interpreter::Jsonnet;
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::NamespacedName,
     json,
     message::tracking_name,
@@ -115,7 +116,7 @@ pub(crate) fn environment(app: &Value) -> BuildEnvironment {
         tracking_name: tracking_name(&NamespacedName::new(namespace, text(&["metadata", "name"]))),
         app_namespace: text(&["spec", "destination", "namespace"]),
         project_name: view::project(app.get("spec").unwrap_or(&Value::Null)).to_owned(),
-        revision: text(&["status", "sync", "revision"]),
+        revision: ApplicationStatus::of(app).sync().revision().to_owned(),
         // Without it, charts that ask for something random say so.
         chance: circumstances().map_or(Chance::None, Chance::Fresh),
         jsonnet: Some(&Jsonnet::BOUNDED),

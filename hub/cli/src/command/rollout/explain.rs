@@ -6,7 +6,9 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_protocol::{
-    application, json,
+    application,
+    application_status::ApplicationStatus,
+    json,
     resource::{CONTROL_NAMESPACE, Kind, ROLLOUT_POLICY_ANNOTATION},
     status::conditions,
 };
@@ -178,9 +180,9 @@ fn members(status: &Value, most: usize) -> Vec<String> {
 /// Applications with one of these conditions, each with what it says.
 pub(super) fn waiting(applications: &[Value], kinds: &[&str]) -> Vec<(String, String)> {
     let waits = |app: &Value| {
-        let conditions = view::items(app, &["status", "conditions"]);
-        let mut pending = conditions.filter(|condition| kinds.contains(&json::text(condition, &["type"])));
-        pending.next().map(|condition| (view::qualified(app), json::text(condition, &["message"]).to_owned()))
+        let conditions = ApplicationStatus::of(app).conditions();
+        let mut pending = conditions.filter(|condition| kinds.contains(&condition.kind()));
+        pending.next().map(|condition| (view::qualified(app), condition.message().to_owned()))
     };
     applications.iter().filter_map(waits).collect()
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use windlass_protocol::{
+    application_status::{ApplicationStatus, ConditionView},
     json,
     resource::{Kind, REFRESH_ANNOTATION},
     status::conditions,
@@ -173,11 +174,10 @@ fn is_held(explanation: &Value) -> bool {
 
 /// Whether a rollout may begin for an Application in a moment: none does for one that is away, or that only a person syncs.
 fn waits(app: &Value) -> bool {
-    let is_due = |condition: &Value| {
-        json::text(condition, &["type"]) == conditions::ROLLOUT_PENDING
-            && !json::text(condition, &["message"]).contains("windlass app sync")
+    let is_due = |condition: ConditionView<'_>| {
+        condition.kind() == conditions::ROLLOUT_PENDING && !condition.message().contains("windlass app sync")
     };
-    view::health(app) != "Unknown" && view::items(app, &["status", "conditions"]).any(is_due)
+    view::health(app) != "Unknown" && ApplicationStatus::of(app).conditions().any(is_due)
 }
 
 /// The Rollout that is meant: of an ApplicationSet or Application, that of what Git holds at this moment.

@@ -1,5 +1,7 @@
 //! A status shows the times of an operation by the hub's clock, whatever the agent's clock shows.
 
+use windlass_protocol::application_status::OperationState;
+
 use super::{status::report, *};
 use crate::status::reported_start;
 
@@ -42,7 +44,7 @@ proptest! {
         let state = hub.status("/operationState");
         prop_assert_eq!(&state["startedAt"], &time(NOW - 500), "the start stays as it was first shown");
         prop_assert_eq!(&state["finishedAt"], &time(NOW + 100 + if agent_now == NOW { 0 } else { delay }));
-        prop_assert_eq!(json!(reported_start(&state)), time(started));
+        prop_assert_eq!(json!(reported_start(OperationState::new(&state))), time(started));
         let history = hub.status("/history");
         prop_assert_eq!(&history.as_array().unwrap().last().unwrap()["deployStartedAt"], &time(NOW - 500));
     }

@@ -5,6 +5,7 @@
 
 use serde_json::{Value, json};
 use windlass_protocol::{
+    application_status::OperationState,
     clock::{ClockOffset, SKEW_TOLERATED},
     json,
     message::OperationReport,
@@ -33,8 +34,9 @@ impl OperationTimes {
     pub(super) fn stamped(report: &OperationReport, sent_at: Millis, now: Millis, known: &Value) -> Self {
         let skew = Some(ClockOffset::between(sent_at, now)).filter(|skew| skew.is_large()).unwrap_or_default();
         let convert = |time| Some(skew.apply(time)).filter(|time| *time <= now.plus(SKEW_TOLERATED)).unwrap_or(now);
-        let is_known = known.get("syncResult").is_some() && reported_start(known) == report.started_at.rfc3339();
-        let shown = Millis::parse_rfc3339(json::text(known, &["startedAt"])).filter(|_| is_known);
+        let known = OperationState::new(known);
+        let is_known = known.sync_result().exists() && reported_start(known) == report.started_at.rfc3339();
+        let shown = Millis::parse_rfc3339(known.started_at()).filter(|_| is_known);
         let started_at = shown.unwrap_or_else(|| convert(report.started_at));
         Self { started_at, finished_at: report.finished_at.map(|time| convert(time).max(started_at)) }
     }
@@ -54,10 +56,8 @@ impl OperationTimes {
 
 /// Returns the start of the operation in an `operationState` as its agent reported it.
 #[must_use]
-pub fn reported_start(state: &Value) -> &str {
-    let infos = json::at(state, &["operation", "info"]).and_then(Value::as_array);
-    let info = infos.into_iter().flatten().find(|info| is_agent_start(info));
-    info.map_or_else(|| json::text(state, &["startedAt"]), |info| json::text(info, &["value"]))
+pub fn reported_start(state: OperationState<'_>) -> &str {
+    state.info(AGENT_START_INFO).unwrap_or_else(|| state.started_at())
 }
 
 fn is_agent_start(info: &Value) -> bool {
