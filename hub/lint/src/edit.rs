@@ -1,4 +1,4 @@
-//! Edits by position: whole lines are moved, so that comments and formatting stay as their author wrote them.
+//! Position-based text edits. They move whole lines, which preserves the author's comments and formatting.
 
 use std::ops::RangeInclusive;
 
@@ -6,35 +6,35 @@ use windlass_protocol::yaml::{Outline, OutlineContent, Place};
 
 use crate::{finding::Edit, repository::File};
 
-/// Replaces a range.
+/// Returns an edit that replaces the range `place` with `text`.
 pub(crate) fn replace(place: Place, text: impl Into<String>) -> Edit {
     Edit { place, text: text.into() }
 }
 
-/// Inserts whole lines before a line.
+/// Returns an edit that inserts `lines` before line number `line`.
 pub(crate) fn insert_before(line: u32, lines: &[String]) -> Edit {
     let text = lines.iter().map(|line| format!("{line}\n")).collect::<String>();
     Edit { place: Place { line, column: 1, end_line: line, end_column: 1 }, text }
 }
 
-/// Deletes whole lines.
+/// Returns an edit that deletes the given lines.
 pub(crate) fn delete(lines: &RangeInclusive<u32>) -> Edit {
     let place = Place { line: *lines.start(), column: 1, end_line: lines.end().saturating_add(1), end_column: 1 };
     Edit { place, text: String::new() }
 }
 
-/// A line at the depth of a key, for an entry beside it.
+/// Returns `text` indented to the column of `key`, for use as a sibling entry in the same mapping.
 pub(crate) fn beside(key: &Outline, text: &str) -> String {
     format!("{}{text}", " ".repeat(spaces(key.place.column)))
 }
 
-/// An entry of a block mapping as whole lines; `None` when something else stands on them.
+/// Returns the line range of a block mapping entry, or `None` if other text precedes the key on its line.
 pub(crate) fn entry_lines(file: &File, key: &Outline, value: &Outline) -> Option<RangeInclusive<u32>> {
     let before: String = file.line(key.place.line).chars().take(spaces(key.place.column)).collect();
     before.trim().is_empty().then_some(key.place.line..=value.place.end_line.max(key.place.line))
 }
 
-/// The comment lines directly above a line, at its depth.
+/// Returns the first line of the comment directly above `line` with the same indentation, or `line` if there is none.
 pub(crate) fn comment_start(file: &File, line: u32) -> u32 {
     let depth = |text: &str| text.len().saturating_sub(text.trim_start().len());
     let own = depth(file.line(line));
@@ -49,12 +49,12 @@ pub(crate) fn comment_start(file: &File, line: u32) -> u32 {
     first
 }
 
-/// The letter that a node begins with: a quote, a bracket, a dash.
+/// Returns the first source character of a YAML node, such as a quote, a bracket or a dash.
 pub(crate) fn first_letter(file: &File, node: &Outline) -> Option<char> {
     file.line(node.place.line).chars().nth(spaces(node.place.column))
 }
 
-/// Whether a collection is written in lines of its own.
+/// Returns whether `node` is a mapping or sequence in YAML block style.
 pub(crate) fn is_block(file: &File, node: &Outline) -> bool {
     let first = first_letter(file, node);
     match node.content {
@@ -64,8 +64,10 @@ pub(crate) fn is_block(file: &File, node: &Outline) -> bool {
     }
 }
 
-/// Edits that move everything of the entry (`key`, `value`) into `target`, as the hub merges keys that stand twice: lists are
-/// joined without doubles, mappings entry by entry. `None` where two texts contradict, or where lines are shared.
+/// Returns edits that merge the entry (`key`, `value`) into `target`, in the same way that the hub merges duplicate
+/// keys. Lists are concatenated without duplicates, and mappings are merged recursively.
+///
+/// Returns `None` if two scalars conflict or an entry does not have its own lines.
 pub(crate) fn join_entry(file: &File, target: &Outline, key: &Outline, value: &Outline) -> Option<Vec<Edit>> {
     let whole = entry_lines(file, key, value)?;
     let mut edits = Vec::new();
@@ -110,7 +112,7 @@ fn join(
         _ => return None,
     }
     if !moved.is_empty() {
-        // What was said about the whole goes with its first part.
+        // Keep the comment above the duplicate key by moving it with the first moved lines.
         if edits.is_empty() {
             let depth = " ".repeat(spaces(to));
             let said = comments.clone().map(|line| format!("{depth}{}", file.line(line).trim_start()));
@@ -121,7 +123,7 @@ fn join(
     Some(())
 }
 
-/// A line moved from one column to another.
+/// Returns `line` with its indentation shifted from column `from` to column `to`.
 pub(crate) fn indented(line: &str, from: u32, to: u32) -> String {
     if line.trim().is_empty() {
         return String::new();
@@ -131,7 +133,7 @@ pub(crate) fn indented(line: &str, from: u32, to: u32) -> String {
     format!("{}{}", " ".repeat(depth), line.trim_start_matches(' '))
 }
 
-/// Equal in meaning, wherever they stand.
+/// Returns whether two YAML nodes have equal content, ignoring their positions.
 pub(crate) fn is_same(one: &Outline, other: &Outline) -> bool {
     match (&one.content, &other.content) {
         (OutlineContent::Scalar { text, .. }, OutlineContent::Scalar { text: other, .. }) => text == other,
@@ -152,7 +154,7 @@ fn spaces(column: u32) -> usize {
     usize::try_from(column).unwrap_or(usize::MAX).saturating_sub(1)
 }
 
-/// Bytes of a text that a place covers; lines and columns past the end mean the end.
+/// Returns the byte range of `place` in `text`. Lines and columns past the end are clamped.
 fn bytes(text: &str, place: Place) -> std::ops::Range<usize> {
     let at = |line: u32, column: u32| {
         let before = text.split_inclusive('\n').take(usize::try_from(line).unwrap_or(usize::MAX).saturating_sub(1));
@@ -165,7 +167,7 @@ fn bytes(text: &str, place: Place) -> std::ops::Range<usize> {
     start..at(place.end_line, place.end_column).max(start)
 }
 
-/// The lines that differ, as one edit.
+/// Returns one edit that replaces the changed lines of `old` to produce `new`, or no edit if they are equal.
 pub(crate) fn difference(old: &str, new: &str) -> Vec<Edit> {
     let (before, after): (Vec<&str>, Vec<&str>) =
         (old.split_inclusive('\n').collect(), new.split_inclusive('\n').collect());
@@ -179,7 +181,7 @@ pub(crate) fn difference(old: &str, new: &str) -> Vec<Edit> {
     if old == new { Vec::new() } else { vec![Edit { place, text }] }
 }
 
-/// Makes the edits; `None` when some overlap.
+/// Applies `edits` to `text`. Returns `None` if any edits overlap.
 pub(crate) fn apply(text: &str, edits: &[Edit]) -> Option<String> {
     let mut ranges: Vec<(std::ops::Range<usize>, &str)> =
         edits.iter().map(|edit| (bytes(text, edit.place), edit.text.as_str())).collect();

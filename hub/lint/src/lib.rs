@@ -1,16 +1,17 @@
-//! Explains the traps of a GitOps repository: what looks right, is accepted, and then does something else.
+//! Finds misconfigurations in a GitOps repository, especially those that are accepted but do not behave as written.
 //!
-//! [`lint`] reads a tree of files (a commit in the hub, a directory on the command line) and gives [`Finding`]s with their
-//! place, a sentence that a newcomer understands, and a mend. Where judging needs more than reading, the hub's own code is
-//! asked: its ApplicationSet generators, its renderer, its project policy. Nothing here is a second implementation of them.
+//! [`lint`] reads a file tree (a commit in the hub, a directory in the CLI) and returns [`Finding`]s, each with a
+//! position, a message and possibly a fix. Rules reuse the hub's ApplicationSet generators, renderer and project checks
+//! instead of reimplementing them.
 //!
-//! - `repository`: the files with their outlines, and the silences written in them
-//! - `fleet`: the Applications that the repository makes, rendered
-//! - `policies`: how far a commit that fails gets with each RolloutPolicy
-//! - `rules`: one module a topic; [`rules`] lists every [`Rule`]
-//! - `edit`, `mend`: changes by position, so that comments and formatting stay
+//! - `repository`: the parsed files and their `windlass:ignore` comments
+//! - `fleet`: the repository's Applications and their rendered manifests
+//! - `policies`: how many Applications a bad commit can reach under each RolloutPolicy
+//! - `rules`: one module per topic; [`rules`] lists every [`Rule`]
+//! - `edit`, `mend`: position-based edits that preserve comments and formatting
 //!
-//! Pure: it reads through [`Tree`] only, knows the time as a [`Moment`], and its work is bounded by [`Limits`].
+//! The crate does no I/O. It reads files through [`Tree`], receives the time as a [`Moment`], and stays within
+//! [`Limits`].
 
 mod edit;
 mod finding;
@@ -32,18 +33,18 @@ pub use crate::{
     rules::rules,
 };
 
-/// Bounds on one run; what is left out because of them is said in [`Report::notes`].
+/// Limits on one lint run. Anything skipped because of a limit is listed in [`Report::notes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Names in all directories together.
+    /// The maximum total number of files and directories to list.
     pub entries: usize,
-    /// Bytes of one file that is read for findings. Larger ones are hardly written by people.
+    /// The maximum size of a linted file, in bytes. Larger files are rarely handwritten and are skipped.
     pub file_bytes: usize,
-    /// Bytes of all files that are read for findings.
+    /// The maximum total size of all linted files, in bytes.
     pub bytes: usize,
-    /// Applications that are judged.
+    /// The maximum number of Applications to check.
     pub applications: usize,
-    /// Builds of kustomizations that try something out.
+    /// The maximum number of trial Kustomize builds that rules may run.
     pub probes: usize,
 }
 
@@ -53,26 +54,26 @@ impl Default for Limits {
     }
 }
 
-/// What was found.
+/// The result of a lint run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Report {
-    /// The findings, by file, line and rule.
+    /// The findings, sorted by file, position and rule.
     pub findings: Vec<Finding>,
-    /// What could not be judged, and why.
+    /// Messages about files and Applications that could not be checked, with the reason.
     pub notes: Vec<String>,
-    /// What each RolloutPolicy lets through at worst.
+    /// The worst-case impact of a bad commit under each RolloutPolicy.
     pub policies: Vec<PolicyReach>,
-    /// Files that were read for findings.
+    /// The number of files that were linted.
     pub files: usize,
 }
 
-/// Judges a tree. The moment says when schedules open.
+/// Runs every lint rule on `tree`. `moment` supplies the current time for evaluating rollout window schedules.
 #[must_use]
 pub fn lint(tree: &dyn Tree, limits: &Limits, moment: Moment<'_>) -> Report {
     lint_with(tree, limits, moment, None)
 }
 
-/// The same with somebody who evaluates Jsonnet.
+/// Like [`lint`], but also renders Jsonnet sources if an evaluator is given.
 #[must_use]
 pub fn lint_with(
     tree: &dyn Tree,

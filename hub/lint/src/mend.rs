@@ -1,14 +1,14 @@
-//! Applying fixes to a text.
+//! Applies automatic fixes to the text of a file.
 
 use crate::{
     edit,
     finding::{Finding, Fix},
 };
 
-/// Applies the fixes of one file's findings, as many as can be made at once: one for each rule, none over another. Whoever
-/// calls judges the new text and calls again until nothing is left; the fixes are written so that this ends.
+/// Applies at most one fix per rule from the findings of one file, skipping fixes that overlap. The caller must lint
+/// the result and call again until no fix is left. Fixes are designed so that this loop terminates.
 ///
-/// Gives the new text and the fixes that are in it, or `None` when there was nothing to do.
+/// Returns the new text and the findings that were fixed, or `None` if nothing changed.
 #[must_use]
 pub fn apply_fixes<'f>(text: &str, findings: &'f [Finding], unsafe_too: bool) -> Option<(String, Vec<&'f Finding>)> {
     let (mut edits, mut done): (Vec<_>, Vec<&Finding>) = (Vec::new(), Vec::new());

@@ -1,7 +1,8 @@
-//! What each RolloutPolicy can cost: how many members a commit that fails reaches before its Rollout stops.
+//! Estimates, for each RolloutPolicy, how many Applications a bad commit reaches before its rollout stops.
 //!
-//! The members are those that the repository shows: the Applications of the largest Rollout that follows the policy, else one for
-//! each Cluster. Where it shows neither, or not the labels that decide, the shares are told as they are written.
+//! The estimate uses the Applications of the largest rollout that follows the policy, or else one Application per
+//! Cluster. If the repository has neither, or lacks the labels that the steps select on, the result is given in the
+//! policy's percentages.
 
 use std::collections::BTreeMap;
 
@@ -22,40 +23,42 @@ use crate::{
 };
 
 type Labels = BTreeMap<String, String>;
-/// Labels of Clusters, by name and by server.
+/// Cluster labels, indexed by both cluster name and server URL.
 type Clusters<'r> = BTreeMap<&'r str, &'r Labels>;
 
-/// Whose Rollout it is, for people, and of which repository where that counts: its address may hold a password.
+/// The owner of a rollout: a display name and, for an AppProject, the repository URL. The URL is kept out of the
+/// display name because it may contain a password.
 type Owner<'r> = (String, &'r str);
 
-/// A policy that can be followed.
+/// The worst-case impact of a bad commit under one valid RolloutPolicy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyReach {
-    /// Path from the root of the tree.
+    /// The file that defines the policy, relative to the repository root.
     pub file: String,
     pub line: u32,
     pub name: NamespacedName,
-    /// Whose members were counted, for people; empty where none are known.
+    /// A description of the Applications that were counted, such as "ApplicationSet argocd/shop". Empty if none are
+    /// known.
     pub among: String,
-    /// Its steps, as far as they have members.
+    /// The impact of each step that has members.
     pub steps: Vec<Reach>,
 }
 
 impl PolicyReach {
-    /// All who get a change.
+    /// Returns the total number of Applications in all steps.
     #[must_use]
     pub fn members(&self) -> Extent {
         self.steps.iter().map(|step| step.members.clone()).sum()
     }
 
-    /// Who has a commit that fails on every member when its Rollout stops.
+    /// Returns how many Applications receive a commit that fails everywhere before the rollout stops.
     #[must_use]
     pub fn reached(&self) -> Extent {
         self.steps.first().map(|step| step.healthy_at_first.clone()).unwrap_or_default()
     }
 }
 
-/// Of every policy that can be read.
+/// Returns the worst-case impact of every valid RolloutPolicy in the repository.
 pub(crate) fn of(
     repository: &Repository<'_>,
     projects: &BTreeMap<&str, Project<'_>>,
@@ -85,7 +88,7 @@ pub(crate) fn of(
     repository.of_kind("windlass.io", "RolloutPolicy").filter_map(reach).collect()
 }
 
-/// The policy that an Application follows, and with whom: as `Governed` of the hub's brain has it.
+/// Returns the Application's RolloutPolicy and the owner of its rollouts. This mirrors `Governed` in the hub's core.
 fn follows<'r>(
     application: &'r Application<'_>,
     projects: &BTreeMap<&str, Project<'_>>,
@@ -112,7 +115,8 @@ fn name(document: Document<'_>) -> NamespacedName {
     NamespacedName::new(if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace }, document.name())
 }
 
-/// What each step lets through among these; `None` where the repository does not show the labels that decide.
+/// Returns the impact of each step on `applications`, or `None` if the repository lacks the cluster labels that the
+/// policy selects on.
 fn among(
     policy: &Policy,
     spec: &Value,
@@ -124,7 +128,7 @@ fn among(
     let rolling = Rolling::read(strategy).ok()?.filter(Rolling::has_steps);
     let has_steps = spec.get("steps").and_then(Value::as_array).is_some_and(|steps| !steps.is_empty());
     let policy = match rolling {
-        // Both have steps: nobody knows which ones are meant, and changes are held.
+        // Both the policy and the ApplicationSet define steps. That is ambiguous, so the hub blocks changes.
         Some(_) if has_steps => return None,
         Some(rolling) => {
             &rolling.policy(Some(spec)).ok()?.sized(applications.iter().map(|application| &application.labels))
@@ -145,7 +149,8 @@ fn among(
     members.collect::<Option<Vec<_>>>().map(|members| policy.reach_among(&members))
 }
 
-/// The same for one Application on each cluster.
+/// Returns the impact of each step, assuming one Application per cluster. Returns `None` if there are no clusters or
+/// the policy selects on Application labels.
 fn on_each(policy: &Policy, clusters: &[ClusterView]) -> Option<Vec<Reach>> {
     let nothing = Labels::new();
     let members = clusters.iter().map(|view| Member {

@@ -1,4 +1,4 @@
-//! The files of a tree: their text, where everything in it stands, and what it means.
+//! Reads and parses the YAML and JSON files of a repository, keeping the position of every node.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -9,46 +9,46 @@ use windlass_render::{EntryKind, Tree};
 
 use crate::Limits;
 
-/// Directories that hold nobody's manifests.
+/// Directories that are skipped because they contain no manifests.
 const PASSED_OVER: [&str; 2] = [".git", "node_modules"];
-/// A file with this text is passed over by Argo CD, and by the hub.
+/// The marker that makes Argo CD and the hub skip a file.
 const SKIP_MARKER: &str = "+argocd:skip-file-rendering";
-/// A comment that silences rules: on their line, or alone on the line before.
+/// The comment that suppresses rules on its own line, or on the next line if the comment is alone on its line.
 const SILENCE: &str = "windlass:ignore";
-/// A comment that silences rules in its whole file.
+/// The comment that suppresses rules in the whole file.
 const SILENCE_FILE: &str = "windlass:ignore-file";
 
-/// Every file that is read for findings.
+/// The parsed files of the repository being linted.
 pub(crate) struct Repository<'t> {
     pub(crate) tree: &'t dyn Tree,
     pub(crate) files: Vec<File>,
 }
 
-/// A file of YAML or JSON.
+/// A parsed YAML or JSON file.
 #[derive(Debug)]
 pub(crate) struct File {
     pub(crate) path: String,
     pub(crate) text: String,
-    /// One for each of `values`.
+    /// The node positions of each document in `values`, in the same order.
     pub(crate) outlines: Vec<Outline>,
-    /// The documents, those that are empty left out.
+    /// The parsed documents, excluding empty ones.
     pub(crate) values: Vec<Value>,
-    /// Why there are no values.
+    /// The parse error, if the file is invalid.
     pub(crate) error: Option<yaml::Error>,
-    /// Argo CD passes it over.
+    /// Whether the file contains the marker that makes Argo CD skip it.
     pub(crate) skipped: bool,
     silences: Vec<Silence>,
 }
 
 #[derive(Debug)]
 struct Silence {
-    /// The line that is silenced; `None` for all of them.
+    /// The line on which the rules are suppressed, or `None` for the whole file.
     line: Option<u32>,
-    /// Ids of rules; none means every rule.
+    /// The IDs of the suppressed rules. An empty list suppresses every rule.
     rules: Vec<String>,
 }
 
-/// A document with its file.
+/// One YAML document and the file that contains it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Document<'r> {
     pub(crate) file: &'r File,
@@ -57,7 +57,8 @@ pub(crate) struct Document<'r> {
 }
 
 impl<'t> Repository<'t> {
-    /// Reads the tree. What does not fit the limits is left out, with a note.
+    /// Reads and parses the YAML and JSON files of `tree`. Files that exceed `limits` are skipped and reported in
+    /// `notes`.
     pub(crate) fn read(tree: &'t dyn Tree, limits: &Limits, notes: &mut Vec<String>) -> Self {
         let (mut files, mut entries, mut bytes) = (Vec::new(), 0_usize, 0_usize);
         let mut open = vec![String::new()];
@@ -72,7 +73,7 @@ impl<'t> Repository<'t> {
             entries = entries.saturating_add(listed.len());
             if entries > limits.entries {
                 notes.push(format!(
-                    "only a part was read: there are more than {} files and directories",
+                    "the repository was only partly checked: it has more than {} files and directories",
                     limits.entries
                 ));
                 break;
@@ -83,7 +84,7 @@ impl<'t> Repository<'t> {
                     EntryKind::Directory if !PASSED_OVER.contains(&entry.name.as_str()) => open.push(path),
                     EntryKind::File if is_wanted(&path) => match tree.read(&path) {
                         Ok(Some(content)) if content.len() > limits.file_bytes => {
-                            notes.push(format!("{path} was not read: it has more than {} bytes", limits.file_bytes));
+                            notes.push(format!("{path} was skipped: it is larger than {} bytes", limits.file_bytes));
                         }
                         Ok(Some(content)) => {
                             bytes = bytes.saturating_add(content.len());
@@ -96,7 +97,7 @@ impl<'t> Repository<'t> {
                 }
             }
             if bytes > limits.bytes {
-                notes.push(format!("only a part was read: the files have more than {} bytes", limits.bytes));
+                notes.push(format!("the repository was only partly checked: its YAML and JSON files exceed {} bytes", limits.bytes));
                 break;
             }
         }
@@ -112,19 +113,19 @@ impl<'t> Repository<'t> {
         self.files.get(found)
     }
 
-    /// Every document that a cluster or the hub may get to see.
+    /// Returns all documents, except those in files marked with `+argocd:skip-file-rendering`.
     pub(crate) fn documents(&self) -> impl Iterator<Item = Document<'_>> {
         self.files.iter().filter(|file| !file.skipped).flat_map(File::documents)
     }
 
-    /// The documents of a kind, by `apiVersion` (its group) and `kind`.
+    /// Returns the documents with the given API group and kind.
     pub(crate) fn of_kind(&self, group: &str, kind: &str) -> impl Iterator<Item = Document<'_>> {
         self.documents().filter(move |document| document.is_kind(group, kind))
     }
 }
 
 impl File {
-    /// A text that is only pointed at.
+    /// Creates a file without parsing it, so that findings can refer to positions in its text.
     pub(crate) fn plain(path: String, content: &[u8]) -> Self {
         let text = String::from_utf8_lossy(content).into_owned();
         let skipped = text.contains(SKIP_MARKER);
@@ -132,15 +133,15 @@ impl File {
         Self { path, text, outlines: Vec::new(), values: Vec::new(), error: None, skipped, silences }
     }
 
-    /// `None` for what is no manifest at all.
+    /// Parses a file. Returns `None` for files that are not manifests, such as another tool's templates or JSON.
     fn read(path: String, content: &[u8]) -> Option<Self> {
         let mut file = Self::plain(path, content);
-        // Other tools' JSON may hold comments and is none of our business.
+        // JSON files of other tools may contain comments and are not linted.
         if file.path.ends_with(".json") && !file.text.contains("\"apiVersion\"") {
             return None;
         }
         if let Err(error) = file.parse() {
-            // Templates of other tools are often no YAML before they are filled in.
+            // Templates of other tools are often invalid YAML until they are rendered.
             if file.text.contains("{{") && !file.text.contains("argoproj.io/") || file.text.contains("{%") {
                 return None;
             }
@@ -156,7 +157,7 @@ impl File {
         let options = |duplicates| yaml::Options { duplicates, ..yaml::Options::default() };
         let read = |duplicates| yaml::values(self.text.as_bytes(), &options(duplicates));
         let documents = match read(DuplicateKeys::MergeInArgo) {
-            // A rule of its own tells it; the other rules see what a lax reader sees.
+            // The duplicate-key rule reports this. The other rules see the last value, like a lenient parser.
             Err(yaml::Error { kind: yaml::ErrorKind::DuplicateKey { .. }, .. }) => read(DuplicateKeys::LastWins)?,
             other => other?,
         };
@@ -170,13 +171,14 @@ impl File {
         pairs.map(|(outline, value)| Document { file: self, outline, value })
     }
 
-    /// A line without its end, from 1.
+    /// Returns the line with the given 1-based number, without its line ending.
     pub(crate) fn line(&self, number: u32) -> &str {
         let index = usize::try_from(number).unwrap_or(usize::MAX).saturating_sub(1);
         self.text.lines().nth(index).unwrap_or_default()
     }
 
-    /// Where a text stands at or after a line; the line itself when it does not.
+    /// Returns the position of the first occurrence of `text` at or after line `from`, or the start of that line if
+    /// there is none.
     pub(crate) fn find(&self, text: &str, from: u32) -> Place {
         let mut lines = (1_u32..).zip(self.text.lines()).skip_while(|(number, _)| *number < from);
         let found = lines.find_map(|(number, line)| Some((number, line, line.find(text)?)));
@@ -188,7 +190,7 @@ impl File {
         Place { line, column, end_line: line, end_column: column.saturating_add(count(text)) }
     }
 
-    /// Whether a comment silences a rule at a line.
+    /// Returns whether a `windlass:ignore` comment suppresses `rule` on `line`.
     pub(crate) fn silences(&self, rule: &str, line: u32) -> bool {
         self.silences.iter().any(|silence| {
             silence.line.is_none_or(|silenced| silenced == line)
@@ -211,7 +213,8 @@ impl<'r> Document<'r> {
         self.text(&["metadata", "name"])
     }
 
-    /// The key and the value at a path; items of lists are numbers. Stops at what is there.
+    /// Returns the node at `path`, in which numbers index lists. If the path does not exist, returns its deepest
+    /// existing ancestor.
     pub(crate) fn at(&self, path: &[&str]) -> Spot<'r> {
         let mut spot = Spot { key: None, value: self.outline };
         for part in path {
@@ -228,7 +231,7 @@ impl<'r> Document<'r> {
         spot
     }
 
-    /// As [`Self::at`], for a path such as `spec.sources[0].path`.
+    /// Like [`Self::at`], but takes a field path such as `spec.sources[0].path`.
     pub(crate) fn at_field(&self, field: &str) -> Spot<'r> {
         let (mut found, mut rest) = (self.at(&[]), field);
         while !rest.is_empty() {
@@ -239,7 +242,8 @@ impl<'r> Document<'r> {
     }
 }
 
-/// The first part of a path. Keys may hold dots: the longest key that fits is taken.
+/// Resolves the first segment of a field path and returns its node and the remaining path. Keys may contain dots, so
+/// the longest matching key is used.
 fn step<'r, 'p>(value: &'r Outline, path: &'p str) -> Option<(Spot<'r>, &'p str)> {
     if let Some((number, rest)) = path.strip_prefix('[').and_then(|path| path.split_once(']')) {
         let value = value.items().get(number.parse::<usize>().ok()?)?;
@@ -254,7 +258,7 @@ fn step<'r, 'p>(value: &'r Outline, path: &'p str) -> Option<(Spot<'r>, &'p str)
     Some((Spot { key: Some(key), value }, rest))
 }
 
-/// A value with the key before it, if it has one.
+/// A YAML value and, if it belongs to a mapping, its key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spot<'r> {
     pub(crate) key: Option<&'r Outline>,
@@ -262,10 +266,10 @@ pub(crate) struct Spot<'r> {
 }
 
 impl Spot<'_> {
-    /// What to point at: the key, else the value.
+    /// Returns the range that a finding should highlight: the key if there is one, otherwise the value.
     pub(crate) fn place(&self) -> Place {
         let place = self.key.unwrap_or(self.value).place;
-        // A whole mapping is too much to point at.
+        // For a multi-line node, highlight only its start.
         if place.end_line == place.line {
             place
         } else {
@@ -278,12 +282,12 @@ pub(crate) fn join(directory: &str, name: &str) -> String {
     if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
 }
 
-/// The directory of a file.
+/// Returns the directory part of `path`.
 pub(crate) fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-/// Whether a file is a kustomization by its name.
+/// Returns whether the file name is one that Kustomize reads as a kustomization.
 pub(crate) fn is_kustomization(path: &str) -> bool {
     matches!(path.rsplit('/').next(), Some("kustomization.yaml" | "kustomization.yml" | "Kustomization"))
 }

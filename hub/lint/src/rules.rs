@@ -1,4 +1,4 @@
-//! Every rule, one module a topic.
+//! The lint rules, with one module per topic.
 
 mod application;
 mod health;
@@ -25,7 +25,7 @@ use crate::{
     repository::Repository,
 };
 
-/// Every rule, by id.
+/// Returns every lint rule, sorted by ID.
 #[must_use]
 pub fn rules() -> Vec<&'static Rule> {
     let topics: [&[&'static Rule]; 15] = [
@@ -50,7 +50,7 @@ pub fn rules() -> Vec<&'static Rule> {
     rules
 }
 
-/// Asks every rule; what limits leave out is noted.
+/// Runs every rule. Checks that are skipped because of `limits` are reported in `notes`.
 pub(crate) fn check(
     repository: &Repository<'_>,
     fleet: &Fleet<'_>,
@@ -75,7 +75,7 @@ pub(crate) fn check(
     secrets::check(repository, fleet, findings);
 }
 
-/// A few names for a sentence: "a, b and 3 more".
+/// Joins up to three names for a message and counts the rest, as in "a, b, c and 3 more".
 fn some_of<'t>(names: impl IntoIterator<Item = &'t str>) -> String {
     const SHOWN: usize = 3;
     let names: Vec<&str> = names.into_iter().collect();

@@ -1,4 +1,4 @@
-//! Applications: what is missing, ignored, or taken otherwise than written.
+//! Rules for Application fields that are missing, ignored or overridden.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,36 +16,37 @@ use crate::{
 static MISSING_PROJECT: Rule = Rule::new(
     "application/missing-project",
     Severity::Warning,
-    "`spec.project` is required in Argo CD: kubectl is refused there. The hub uses the project `default`, which may allow more \
-     than you want.",
+    "Argo CD requires `spec.project` and rejects an Application without it. Windlass uses the project `default`, \
+     which may allow more than you intend.",
 );
 static BUILD_OPTIONS: Rule = Rule::new(
     "application/build-options",
     Severity::Warning,
-    "Argo CD has no `buildOptions` for a single Application, only `kustomize.buildOptions` in the ConfigMap argocd-cm, for all. \
-     The hub accepts the field and never runs plugins.",
+    "Argo CD has no per-Application `buildOptions`, only the global `kustomize.buildOptions` in the argocd-cm \
+     ConfigMap. Windlass accepts the field but never runs plugins.",
 );
 static OVERLAY_CLASH: Rule = Rule::new(
     "application/overlay-clash",
     Severity::Warning,
-    "The Application sets a label or an annotation that the overlay sets, too. Argo CD then fails (`already in kustomization \
-     file. Use --force to override.`) unless it is told to force it; the hub overrides.",
+    "The Application and its overlay set the same common label or annotation. Argo CD fails with `already in \
+     kustomization file. Use --force to override.` unless the override is forced. Windlass uses the Application's \
+     value.",
 );
 static NAMESPACE_OVERRIDE: Rule = Rule::new(
     "application/namespace-override",
     Severity::Info,
-    "`kustomize.namespace` of an Application wins over the `namespace` of the overlay.",
+    "An Application's `kustomize.namespace` overrides the `namespace` of its overlay.",
 );
 static MISSING_PATH: Rule = Rule::new(
     "application/missing-path",
     Severity::Warning,
-    "The directory that an Application deploys is not in the repository, though other Applications of the same `repoURL` are.",
+    "An Application's source path does not exist in this repository, although most paths with the same `repoURL` do.",
 );
 static NO_FINALIZER: Rule = Rule::new(
     "application/no-finalizer",
     Severity::Info,
-    "Another Application creates this one. When that is deleted, this one is deleted, too, but without the finalizer \
-     `resources-finalizer.argocd.argoproj.io` everything that it deployed stays.",
+    "An Application that is managed by a parent Application is deleted with its parent. Without the finalizer \
+     `resources-finalizer.argocd.argoproj.io`, its resources remain in the cluster.",
 );
 pub(super) static RULES: &[&Rule] =
     &[&MISSING_PROJECT, &BUILD_OPTIONS, &OVERLAY_CLASH, &NAMESPACE_OVERRIDE, &MISSING_PATH, &NO_FINALIZER];
@@ -69,7 +70,7 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
     }
     let spec = application.at(&["spec"]);
     let title = application.title();
-    let message = format!("the Application {title} names no project, so it is in the project `default`");
+    let message = format!("{title} has no `spec.project`, so it uses the project `default`");
     let finding = Finding::new(&MISSING_PROJECT, application.document.file, spec.place(), message);
     let destination = application.destination();
     let fitting = fleet.projects.iter().filter(|(name, project)| {
@@ -80,7 +81,7 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
     let finding = if fitting.is_empty() {
         finding.help("add `project:` below `spec:`")
     } else {
-        finding.help(format!("add `project:` below `spec:`; of this repository, {fitting} would allow it"))
+        finding.help(format!("add `project:` below `spec:`; projects in this repository that permit the Application: {fitting}"))
     };
     let is_absent = spec.value.entry("project").is_none() && edit::is_block(application.document.file, spec.value);
     let first = spec.value.entries().first().filter(|_| is_absent);
@@ -88,7 +89,7 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
         let line = edit::comment_start(application.document.file, key.place.line);
         vec![edit::insert_before(line, &[edit::beside(key, "project: default")])]
     });
-    findings.push_for(application, finding.fix("say what the hub does: `project: default`", true, edits));
+    findings.push_for(application, finding.fix("add `project: default`", true, edits));
 }
 
 fn build_options(application: &Application<'_>, findings: &mut Findings) {
@@ -98,9 +99,9 @@ fn build_options(application: &Application<'_>, findings: &mut Findings) {
         }
         let place = application.at_source_field(&field, &["kustomize", "buildOptions"]).place();
         let message =
-            "Argo CD has no field `buildOptions` here: kubectl refuses the Application, or the field is dropped";
+            "Argo CD has no `buildOptions` field in an Application: it rejects the Application or drops the field";
         let finding = Finding::new(&BUILD_OPTIONS, application.document.file, place, message);
-        let help = "delete it if the build does not need it; else set `kustomize.buildOptions` in argocd-cm";
+        let help = "delete `buildOptions`; if the build needs it, set `kustomize.buildOptions` in argocd-cm instead";
         findings.push_for(application, finding.help(help));
     }
 }
@@ -124,7 +125,7 @@ fn overlay(
         let Some(first) = both.first().filter(|_| !forced) else { continue };
         let place = application.at_source(source, &["kustomize", field, first]).place();
         let (names, other) = (super::some_of(both.iter().copied()), &overlay.file.path);
-        let message = format!("{other} sets {names}, too, in its `{field}`: Argo CD refuses to override that");
+        let message = format!("{other} also sets {names} in `{field}`, and Argo CD refuses to override existing keys");
         let finding = Finding::new(&OVERLAY_CLASH, application.document.file, place, message);
         let finding = finding.help(format!("set it in one place only, or add `{force}: true`"));
         let spot = application.at_source(source, &["kustomize", field]);
@@ -133,13 +134,13 @@ fn overlay(
             let is_block = edit::is_block(application.document.file, spot.value);
             is_block.then(|| vec![edit::insert_before(line, &[edit::beside(key, &format!("{force}: true"))])])
         });
-        findings.push(finding.fix(format!("add `{force}: true`, which is what the hub does"), true, line));
+        findings.push(finding.fix(format!("add `{force}: true`, which matches the behavior of Windlass"), true, line));
     }
     let theirs = overlay.text(&["namespace"]);
     if !options.namespace.is_empty() && !theirs.is_empty() && options.namespace != theirs {
         let place = application.at_source(source, &["kustomize", "namespace"]).place();
         let message = format!(
-            "{} deploys to the namespace '{}', not to '{theirs}' as {} says",
+            "{} deploys to namespace '{}', which overrides namespace '{theirs}' in {}",
             application.title(),
             options.namespace,
             overlay.file.path
@@ -155,7 +156,7 @@ pub(super) fn kustomization<'r>(repository: &'r Repository<'_>, directory: &str)
 }
 
 fn missing_paths(fleet: &Fleet<'_>, findings: &mut Findings) {
-    // A repository counts as this one when most of its paths are here.
+    // Assume that a `repoURL` refers to this repository if most of its paths exist here.
     let mut known: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for application in &fleet.applications {
         for (_, source) in application.written_sources().filter(|(_, source)| has_path(source)) {
@@ -172,14 +173,14 @@ fn missing_paths(fleet: &Fleet<'_>, findings: &mut Findings) {
             }
             let place = application.at_source_field(&field, &["path"]).place();
             let message =
-                format!("{}: there is no directory '{}' in this repository", application.title(), source.path);
+                format!("{}: source path '{}' does not exist in this repository", application.title(), source.path);
             let finding = Finding::new(&MISSING_PATH, application.document.file, place, message);
-            findings.push_for(application, finding.help("correct `path`, or ignore this if it is on another branch"));
+            findings.push_for(application, finding.help("correct `path`, or ignore this finding if the directory is on another branch"));
         }
     }
 }
 
-/// Whether a source names a directory.
+/// Returns whether the source refers to a subdirectory rather than the repository root or a Helm repository chart.
 fn has_path(source: &ApplicationSource) -> bool {
     !source.path.trim_matches(['.', '/']).is_empty() && source.chart.is_empty()
 }
@@ -203,12 +204,13 @@ fn children(fleet: &Fleet<'_>, findings: &mut Findings) {
         if created.contains(&(name.namespace.clone(), name.name.clone())) {
             let place = application.at(&["metadata", "name"]).place();
             let message = format!(
-                "when the Application that creates '{}' is deleted, what '{}' deployed stays in the cluster",
+                "Application '{}' has no finalizer: if its parent Application is deleted, the resources of '{}' \
+                 remain in the cluster",
                 name.name, name.name
             );
             let finding = Finding::new(&NO_FINALIZER, application.document.file, place, message);
             findings.push(finding.help(
-                "if it shall go, too, add `finalizers: [resources-finalizer.argocd.argoproj.io]` below `metadata:`",
+                "to delete them too, add `finalizers: [resources-finalizer.argocd.argoproj.io]` below `metadata:`",
             ));
         }
     }

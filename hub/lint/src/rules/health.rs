@@ -1,4 +1,4 @@
-//! Health checks in Lua that call too early something healthy.
+//! Rules for Lua health checks that report Healthy too early.
 
 use std::sync::LazyLock;
 
@@ -14,19 +14,20 @@ use crate::{
 static FIRST_CONDITION: Rule = Rule::new(
     "health/first-condition",
     Severity::Warning,
-    "A health check that returns `Healthy` inside its loop over the conditions never looks at the rest of them. Conditions have no \
-     fixed order: a rollout that is stuck can be called healthy.",
+    "A health check that returns `Healthy` inside its loop over the conditions skips the remaining conditions. \
+     Their order is not fixed, so a stuck resource can be reported as healthy.",
 );
 static OBSERVED_GENERATION: Rule = Rule::new(
     "health/observed-generation",
     Severity::Warning,
-    "`status` describes the object as its controller last saw it. Right after a sync, that is still the old one: a health check has to \
-     compare `status.observedGeneration` with `metadata.generation`. A rollout's gates in the hub do it by themselves.",
+    "Right after a sync, `status` still describes the previous version of the resource. A health check must \
+     compare `status.observedGeneration` with `metadata.generation`. Windlass rollouts make this comparison \
+     automatically.",
 );
 pub(super) static RULES: &[&Rule] = &[&FIRST_CONDITION, &OBSERVED_GENERATION];
 
 const SETTING: &str = "resource.customizations.health.";
-/// Kinds whose status has no `observedGeneration`.
+/// Kinds whose status has no `observedGeneration` field.
 const WITHOUT_GENERATION: [&str; 6] =
     ["Service", "PersistentVolumeClaim", "Pod", "networking.k8s.io_Ingress", "batch_Job", "argoproj.io_Application"];
 
@@ -44,7 +45,8 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
             }
             let spot = map.at(&["data", name]);
             if !code.contains("observedGeneration") && !WITHOUT_GENERATION.contains(&kind) {
-                let message = "right after a sync, this check judges the object as it was before";
+                let message = "this health check ignores `observedGeneration`, so right after a sync it evaluates an \
+                     outdated status";
                 let finding = Finding::new(&OBSERVED_GENERATION, map.file, spot.place(), message);
                 findings.push(finding.help(
                     "begin with: if obj.status == nil or obj.status.observedGeneration ~= obj.metadata.generation then return \
@@ -55,9 +57,9 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
                 let line = spot.value.place.line.saturating_add(line).saturating_sub(1);
                 let place = Place { line, column: 1, end_line: line, end_column: 1 };
                 let place = Place { column: first_column(map.file.line(line)), ..place };
-                let message = "the check returns here without a look at the conditions that follow";
+                let message = "this health check returns Healthy without checking the remaining conditions";
                 let finding = Finding::new(&FIRST_CONDITION, map.file, place, message);
-                findings.push(finding.help("remember the result, look at all conditions, and let a bad one win"));
+                findings.push(finding.help("check all conditions before returning, and give unhealthy conditions precedence"));
             }
         }
     }
@@ -67,7 +69,7 @@ fn first_column(line: &str) -> u32 {
     u32::try_from(line.len().saturating_sub(line.trim_start().len())).unwrap_or_default().saturating_add(1)
 }
 
-/// The line, from 1, of a `Healthy` that is returned from within a loop over conditions.
+/// Returns the 1-based line on which the Lua script returns `Healthy` from inside a loop over conditions.
 fn healthy_in_loop(script: &str) -> Option<u32> {
     let (mut depth, mut loops, mut healthy) = (0_i32, Vec::new(), None);
     for (number, line) in (1_u32..).zip(script.lines()) {

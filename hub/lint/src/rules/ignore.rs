@@ -1,4 +1,4 @@
-//! Differences that are ignored: more than was meant, or none at all.
+//! Rules for `ignoreDifferences` entries that ignore too much or have no effect.
 
 use serde_json::Value;
 use windlass_protocol::{json, resource::IgnoreDifference, yaml};
@@ -13,35 +13,37 @@ use crate::{
 static TOO_WIDE: Rule = Rule::new(
     "ignore/too-wide",
     Severity::Warning,
-    "An entry of `ignoreDifferences` without a name is for every object of its kind. Where it ignores a whole part such as \
-     `/data`, real drift is never seen, and with `RespectIgnoreDifferences=true` a changed value never reaches an object that \
-     exists.",
+    "An `ignoreDifferences` entry without a name applies to every resource of its kind. If it ignores a whole \
+     section such as `/data`, real drift is never detected. With `RespectIgnoreDifferences=true`, changed values \
+     are also never applied to existing resources.",
 );
 static NO_FILTER: Rule = Rule::new(
     "ignore/no-filter",
     Severity::Warning,
-    "`jqPathExpressions` name further fields to ignore. They do not choose the objects that the entry is for.",
+    "`jqPathExpressions` select additional fields to ignore. They do not filter the resources that the entry \
+     applies to.",
 );
 static NEVER_LIVE: Rule = Rule::new(
     "ignore/never-live",
     Severity::Info,
-    "`stringData` exists only in manifests: a cluster turns it into `data`. Ignoring it does nothing.",
+    "Ignoring `stringData` has no effect, because Kubernetes converts it to `data` and live Secrets never contain it.",
 );
 static POINTER: Rule = Rule::new(
     "ignore/pointer-form",
     Severity::Error,
-    "`jsonPointers` are written as in RFC 6901, `/spec/replicas`. Another form matches nothing.",
+    "`jsonPointers` must use RFC 6901 syntax, such as `/spec/replicas`. Any other syntax matches nothing.",
 );
 static NOTHING_TO_RESPECT: Rule = Rule::new(
     "ignore/nothing-to-respect",
     Severity::Info,
-    "`RespectIgnoreDifferences=true` is about the fields that `ignoreDifferences` names. The Application names none.",
+    "`RespectIgnoreDifferences=true` applies to the fields listed in `ignoreDifferences`, but the Application \
+     lists none.",
 );
 static CORE_GROUP: Rule = Rule::new(
     "ignore/core-group",
     Severity::Warning,
-    "Settings of argocd-cm for a kind are named `GROUP_KIND`, and for the core group just `KIND`: there is no group `core`. Argo CD \
-     never uses this one. The hub reads both forms.",
+    "Per-kind keys in argocd-cm end in `GROUP_KIND`, or in just `KIND` for the core API group. Argo CD ignores a \
+     key that uses the group name `core`. Windlass accepts both forms.",
 );
 pub(super) static RULES: &[&Rule] = &[&TOO_WIDE, &NO_FILTER, &NEVER_LIVE, &POINTER, &NOTHING_TO_RESPECT, &CORE_GROUP];
 
@@ -58,7 +60,8 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
         for (index, _) in options.enumerate().filter(|(_, option)| *option == "RespectIgnoreDifferences=true") {
             if application.spec.ignore_differences.is_empty() {
                 let place = application.at(&["spec", "syncPolicy", "syncOptions", &index.to_string()]).place();
-                let message = "this does nothing: the Application has no `ignoreDifferences`";
+                let message = "`RespectIgnoreDifferences=true` has no effect because the Application has no \
+                     `ignoreDifferences`";
                 findings.push(Finding::new(&NOTHING_TO_RESPECT, file, place, message));
             }
         }
@@ -76,11 +79,11 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
                     &CORE_GROUP,
                     map.file,
                     spot.place(),
-                    "there is no group `core`: Argo CD never uses this",
+                    "Argo CD ignores this key because no API group is named `core`",
                 );
                 let edits = spot.key.map(|key| vec![edit::replace(key.place, wanted.as_str())]);
-                let title = format!("name it `{wanted}`");
-                findings.push(finding.help(format!("the core group has no name: `{wanted}`")).fix(title, true, edits));
+                let title = format!("rename the key to `{wanted}`");
+                findings.push(finding.help(format!("omit the group for core kinds: `{wanted}`")).fix(title, true, edits));
             }
             if what == "ignoreDifferences" {
                 let entry = value.as_str().and_then(|text| yaml::value(text).ok());
@@ -94,7 +97,7 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
 }
 
-/// The setting's name says the kind, which an entry of an Application says itself.
+/// Adds a `kind` field to an `ignoreDifferences` entry from `argocd-cm`, where the kind is part of the key instead.
 fn with_kind(mut entry: Value, kind: &str) -> Value {
     let kind = kind.rsplit('_').next().unwrap_or(kind);
     json::set(&mut entry, &["kind"], Value::from(kind));
@@ -107,7 +110,7 @@ fn ignored(file: &File, line: u32, entry: &IgnoreDifference, findings: &mut Find
         if !pointer.starts_with('/') {
             let wanted = format!("/{}", pointer.trim_start_matches('.').replace('.', "/"));
             let finding =
-                Finding::new(&POINTER, file, place, format!("`{pointer}` is no JSON pointer and ignores nothing"));
+                Finding::new(&POINTER, file, place, format!("`{pointer}` is not a valid JSON pointer, so no field is ignored"));
             let edits = Some(vec![edit::replace(place, wanted.as_str())]);
             findings.push(finding.help(format!("write `{wanted}`")).fix(format!("write `{wanted}`"), false, edits));
         } else if pointer == "/stringData" {
@@ -115,24 +118,25 @@ fn ignored(file: &File, line: u32, entry: &IgnoreDifference, findings: &mut Find
                 &NEVER_LIVE,
                 file,
                 place,
-                "no live object has `stringData`: this ignores nothing",
+                "ignoring `/stringData` has no effect because live Secrets never contain it",
             ));
         } else if entry.name.is_empty() && matches!(pointer.as_str(), "/" | "/data" | "/spec" | "/metadata" | "/rules")
         {
             let kind = &entry.kind;
             let finding =
-                Finding::new(&TOO_WIDE, file, place, format!("this ignores the whole `{pointer}` of every {kind}"));
+                Finding::new(&TOO_WIDE, file, place, format!("this entry ignores all of `{pointer}` in every {kind}"));
             findings.push(
-                finding.help("name the fields inside, or, in an Application, add `name:` of the object that is meant"),
+                finding.help("list the individual fields or, in an Application, add `name:` to select one resource"),
             );
         }
     }
-    // Beside pointers, a path to an annotation or a label is mostly meant as a condition.
+    // When an entry also has JSON pointers, a jq path to a label or annotation is usually meant as a filter.
     for expression in entry.jq_path_expressions.iter().filter(|_| !entry.json_pointers.is_empty()) {
         if expression.starts_with(".metadata.annotations") || expression.starts_with(".metadata.labels") {
             let place = file.find(expression, line);
             let message =
-                format!("this ignores one more field; it does not restrict the entry to some {}s", entry.kind);
+                format!("this jq expression ignores an additional field; it does not filter which {} resources the \
+                     entry applies to", entry.kind);
             let finding = Finding::new(&NO_FILTER, file, place, message);
             findings.push(finding.help("to restrict an entry, add `name:` or `namespace:`"));
         }

@@ -1,4 +1,4 @@
-//! Kustomizations: old fields, entries that do nothing, builds that fail. What a build makes is asked of the hub's renderer.
+//! Rules for deprecated Kustomize fields, entries without effect and failing builds. Builds use the hub's renderer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,27 +23,29 @@ mod modernise;
 static DEPRECATED: Rule = Rule::new(
     "kustomize/deprecated-field",
     Severity::Warning,
-    "Kustomize still reads the field, prints a warning at each build, and will drop it some day.",
+    "The field is deprecated. Kustomize still reads it, but warns on every build and will remove it in a future \
+     version.",
 );
 static IMAGE: Rule = Rule::new(
     "kustomize/image-matches-nothing",
     Severity::Warning,
-    "An entry of `images` looks for the name that containers have after the base was built. When the base has renamed the image \
-     already, the entry matches nothing, kustomize says nothing, and the old tag is deployed.",
+    "An `images` entry matches image names after the base is built. If the base has already renamed the image, \
+     the entry matches nothing and the old tag is deployed without a warning.",
 );
 static FAILS: Rule = Rule::new(
     "kustomize/does-not-build",
     Severity::Error,
-    "The manifests of an Application cannot be made, so it stays as it is (ComparisonError).",
+    "The manifests of an Application fail to render, so the Application is not updated (ComparisonError).",
 );
 static LOST_KEYS: Rule = Rule::new(
     "kustomize/replace-drops-keys",
     Severity::Warning,
-    "A generator with `behavior: replace` drops every key that the base has; `merge` keeps those that are not given again.",
+    "A generator with `behavior: replace` drops all keys defined in the base. `behavior: merge` keeps the keys \
+     that the overlay does not set.",
 );
 pub(super) static RULES: &[&Rule] = &[&DEPRECATED, &IMAGE, &FAILS, &LOST_KEYS];
 
-/// A tag that no image has.
+/// A marker used as an image tag in trial builds, to detect whether an `images` entry matches any container.
 const PROBE: &str = "windlass-lint-probe";
 
 pub(super) fn check(
@@ -62,14 +64,14 @@ pub(super) fn check(
         }
     }
     if builder.left == 0 {
-        notes.push(format!("not every kustomization was tried out: there were more than {} builds", limits.probes));
+        notes.push(format!("some kustomizations were not checked: the limit of {} trial builds was reached", limits.probes));
     }
     let mut unread = 0_usize;
     for application in &fleet.applications {
         for source in &application.sources {
             match &source.outcome {
                 Ok(_) => application_images(application, source, findings),
-                // What is elsewhere is not fetched here, and nothing is known against it.
+                // Remote bases and chart dependencies are not fetched, so this failure is not a finding.
                 Err(error) if !error.remotes().is_empty() || !error.dependencies().is_empty() => unread += 1,
                 Err(error) => {
                     for problem in &error.problems {
@@ -81,21 +83,23 @@ pub(super) fn check(
     }
     if unread > 0 {
         notes.push(format!(
-            "manifests of {unread} Applications were not judged: they need files or charts from elsewhere"
+            "the manifests of {unread} Applications were not checked: they need remote files or charts, which \
+             lint does not fetch"
         ));
     }
 }
 
-/// Builds kustomizations, a bounded number of them.
+/// A runner for trial Kustomize builds that stops when the build limit is reached.
 struct Builder<'t> {
     tree: &'t dyn Tree,
     left: usize,
-    /// The last file that was built as it is, and its manifests: several rules ask for them.
+    /// The path and result of the last build of an unmodified kustomization. It is cached because several rules need
+    /// it.
     unchanged: Option<(String, Option<Vec<Value>>)>,
 }
 
 impl Builder<'_> {
-    /// The manifests of a file's directory; `None` when it does not build.
+    /// Builds the kustomization file at `path` and returns its manifests, or `None` if the build fails.
     fn build(&mut self, path: &str) -> Option<Vec<Value>> {
         match &self.unchanged {
             Some((known, manifests)) if known == path => manifests.clone(),
@@ -107,7 +111,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The same with another text in the file's place.
+    /// Builds the kustomization file at `path` as if its content were `text`.
     fn build_changed(&mut self, path: &str, text: &str) -> Option<Vec<Value>> {
         self.run(&Changed { tree: self.tree, path, content: text.as_bytes().into() }, path)
     }
@@ -115,7 +119,7 @@ impl Builder<'_> {
     fn run(&mut self, tree: &dyn Tree, path: &str) -> Option<Vec<Value>> {
         self.left = self.left.checked_sub(1)?;
         let limits = windlass_render::Limits::default();
-        // Any chance will do, as for Applications.
+        // The output is never deployed, so a fixed time and seed are enough.
         let chance = Chance::Fresh(Circumstances { now_millis: 0, seed: [0; 32] });
         let helm = Some(KustomizeHelm { chance, ..KustomizeHelm::default() });
         let flags = KustomizeFlags { helm, ..KustomizeFlags::default() };
@@ -123,7 +127,7 @@ impl Builder<'_> {
     }
 }
 
-/// A tree with another text for one file.
+/// A view of a file tree in which the content of one file is replaced.
 struct Changed<'t> {
     tree: &'t dyn Tree,
     path: &'t str,
@@ -155,16 +159,17 @@ fn deprecated(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut 
         let message = format!("`{}` is deprecated: kustomize warns at every build", key.text());
         let finding = Finding::new(&DEPRECATED, file, key.place, message).help(format!("write `{instead}`"));
         let new = modernise::text(file, key.text()).filter(|new| {
-            // Only what builds the same, byte for byte, is a mend.
+            // Offer the fix only if the build output stays identical.
             let before = builder.build(&file.path);
             before.is_some() && before == builder.build_changed(&file.path, new)
         });
         let edits = new.map(|new| edit::difference(&file.text, &new));
-        findings.push(finding.fix(format!("write `{instead}`; the build stays the same"), true, edits));
+        findings.push(finding.fix(format!("use `{instead}`, which does not change the build output"), true, edits));
     }
 }
 
-/// Tries each entry with a tag of its own and looks whether that arrives.
+/// Reports `images` entries that match no container. Each entry is given a unique tag, which must then appear in the
+/// build output.
 fn images(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut Findings) {
     let images = document.value.get("images").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let probe = |entry: &Value, index: usize| {
@@ -191,7 +196,7 @@ fn images(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut Find
         if arrived(&manifests) {
             continue;
         }
-        // A later entry may have taken over what this one renamed: it is tried without them.
+        // A later entry may have overwritten the tag, so build again without the later entries.
         let alone = images.iter().take(index).cloned().chain([probe(entry, index)]).collect();
         let Some(manifests) = build(alone) else { return };
         if !arrived(&manifests) {
@@ -212,22 +217,22 @@ fn unmatched_image(document: Document<'_>, index: usize, entry: &Value, manifest
         found.iter().find(|image| !new_name.is_empty() && image_name(image) == new_name || last(image) == last(name));
     let wanted = [text("newTag"), text("digest")].into_iter().find(|text| !text.is_empty()).unwrap_or("the change");
     let deployed = near.map_or_else(|| super::some_of(found.iter().map(String::as_str)), Clone::clone);
-    let deployed = if deployed.is_empty() { "no image at all".to_owned() } else { format!("`{deployed}`") };
-    let message =
-        format!("no container has the image `{name}` here, so `{wanted}` is never used: deployed is {deployed}");
+    let deployed = if deployed.is_empty() { "no images".to_owned() } else { format!("`{deployed}`") };
+    let message = format!("no container uses the image `{name}`, so `{wanted}` is never applied; the build has {deployed}");
     let finding = Finding::new(&IMAGE, document.file, spot.place(), message);
     let Some(near) = near.map(|near| image_name(near)) else {
-        return finding.help("name the image as the built base has it, or delete the entry");
+        return finding.help("use the image name that the base's build output has, or delete the entry");
     };
     let edits = Some(vec![edit::replace(spot.value.place, near)]);
-    finding.help(format!("the base has renamed it: write `name: {near}`")).fix(
-        format!("look for `{near}`, which deploys `{wanted}`"),
+    finding.help(format!("the base has renamed the image: write `name: {near}`")).fix(
+        format!("match `{near}` instead, which deploys `{wanted}`"),
         false,
         edits,
     )
 }
 
-/// `kustomize.images` of an Application; they are applied last, so the result shows whether they were.
+/// Reports entries in an Application's `kustomize.images` that match no container. They are applied last, so the
+/// rendered output shows whether they matched.
 fn application_images(application: &Application<'_>, source: &Source, findings: &mut Findings) {
     let manifests = source.outcome.as_ref().map(|rendered| rendered.manifests.as_slice()).unwrap_or_default();
     let found = container_images(manifests);
@@ -240,21 +245,21 @@ fn application_images(application: &Application<'_>, source: &Source, findings: 
         let place = application.at_source(source, &["kustomize", "images", &index.to_string()]).place();
         let names = super::some_of(found.iter().map(String::as_str));
         let message = format!(
-            "{}: no container has this image, so the entry does nothing (there are: {names})",
+            "{}: this `images` entry has no effect because no container uses the image (images in use: {names})",
             application.title()
         );
         findings.push_for(application, Finding::new(&IMAGE, application.document.file, place, message));
     }
 }
 
-/// An image without its tag and digest; a colon before the last slash is a port.
+/// Returns the image name without its tag and digest. A colon before the last slash belongs to a registry port.
 fn image_name(image: &str) -> &str {
     let image = image.split('@').next().unwrap_or(image);
     let slash = image.rfind('/').unwrap_or_default();
     image.rfind(':').filter(|colon| *colon > slash).and_then(|colon| image.get(..colon)).unwrap_or(image)
 }
 
-/// The images of all containers.
+/// Returns the images of all containers and init containers in `manifests`.
 fn container_images(manifests: &[Value]) -> BTreeSet<String> {
     let (mut found, mut open) = (BTreeSet::new(), manifests.iter().collect::<Vec<_>>());
     while let Some(value) = open.pop() {
@@ -273,7 +278,7 @@ fn container_images(manifests: &[Value]) -> BTreeSet<String> {
     found
 }
 
-/// Builds with `merge` instead of `replace` and looks what comes back.
+/// Reports the keys that a generator with `behavior: replace` drops, by comparing with a build that uses `merge`.
 fn lost_keys(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut Findings) {
     for (field, kind) in [("configMapGenerator", "ConfigMap"), ("secretGenerator", "Secret")] {
         let generators = document.value.get(field).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
@@ -295,14 +300,14 @@ fn lost_keys(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut F
                 continue;
             }
             let place = document.at(&[field, &index.to_string(), "behavior"]).place();
-            let message = format!("`replace` drops what the base has in '{name}': {}", super::some_of(lost));
+            let message = format!("`behavior: replace` drops keys that the base defines in '{name}': {}", super::some_of(lost));
             let finding = Finding::new(&LOST_KEYS, document.file, place, message);
-            findings.push(finding.help("write `behavior: merge` to keep it"));
+            findings.push(finding.help("write `behavior: merge` to keep them"));
         }
     }
 }
 
-/// Keys of the objects that a generator makes: their names begin with its own.
+/// Returns the `data` keys of the resources of `kind` whose names contain the generator's `name`.
 fn keys(manifests: &[Value], kind: &str, name: &str) -> BTreeSet<String> {
     let made = manifests.iter().filter(|one| manifest::kind(one) == kind && manifest::name(one).contains(name));
     made.filter_map(|one| one.get("data")?.as_object()).flat_map(|data| data.keys().cloned()).collect()
@@ -315,9 +320,9 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
     });
     let field = problem.field.as_deref().map(|field| format!("{field}: ")).unwrap_or_default();
     let (rule, severity, says) = match problem.kind {
-        ProblemKind::Unsupported => (&FAILS, Severity::Warning, "the hub does not deploy this"),
-        ProblemKind::UnresolvedSecret => (&super::secrets::UNRESOLVED, Severity::Error, "the hub does not deploy this"),
-        _ => (&FAILS, Severity::Error, "this does not build"),
+        ProblemKind::Unsupported => (&FAILS, Severity::Warning, "Windlass does not support this source"),
+        ProblemKind::UnresolvedSecret => (&super::secrets::UNRESOLVED, Severity::Error, "Windlass refuses to deploy this source"),
+        _ => (&FAILS, Severity::Error, "failed to render the manifests"),
     };
     let message = format!("{says}: {field}{}", problem.message);
     let finding = match blamed {
@@ -331,8 +336,8 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
         }
     };
     let help: BTreeMap<&str, &str> = [
-        ("no matches", "the patch names an object that is not there: add it to the base, or correct `kind` and `name`"),
-        ("may not add resource", "two objects have this name: rename one, or give the generator `behavior: merge`"),
+        ("no matches", "the patch targets a resource that does not exist: add it to the base, or correct `kind` and `name`"),
+        ("may not add resource", "two resources have this name: rename one, or set `behavior: merge` on the generator"),
     ]
     .into();
     let help = help.iter().find(|(words, _)| problem.message.contains(*words)).map_or("", |(_, help)| help);

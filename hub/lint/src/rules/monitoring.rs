@@ -1,4 +1,4 @@
-//! Alerts about Argo CD that can never fire.
+//! The rule for Prometheus alerts that use nonexistent Argo CD metrics.
 
 use std::sync::LazyLock;
 
@@ -13,11 +13,12 @@ use crate::{
 static UNKNOWN_METRIC: Rule = Rule::new(
     "monitoring/unknown-metric",
     Severity::Warning,
-    "An alert over a metric that does not exist never fires, and nobody notices: Prometheus takes it for a metric without values.",
+    "An alert on a metric that does not exist never fires. Prometheus reports no error, because it treats the \
+     metric as having no samples.",
 );
 pub(super) static RULES: &[&Rule] = &[&UNKNOWN_METRIC];
 
-/// The metrics of Argo CD 3 about Applications, sets and clusters (its operator manual, "Metrics").
+/// The Application, ApplicationSet and cluster metrics of Argo CD 3, from the "Metrics" page of its operator manual.
 const METRICS: [&str; 19] = [
     "argocd_app_condition",
     "argocd_app_info",
@@ -39,7 +40,7 @@ const METRICS: [&str; 19] = [
     "argocd_cluster_info",
     "argocd_cluster_labels",
 ];
-/// A metric of the hub that Argo CD does not have.
+/// A metric that Windlass exports but Argo CD does not.
 const OURS: &str = "argocd_app_reconcile_timestamp";
 
 static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"\bargocd_(?:app|appset|cluster)_\w+").ok());
@@ -60,13 +61,14 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
                         continue;
                     }
                     let message = if name == OURS {
-                        format!("Argo CD has no metric `{name}`: there, this never fires. The hub has it")
+                        format!("only Windlass exports the metric `{name}`, so this alert never fires with Argo CD")
                     } else {
-                        format!("there is no metric `{name}`: this never fires")
+                        format!("the metric `{name}` does not exist, so this alert never fires")
                     };
                     let finding = Finding::new(&UNKNOWN_METRIC, rules.file, rules.file.find(name, line), message);
                     findings.push(if name.contains("reconcile") {
-                        finding.help("Argo CD has the histogram `argocd_app_reconcile`, such as in `increase(argocd_app_reconcile_count[24h]) == 0`")
+                        finding.help("use Argo CD's histogram `argocd_app_reconcile`, for example \
+                             `increase(argocd_app_reconcile_count[24h]) == 0`")
                     } else {
                         finding
                     });

@@ -1,4 +1,4 @@
-//! argocd-notifications-cm: messages that are empty, incomplete, or sent to nobody.
+//! Rules for notifications in `argocd-notifications-cm` that are empty, incomplete or never delivered.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,33 +19,35 @@ use crate::{
 static UNKNOWN_NAME: Rule = Rule::new(
     "notifications/unknown-name",
     Severity::Error,
-    "A subscription, a trigger or a service names something that is not configured: the notification is not sent.",
+    "A subscription, trigger or service refers to a name that is not configured, so the notification is not sent.",
 );
 static WEBHOOK_RECIPIENT: Rule = Rule::new(
     "notifications/webhook-recipient",
     Severity::Warning,
-    "A webhook is a service of its own name: `service.webhook.NAME` is the recipient `NAME`. Argo CD looks for a service called \
-     `webhook` otherwise. The hub takes both.",
+    "The recipient for `service.webhook.NAME` is `NAME`. For `webhook:NAME`, Argo CD looks for a service named \
+     `webhook`. Windlass accepts both forms.",
 );
 static EMPTY_REQUEST: Rule = Rule::new(
     "notifications/empty-request",
     Severity::Warning,
-    "A webhook sends what the template has below `webhook:` for it. Without that part, it gets a request without a body.",
+    "A webhook's request is defined under `webhook:` in the notification template. Without that section, the \
+     request has no body.",
 );
 static NO_VALUE: Rule =
-    Rule::new("notifications/no-value", Severity::Warning, "A message prints `<no value>` where the field is missing.");
+    Rule::new("notifications/no-value", Severity::Warning, "A notification prints `<no value>` for each template field that is missing.");
 static UNUSED_SERVICE: Rule =
     Rule::new("notifications/unused-service", Severity::Info, "A service is configured, but no subscription uses it.");
 static REPEATED: Rule = Rule::new(
     "notifications/deployed-too-early",
     Severity::Info,
-    "An operation succeeds once everything is applied, before the pods are ready, and its state is evaluated again and again. \
-     `oncePer` sends one message for each commit, and a look at the health waits for the pods.",
+    "A sync operation succeeds once the resources are applied, before the pods are ready, and triggers are \
+     evaluated repeatedly. Use `oncePer` to send one notification per commit, and a health condition to wait for \
+     the pods.",
 );
 static NOT_SELECTED: Rule = Rule::new(
     "notifications/not-selected",
     Severity::Info,
-    "No subscription selects an Application: nobody hears when it fails.",
+    "No subscription selects an Application, so no notification is sent when it fails.",
 );
 pub(super) static RULES: &[&Rule] =
     &[&UNKNOWN_NAME, &WEBHOOK_RECIPIENT, &EMPTY_REQUEST, &NO_VALUE, &UNUSED_SERVICE, &REPEATED, &NOT_SELECTED];
@@ -54,10 +56,10 @@ static SECRET: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"\$([A-Za-
 static FIELD: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"\.(context\.\w+|app\.metadata\.labels\.\w+|app\.status\.health\.message)\b").ok());
 
-/// The configuration in its parts, each under its name.
+/// The parsed `argocd-notifications-cm` ConfigMap, with services, templates and triggers indexed by name.
 struct Configuration<'r> {
     map: Document<'r>,
-    /// Kind and name of each service.
+    /// The type of each notification service, by service name.
     services: BTreeMap<&'r str, &'r str>,
     templates: BTreeMap<&'r str, Value>,
     triggers: BTreeMap<&'r str, Value>,
@@ -102,7 +104,7 @@ impl<'r> Configuration<'r> {
         made
     }
 
-    /// A finding where a word stands, at or after a setting.
+    /// Returns a finding positioned at the first occurrence of `word` at or after the ConfigMap key `setting`.
     fn finding(&self, rule: &'static Rule, setting: &str, word: &str, message: impl Into<String>) -> Finding {
         let line = self.map.at(&["data", setting]).place().line;
         Finding::new(rule, self.map.file, self.map.file.find(word, line), message)
@@ -113,12 +115,12 @@ impl<'r> Configuration<'r> {
             let setting = format!("trigger.{name}");
             for condition in trigger.as_array().into_iter().flatten() {
                 for template in texts(condition, "send").filter(|template| !self.templates.contains_key(template)) {
-                    let message = format!("there is no `template.{template}`: nothing is sent");
+                    let message = format!("`template.{template}` is not defined, so no notification is sent");
                     findings.push(self.finding(&UNKNOWN_NAME, &setting, template, message));
                 }
                 let when = json::text(condition, &["when"]);
                 if when.contains("Succeeded") && !when.contains("health") && condition.get("oncePer").is_none() {
-                    let message = "this says 'deployed' before the pods are ready, and may say it more than once";
+                    let message = "this trigger fires before the pods are ready, and may fire more than once per commit";
                     let finding = self.finding(&REPEATED, &setting, when, message);
                     findings.push(finding.help(
                         "add `and app.status.health.status == 'Healthy'` and `oncePer: app.status.operationState.syncResult.revision`",
@@ -131,7 +133,7 @@ impl<'r> Configuration<'r> {
     fn subscriptions(&self, findings: &mut Findings) {
         for subscription in &self.subscriptions {
             for trigger in texts(subscription, "triggers").filter(|trigger| !self.triggers.contains_key(trigger)) {
-                let message = format!("there is no `trigger.{trigger}`: this never fires");
+                let message = format!("`trigger.{trigger}` is not defined, so this subscription never fires");
                 findings.push(self.finding(&UNKNOWN_NAME, "subscriptions", trigger, message));
             }
             for recipient in texts(subscription, "recipients") {
@@ -142,21 +144,22 @@ impl<'r> Configuration<'r> {
                         self.empty_requests(subscription, recipient, service, findings);
                     }
                 } else if service == "webhook" && is_webhook(rest) {
-                    let message = format!("Argo CD knows no service `webhook`: the recipient is called `{rest}`");
+                    let message = format!("Argo CD has no service named `webhook`: the recipient must be `{rest}`");
                     let finding = self.finding(&WEBHOOK_RECIPIENT, "subscriptions", recipient, message);
                     let edits = Some(vec![edit::replace(finding.place, rest)]);
                     findings.push(finding.help(format!("write `{rest}`")).fix(format!("write `{rest}`"), true, edits));
                     self.empty_requests(subscription, recipient, rest, findings);
                 } else {
                     let known = super::some_of(self.services.keys().copied());
-                    let message = format!("there is no service `{service}`: nothing is sent (there are: {known})");
+                    let message = format!("the service `{service}` is not defined, so no notification is sent (defined services: \
+                         {known})");
                     findings.push(self.finding(&UNKNOWN_NAME, "subscriptions", recipient, message));
                 }
             }
         }
     }
 
-    /// Templates that say nothing to a webhook.
+    /// Reports the subscription's templates that define no request for the webhook `service`.
     fn empty_requests(&self, subscription: &Value, recipient: &str, service: &str, findings: &mut Findings) {
         let triggers =
             texts(subscription, "triggers").filter_map(|trigger| self.triggers.get(trigger)?.as_array()).flatten();
@@ -166,10 +169,10 @@ impl<'r> Configuration<'r> {
         });
         let silent = super::some_of(silent);
         if !silent.is_empty() {
-            let message = format!("'{service}' gets requests without a body from the templates {silent}");
+            let message = format!("webhook '{service}' receives requests without a body from these templates: {silent}");
             let finding = self.finding(&EMPTY_REQUEST, "subscriptions", recipient, message);
             findings
-                .push(finding.help(format!("add `webhook: {{{service}: {{method: POST, body: …}}}}` to each of them")));
+                .push(finding.help(format!("add `webhook: {{{service}: {{method: POST, body: …}}}}` to each template")));
         }
     }
 
@@ -178,7 +181,7 @@ impl<'r> Configuration<'r> {
         for recipient in self.subscriptions.iter().flat_map(|one| texts(one, "recipients")) {
             used.extend(recipient.split(':'));
         }
-        // notifications.argoproj.io/subscribe.TRIGGER.SERVICE
+        // Subscription annotations have the form notifications.argoproj.io/subscribe.TRIGGER.SERVICE.
         let annotations = fleet.applications.iter().filter_map(|one| {
             let path: &[&str] = if one.generated { &["spec", "template", "metadata"] } else { &["metadata"] };
             json::at(one.document.value, path)?.get("annotations")?.as_object()
@@ -206,7 +209,7 @@ impl<'r> Configuration<'r> {
                         continue;
                     }
                     (
-                        format!("nothing sets `{key}`: the message prints `<no value>`"),
+                        format!("`context.{key}` is not set, so the notification prints `<no value>`"),
                         format!("add `context: |` with `{key}: …` to this ConfigMap"),
                     )
                 } else if let Some(label) = field.strip_prefix("app.metadata.labels.") {
@@ -217,12 +220,13 @@ impl<'r> Configuration<'r> {
                     }
                     let names = super::some_of(without);
                     (
-                        format!("the label `{label}` is missing in {names}: the message prints `<no value>`"),
+                        format!("the label `{label}` is missing on {names}, so the notification prints `<no value>`"),
                         format!("add the label, or write {{{{with .{field}}}}}…{{{{end}}}}"),
                     )
                 } else {
                     let message =
-                        "Applications often have no health message: the message prints `<no value>`".to_owned();
+                        "Applications often have no health message, in which case the notification prints `<no \
+                         value>`".to_owned();
                     (message, format!("write {{{{with .{field}}}}}…{{{{end}}}}"))
                 };
                 findings.push(self.finding(&NO_VALUE, &setting, field, message).help(help));
@@ -232,7 +236,7 @@ impl<'r> Configuration<'r> {
 
     fn not_selected(&self, fleet: &Fleet<'_>, findings: &mut Findings) {
         let selectors: Vec<&str> = self.subscriptions.iter().map(|one| json::text(one, &["selector"])).collect();
-        // Only `key=value`, which is nearly all there is, is judged.
+        // Only `key=value` selectors are checked. Other forms are rare.
         let plain = |selector: &&str| !selector.is_empty() && selector.contains('=') && !selector.contains(['!', '(']);
         if selectors.is_empty() || !selectors.iter().all(plain) {
             return;
@@ -246,13 +250,13 @@ impl<'r> Configuration<'r> {
         });
         let left: Vec<&str> = left.map(|application| application.name.name.as_str()).collect();
         if !left.is_empty() {
-            let message = format!("no subscription selects {}: nobody hears when they fail", super::some_of(left));
+            let message = format!("no subscription selects these Applications, so their failures send no notification: {}", super::some_of(left));
             findings.push(self.finding(&NOT_SELECTED, "subscriptions", "subscriptions", message));
         }
     }
 }
 
-/// `$name` in a service stands for a key of the Secret argocd-notifications-secret.
+/// Reports `$name` references in services for which the Secret `argocd-notifications-secret` has no key.
 fn secrets(repository: &Repository<'_>, map: Document<'_>, findings: &mut Findings) {
     let secret = repository.of_kind("", "Secret").find(|secret| secret.name() == "argocd-notifications-secret");
     let Some(secret) = secret else { return };

@@ -1,4 +1,4 @@
-//! RolloutPolicies that are taken, and then do something else than they seem to, as the hub's brain judges them.
+//! Rules for RolloutPolicies that are accepted but behave unexpectedly. The checks are implemented in the hub's core.
 
 use serde_json::Value;
 use windlass_hub_core::{
@@ -14,34 +14,37 @@ use crate::{
 static CLOSED_WINDOW: Rule = Rule::new(
     "policy/closed-window",
     Severity::Error,
-    "A window of a RolloutPolicy never opens, or nobody can tell when: the steps that wait for it never start.",
+    "A RolloutPolicy window never opens or its schedule cannot be evaluated, so the steps that wait for it never \
+     start.",
 );
 static EMPTY_STEP: Rule = Rule::new(
     "policy/empty-step",
     Severity::Warning,
-    "A step takes what earlier ones have left. After one that takes everybody, nobody is left, and its gates hold nothing.",
+    "Each step selects from the Applications that earlier steps did not take. After a step that takes all of \
+     them, later steps are empty and their gates have no effect.",
 );
 static LAST_TAKE: Rule = Rule::new(
     "policy/last-take",
     Severity::Info,
-    "The last step has a `take` of nearly everything. What it leaves follows as a step of its own, which is called `rest`.",
+    "The last step's `take` covers almost all Applications. The remaining ones are updated in an extra step named \
+     `rest`.",
 );
 static SAME_NAME: Rule = Rule::new(
     "policy/same-name",
     Severity::Warning,
-    "Two steps of a RolloutPolicy have one name, so that messages about them cannot be told apart.",
+    "Two steps of a RolloutPolicy have the same name, which makes messages about them ambiguous.",
 );
 static SHORT_DEADLINE: Rule = Rule::new(
     "policy/short-deadline",
     Severity::Warning,
-    "Agents ask each check every 15 s. Where no answer comes until the deadline, as while Prometheus is restarted, the rollout stops \
-     and asks a person.",
+    "Agents run each check every 15 s. If a check returns no result before the deadline, for example while \
+     Prometheus restarts, the rollout stops until a user intervenes.",
 );
 static SHORT_WINDOW: Rule = Rule::new(
     "policy/short-window",
     Severity::Info,
-    "A window holds the start of a step only. Where the soak is longer than the window, the rest of the step, and the way back, \
-     happen when it is closed.",
+    "A window restricts only when a step starts. If the soak time is longer than the window, the rest of the step \
+     and any rollback run after the window has closed.",
 );
 pub(super) static RULES: &[&Rule] =
     &[&CLOSED_WINDOW, &EMPTY_STEP, &LAST_TAKE, &SAME_NAME, &SHORT_DEADLINE, &SHORT_WINDOW];

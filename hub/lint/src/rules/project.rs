@@ -1,4 +1,4 @@
-//! AppProjects: what they deny, by the hub's own policy, and what in them says nothing.
+//! Rules for Applications that their AppProject denies, and for project settings that have no effect.
 
 use std::collections::BTreeSet;
 
@@ -21,47 +21,51 @@ use crate::{
 static UNKNOWN: Rule = Rule::new(
     "project/unknown",
     Severity::Error,
-    "An Application names a project that no AppProject in this repository defines. It is not deployed until there is one.",
+    "An Application refers to a project that is not defined in this repository. It is not deployed until the \
+     AppProject exists.",
 );
 static SOURCE: Rule = Rule::new(
     "project/source",
     Severity::Error,
-    "The project does not allow the repository of an Application, or its source is not complete: it is not deployed.",
+    "The project does not allow an Application's repository, or the source is incomplete, so the Application is \
+     not deployed.",
 );
 static DESTINATION: Rule = Rule::new(
     "project/destination",
     Severity::Error,
-    "The project does not allow the cluster and namespace that an Application names: it is not deployed (InvalidSpecError).",
+    "The project does not allow an Application's destination cluster and namespace, so the Application is not \
+     deployed (InvalidSpecError).",
 );
 static KIND: Rule = Rule::new(
     "project/kind",
     Severity::Error,
-    "An Application renders an object whose kind or namespace its project does not allow: the sync fails.",
+    "An Application renders a resource whose kind or namespace its project does not allow, so the sync fails.",
 );
 static ROLE_POLICY: Rule = Rule::new(
     "project/role-policy",
     Severity::Warning,
-    "A policy of a role has the form `p, proj:PROJECT:ROLE, RESOURCE, ACTION, PROJECT/OBJECT, allow|deny`. Argo CD's API refuses a \
-     project with another one; applied by kubectl, it is kept and never matches.",
+    "A role policy must have the form `p, proj:PROJECT:ROLE, RESOURCE, ACTION, PROJECT/OBJECT, allow|deny`. Argo \
+     CD's API rejects any other form. If it is applied with kubectl, the policy is stored but never matches.",
 );
 static REDUNDANT_POLICY: Rule = Rule::new(
     "project/redundant-policy",
     Severity::Info,
-    "Another policy of the role already allows everything that this one allows. Who deletes only one of them changes nothing.",
+    "Another policy of the same role already allows everything that this policy allows. Deleting only this policy \
+     revokes no access.",
 );
 static NO_EFFECT: Rule = Rule::new(
     "project/deny-without-effect",
     Severity::Info,
-    "A deny list beside an allow list changes nothing for kinds that are not allowed anyway.",
+    "A deny list has no effect on kinds that the project's allow list already excludes.",
 );
 pub(super) static RULES: &[&Rule] =
     &[&UNKNOWN, &SOURCE, &DESTINATION, &KIND, &ROLE_POLICY, &REDUNDANT_POLICY, &NO_EFFECT];
 
 pub(super) fn check(fleet: &Fleet<'_>, findings: &mut Findings) {
     let allow_all = AppProjectSpec::allow_all();
-    // Without a single project here, they are kept somewhere else.
+    // If the repository defines no projects, assume that they are managed elsewhere.
     if fleet.projects.is_empty() {
-        // What has to hold between several sources holds in any project.
+        // The constraints between multiple sources apply in every project, so still check those.
         let anywhere = AppProjectSpec { source_namespaces: vec!["*".to_owned()], ..allow_all };
         for application in fleet.applications.iter().filter(|application| application.spec.sources.len() > 1) {
             denials(application, application.spec.project_name(), Some(&anywhere), None, findings);
@@ -83,7 +87,7 @@ pub(super) fn check(fleet: &Fleet<'_>, findings: &mut Findings) {
     }
 }
 
-/// Every rule that denies the Application.
+/// Reports each reason why the project denies the Application.
 fn denials(
     application: &Application<'_>,
     name: &str,
@@ -94,7 +98,7 @@ fn denials(
     let destination = application.destination();
     let denials = check_application(name, spec, &application.name, CONTROL_NAMESPACE, &application.spec, &destination);
     for denial in denials {
-        // The sentence names its source, by index or by URL.
+        // The denial message identifies the source by index or by URL.
         let mut sources = application.written_sources().enumerate();
         let meant = sources.find(|(index, (_, source))| {
             denial.message.starts_with(&format!("spec.sources[{index}]"))
@@ -123,14 +127,14 @@ fn denials(
             _ => String::new(),
         };
         let finding = match project.filter(|_| !entry.is_empty()) {
-            Some(project) => finding.help(format!("to allow it, add to {} below {entry}", project.document.file.path)),
+            Some(project) => finding.help(format!("to allow it, edit {} and add to {entry}", project.document.file.path)),
             None => finding,
         };
         findings.push_for(application, finding);
     }
 }
 
-/// The kinds and namespaces of what the Application renders.
+/// Reports rendered resources whose kind or namespace the project does not allow.
 fn kinds(
     application: &Application<'_>,
     name: &str,
@@ -144,7 +148,7 @@ fn kinds(
         let Some(scope) = manifest::scope(&key.group, &key.kind) else { continue };
         let Err(denied) = permitted.check(&key.group, &key.kind, scope, &key.namespace) else { continue };
         let is_kind = matches!(denied, NotPermitted::Kind { .. });
-        // A destination that is denied as a whole has been told.
+        // `denials` has already reported a denied destination namespace.
         if !is_kind && key.namespace == application.spec.destination.namespace || !seen.insert(denied.to_string()) {
             continue;
         }
@@ -166,7 +170,7 @@ fn kinds(
     }
 }
 
-/// A policy in its parts.
+/// The parsed fields of a project role's policy line.
 struct Policy<'p> {
     resource: &'p str,
     action: &'p str,
@@ -196,7 +200,7 @@ fn roles(project_name: &str, project: &Project<'_>, findings: &mut Findings) {
                     };
                     let Some((other, _)) = policies.iter().enumerate().find(covers) else { continue };
                     let line = lines.get(other).copied().unwrap_or_default();
-                    let message = format!("`{line}` already allows this");
+                    let message = format!("this policy is redundant: `{line}` already allows the same access");
                     findings.push(Finding::new(&REDUNDANT_POLICY, file, spot.place(), message));
                 }
             }
@@ -204,33 +208,33 @@ fn roles(project_name: &str, project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// The parts of a policy, by the rules of Argo CD's API.
+/// Parses a role's policy line and validates it as Argo CD's API does.
 fn read<'p>(project: &str, role: &str, line: &'p str) -> Result<Policy<'p>, String> {
     let parts: Vec<&str> = line.split(',').map(str::trim).collect();
     let ["p", subject, resource, action, object, effect] = parts[..] else {
         return Err(format!(
-            "`{line}` has {} parts, not the 6 of `p, subject, resource, action, object, effect`",
+            "the policy `{line}` has {} fields; expected 6: `p, subject, resource, action, object, effect`",
             parts.len()
         ));
     };
     let wanted = format!("proj:{project}:{role}");
     if subject != wanted {
-        return Err(format!("the subject is `{subject}`, but the role is `{wanted}`: the policy is for nobody"));
+        return Err(format!("the policy's subject `{subject}` does not match its role `{wanted}`, so the policy never applies"));
     }
     let resources = ["applications", "applicationsets", "clusters", "repositories", "logs", "exec", "projects", "*"];
     if !resources.contains(&resource) {
-        return Err(format!("there is no resource `{resource}`; there are {}", resources.join(", ")));
+        return Err(format!("unknown resource `{resource}` in the policy; expected one of {}", resources.join(", ")));
     }
     if !object.starts_with(&format!("{project}/")) && object != project {
-        return Err(format!("the object `{object}` is not in the project: it begins with `{project}/`"));
+        return Err(format!("the policy's object `{object}` is outside the project: it must start with `{project}/`"));
     }
     if !matches!(effect, "allow" | "deny") {
-        return Err(format!("the effect is `{effect}`, not `allow` or `deny`"));
+        return Err(format!("the policy's effect is `{effect}`; expected `allow` or `deny`"));
     }
     Ok(Policy { resource, action, object, effect })
 }
 
-/// Says when there is no such action.
+/// Returns a finding if the policy's action is unknown, with a fix if the action is `list`.
 fn action(
     project: &Project<'_>,
     spot: &Spot<'_>,
@@ -244,7 +248,7 @@ fn action(
         return None;
     }
     let file = project.document.file;
-    let message = format!("there is no action `{action}`: Argo CD refuses the project, or the policy never matches");
+    let message = format!("unknown action `{action}`: Argo CD rejects the project, or the policy never matches");
     let finding = Finding::new(&ROLE_POLICY, file, spot.place(), message);
     if action != "list" {
         return Some(finding.help(format!("write one of {}, or action/GROUP/KIND/NAME", known.join(", "))));
@@ -256,8 +260,8 @@ fn action(
         let place = spot.value.place;
         let alone = file.line(place.line).trim_start().starts_with("- ");
         let edits = alone.then(|| vec![edit::delete(&(place.line..=place.line))]);
-        return Some(finding.help("`get` allows listing, and the role has it: delete this").fix(
-            "delete it; `get` allows listing",
+        return Some(finding.help("delete this policy: the role already has `get`, which allows listing").fix(
+            "delete the policy",
             true,
             edits,
         ));
@@ -270,7 +274,8 @@ fn action(
     ))
 }
 
-/// Whether `wide` allows all that `policy` allows; of two that are equal, the first covers the second.
+/// Returns whether `wide` allows everything that `policy` allows. If they are equal, this is true only when `wide`
+/// comes `first`, so that only the later policy is reported.
 fn is_covered(policy: &Policy<'_>, wide: &Policy<'_>, first: bool) -> bool {
     let part = |wide: &str, part: &str| wide == "*" || wide == part;
     let objects = wide.object == policy.object
@@ -289,7 +294,7 @@ fn no_effect(project: &Project<'_>, findings: &mut Findings) {
     let idle: Vec<&str> = idle.map(|pattern| pattern.kind.as_str()).collect();
     if !idle.is_empty() && idle.len() == denied.len() {
         let place = project.document.at(&["spec", "namespaceResourceBlacklist"]).place();
-        let message = format!("{}: `namespaceResourceWhitelist` does not allow this anyway", super::some_of(idle));
+        let message = format!("denying {} has no effect: `namespaceResourceWhitelist` already excludes each of these kinds", super::some_of(idle));
         findings.push(Finding::new(&NO_EFFECT, project.document.file, place, message));
     }
 }

@@ -1,4 +1,4 @@
-//! Objects of the hub against their schemas, by the code that the hub's API uses.
+//! Rules that validate Argo CD and Windlass resources against their schemas, using the same code as the hub's API.
 
 use windlass_hub_core::{
     ObjectKey,
@@ -15,26 +15,26 @@ use crate::{
 static UNKNOWN_FIELD: Rule = Rule::new(
     "schema/unknown-field",
     Severity::Error,
-    "The kind has no such field, often because of a typing error or wrong indentation. `kubectl apply` refuses the object; \
-     where it gets through, the field is dropped.",
+    "The kind has no such field, often because of a typo or wrong indentation. `kubectl apply` rejects the \
+     resource. Without strict validation, the field is dropped.",
 );
 static INVALID: Rule = Rule::new(
     "schema/invalid",
     Severity::Error,
-    "A field is missing, or its value is none that the kind takes: the object is refused.",
+    "A required field is missing or a field has an invalid value, so the resource is rejected.",
 );
 static HELD: Rule = Rule::new(
     "schema/held",
     Severity::Error,
-    "A RolloutPolicy that says something that does not exist, or that makes no sense, is stored all the same; every change that \
-     follows it is held.",
+    "A RolloutPolicy with unknown or inconsistent settings is still stored, but it blocks every change to the \
+     Applications that use it.",
 );
 pub(super) static RULES: &[&Rule] = &[&UNKNOWN_FIELD, &INVALID, &HELD];
 
 pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
     for document in repository.documents() {
         let kind = Kind::of(document.text(&["apiVersion"]), document.text(&["kind"]));
-        // ConfigMaps and Secrets are mostly for clusters; templates of names are no names yet.
+        // Skip ConfigMaps and Secrets: most are meant for managed clusters, and their names may still be templates.
         if let Some(kind) = kind.filter(|kind| !kind.info().group.is_empty()) {
             object(document, kind, findings);
         }
@@ -68,8 +68,8 @@ fn where_it_belongs(kind: Kind, field: &str, name: &str) -> String {
             Kind::ApplicationSet,
             "spec.syncPolicy.syncOptions" | "spec.syncPolicy.automated" | "spec.syncPolicy.retry",
         ) => {
-            format!("`{name}` is about the Applications: move it to `spec.template.spec.syncPolicy`")
+            format!("`{name}` is an Application setting: move it to `spec.template.spec.syncPolicy`")
         }
-        _ => "correct its name or its indentation, or delete it".to_owned(),
+        _ => "correct the field's name or indentation, or delete the field".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! Secrets in Git.
+//! Rules for secrets stored in Git.
 
 use std::collections::BTreeSet;
 
@@ -15,18 +15,20 @@ use crate::{
 static PLAIN: Rule = Rule::new(
     "secrets/plain",
     Severity::Warning,
-    "Whoever reads the repository reads the secret, now and in its history. Base64 is no encryption, and a `secretGenerator` needs \
-     its files in clear.",
+    "Anyone who can read the repository or its history can read the secret. Base64 is not encryption, and a \
+     `secretGenerator` needs its files in plain text.",
 );
 static NEWLINE: Rule = Rule::new(
     "secrets/trailing-newline",
     Severity::Warning,
-    "A generator takes a file as it is. The line break at its end becomes a part of the password, which is then wrong.",
+    "A `secretGenerator` uses a file's content unchanged. A trailing newline becomes part of the value, which \
+     makes a password invalid.",
 );
 static SHAPE: Rule = Rule::new(
     "secrets/shape",
     Severity::Error,
-    "The values of a Secret stand in a map. Without a blank after the colon, YAML reads key and value as one text, and the sync fails.",
+    "The values of a Secret must be a map. Without a space after the colon, YAML parses the key and value as one \
+     string, and the sync fails.",
 );
 pub(super) static UNRESOLVED: Rule = Rule::new(
     "secrets/unresolved",
@@ -36,7 +38,8 @@ pub(super) static UNRESOLVED: Rule = Rule::new(
 );
 pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE, &SHAPE, &UNRESOLVED];
 
-const HELP: &str = "commit it encrypted (SealedSecret, SopsSecret) or as a reference (ExternalSecret), and change what has been committed";
+const HELP: &str = "commit the secret encrypted (SealedSecret, SopsSecret) or as a reference (ExternalSecret), and rotate the \
+     committed values";
 
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
     unrendered_resources(repository, fleet, findings);
@@ -47,9 +50,9 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
         }
         let full = |field: &str| secret.value.get(field).and_then(Value::as_object).is_some_and(|map| !map.is_empty());
         let field = ["stringData", "data"].into_iter().find(|field| full(field));
-        // SOPS adds a part with its name to what it encrypts.
+        // SOPS adds a top-level `sops` key to the documents that it encrypts.
         let Some(field) = field.filter(|_| secret.value.get("sops").is_none()) else { continue };
-        let message = format!("the values of the Secret '{}' are in Git for everyone to read", secret.name());
+        let message = format!("Secret '{}' is stored unencrypted in Git", secret.name());
         findings.push(Finding::new(&PLAIN, secret.file, secret.at(&[field]).place(), message).help(HELP));
     }
     for file in repository.files.iter().filter(|file| is_kustomization(&file.path)) {
@@ -57,7 +60,8 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
 }
 
-/// Checks the resources that no Application of this repository renders. Their Application may permit them, so this only warns.
+/// Reports unresolved secrets in resources that no Application in this repository renders. These are only warnings,
+/// because the Application that deploys them may allow unresolved secrets.
 fn unrendered_resources(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
     let mut rendered: BTreeSet<&str> = BTreeSet::new();
     for source in fleet.applications.iter().flat_map(|application| &application.sources) {
@@ -76,7 +80,8 @@ fn unrendered_resources(repository: &Repository<'_>, fleet: &Fleet<'_>, findings
     }
 }
 
-/// Checks the Helm options of sources that are in other repositories, by rendering them with an empty chart.
+/// Reports unresolved secrets in the Helm options of sources from other repositories, by rendering the options with an
+/// empty chart.
 fn unrendered_charts(application: &Application<'_>, findings: &mut Findings) {
     for (field, source) in application.written_sources() {
         let is_rendered = application.sources.iter().any(|rendered| rendered.field == field);
@@ -118,7 +123,7 @@ fn generators(repository: &Repository<'_>, document: Document<'_>, findings: &mu
         }
         let at = |field: &str, item: &str| document.at(&["secretGenerator", &index.to_string(), field, item]).place();
         let name = json::text(generator, &["name"]);
-        let message = format!("`secretGenerator` makes '{name}' of values that lie in Git for everyone to read");
+        let message = format!("`secretGenerator` builds Secret '{name}' from values that are stored unencrypted in Git");
         findings.push(Finding::new(&PLAIN, document.file, at("name", ""), message).help(HELP));
         for (number, file) in files.iter().enumerate() {
             let path = file.split_once('=').map_or(*file, |(_, path)| path);
@@ -126,9 +131,9 @@ fn generators(repository: &Repository<'_>, document: Document<'_>, findings: &mu
             let content = content.unwrap_or_default();
             let one_line = content.iter().filter(|byte| **byte == b'\n').count() == 1 && content.ends_with(b"\n");
             if one_line {
-                let message = format!("{path} ends with a line break, which becomes a part of the value");
+                let message = format!("{path} ends with a newline, which becomes part of the secret value");
                 let finding = Finding::new(&NEWLINE, document.file, at("files", &number.to_string()), message);
-                findings.push(finding.help(format!("write it without: printf %s \"$VALUE\" > {path}")));
+                findings.push(finding.help(format!("write the file without a newline: printf %s \"$VALUE\" > {path}")));
             }
         }
     }

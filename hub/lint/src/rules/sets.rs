@@ -1,4 +1,4 @@
-//! ApplicationSets: templates whose tags mean something else, or nothing.
+//! Rules for ApplicationSets that fail to generate or whose template tags do not expand as intended.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -16,34 +16,35 @@ use crate::{
 static GENERATE: Rule = Rule::new(
     "applicationset/no-applications",
     Severity::Error,
-    "The hub cannot make Applications of this set; those that exist stay as they are.",
+    "The ApplicationSet fails to generate Applications. Its existing Applications are left unchanged.",
 );
 static HANDLEBARS: Rule = Rule::new(
     "applicationset/handlebars",
     Severity::Warning,
-    "`{{#if …}}` is the syntax of Handlebars, which Argo CD does not know: it leaves the text as it is, and the patch or manifest \
-     that holds it cannot be read then. The hub renders such blocks, unless the set uses Go templates.",
+    "`{{#if …}}` is Handlebars syntax. Argo CD leaves it unexpanded, so the patch or manifest that contains it \
+     fails to parse. Windlass renders such blocks unless the ApplicationSet uses Go templates.",
 );
 static NO_DOT: Rule = Rule::new(
     "applicationset/go-template-dot",
     Severity::Error,
-    "With `goTemplate: true`, a parameter has a dot before its name: `{{.name}}`. Without it, the name is taken for a function, \
-     and the set makes no Applications.",
+    "With `goTemplate: true`, a parameter needs a leading dot: `{{.name}}`. Without the dot, the name is parsed \
+     as a function and the ApplicationSet generates no Applications.",
 );
 static UNKNOWN_PARAMETER: Rule = Rule::new(
     "applicationset/unknown-parameter",
     Severity::Warning,
-    "No generator gives a parameter of this name. The tag then stays in the Application as it is written.",
+    "No generator provides a parameter with this name, so the tag is left unexpanded in the Application.",
 );
 static NUMBER: Rule = Rule::new(
     "applicationset/number-notation",
     Severity::Warning,
-    "Argo CD prints whole numbers from a million on with an exponent when it fills in templates: 1000000 becomes `1e+06`. The hub \
-     prints them as they are written.",
+    "In templates, Argo CD prints integers of one million or more in scientific notation: 1000000 becomes \
+     `1e+06`. Windlass prints them as written.",
 );
 pub(super) static RULES: &[&Rule] = &[&GENERATE, &HANDLEBARS, &NO_DOT, &UNKNOWN_PARAMETER, &NUMBER];
 
-/// A tag that holds a name and nothing else. Compiled from a constant: a test would see it fail.
+/// Matches a template tag that contains only a name, such as `{{name}}`. The pattern is constant, so tests would catch
+/// a compile failure.
 static TAG: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"\{\{-?\s*([A-Za-z_][\w-]*(?:[.\[][\w\]-]+)*)\s*-?\}\}").ok());
 
@@ -63,7 +64,7 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
 }
 
-/// The lines of the template, without whole lines of comment.
+/// Returns the numbered lines of the ApplicationSet's template, excluding comment lines.
 fn lines<'r>(set: Document<'r>) -> impl Iterator<Item = (u32, &'r str)> {
     let place = set.at(&["spec", "template"]).value.place;
     let numbered = (1_u32..).zip(set.file.text.lines());
@@ -77,14 +78,15 @@ fn handlebars(set: Document<'_>, go: bool, findings: &mut Findings) {
         let tag = tag.split_inclusive("}}").next().unwrap_or(tag);
         let place = set.file.find(tag, number);
         let finding = if go {
-            let message = format!("Go templates do not know `{tag}`: the set makes no Applications");
+            let message = format!("`{tag}` is not valid in Go templates, so the ApplicationSet generates no Applications");
             Finding::new(&HANDLEBARS, set.file, place, message)
                 .severity(Severity::Error)
                 .help("write `{{if eq .name \"value\"}} … {{else}} … {{end}}`")
         } else {
-            let message = format!("Argo CD does not know `{tag}` and leaves it in the text; only the hub renders it");
+            let message = format!("`{tag}` works only in Windlass; Argo CD leaves it unexpanded");
             Finding::new(&HANDLEBARS, set.file, place, message).help(
-                "for Argo CD, set `goTemplate: true` and write the condition in `templatePatch`, or give the values as parameters",
+                "for Argo CD, set `goTemplate: true` and move the condition to `templatePatch`, or pass the \
+                 values as parameters",
             )
         };
         findings.push(finding);
@@ -125,7 +127,7 @@ fn unknown_parameters(fleet: &Fleet<'_>, set: Document<'_>, findings: &mut Findi
     }
     for [tag, name] in left {
         let place = set.file.find(&tag, set.at(&["spec", "template"]).value.place.line);
-        let message = format!("no generator gives the parameter `{name}`: `{tag}` stays as it is written");
+        let message = format!("no generator provides the parameter `{name}`, so `{tag}` is left unexpanded");
         findings.push(Finding::new(&UNKNOWN_PARAMETER, set.file, place, message));
     }
 }
@@ -145,10 +147,10 @@ fn walk(set: Document<'_>, file: &File, node: &Outline, findings: &mut Findings)
     let text = node.text();
     let is_large = text.parse::<i64>().is_ok_and(|number| number.unsigned_abs() >= 1_000_000);
     if is_large && !matches!(edit::first_letter(file, node), Some('"' | '\'')) {
-        let message = format!("Argo CD writes {text} with an exponent into the Applications of '{}'", set.name());
-        let finding = Finding::new(&NUMBER, file, node.place, message).help("put it in quotes");
+        let message = format!("Argo CD prints {text} in scientific notation in the Applications of ApplicationSet '{}'", set.name());
+        let finding = Finding::new(&NUMBER, file, node.place, message).help("quote the number");
         findings.push(finding.fix(
-            "put it in quotes",
+            "quote the number",
             true,
             Some(vec![edit::replace(node.place, format!("\"{text}\""))]),
         ));

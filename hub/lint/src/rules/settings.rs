@@ -1,4 +1,4 @@
-//! Settings that Windlass does not implement, found by the same lists as in the hub's API.
+//! The rule for Argo CD settings that Windlass does not implement. It uses the same lists as the hub's API.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! How Applications sync: options, waves, and what happens by itself.
+//! Rules for sync options, sync waves and automated sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,23 +21,24 @@ static UNKNOWN_OPTION: Rule = Rule::new(
     "A sync option with an unknown name or value has no effect, in `syncOptions` or in the annotation `sync-options`.",
 );
 static DEFAULT_OPTION: Rule =
-    Rule::new("sync/default-option", Severity::Info, "An entry of `syncOptions` says what holds without it.");
+    Rule::new("sync/default-option", Severity::Info, "An entry in `syncOptions` only repeats the default.");
 static PRODUCTION: Rule = Rule::new(
     "sync/production-by-itself",
     Severity::Info,
-    "An Application with a label that says production syncs by itself: every merged commit is in production at once, without \
-     anybody's approval.",
+    "An Application labeled as production has automated sync enabled, so every merged commit is deployed to \
+     production without approval.",
 );
 static CHILD_WAVES: Rule = Rule::new(
     "sync/child-waves",
     Severity::Warning,
-    "Sync waves between Applications order when they are created. Since version 1.8, Argo CD does not wait until the \
-     Applications of a wave are healthy, unless argocd-cm has a health check for them. The hub always waits.",
+    "Sync waves on child Applications only order their creation. Since version 1.8, Argo CD does not wait for the \
+     Applications of a wave to become healthy unless argocd-cm defines a health check for them. Windlass always \
+     waits.",
 );
 pub(super) static RULES: &[&Rule] = &[&UNKNOWN_OPTION, &DEFAULT_OPTION, &PRODUCTION, &CHILD_WAVES];
 
 const WAVE: &str = "argocd.argoproj.io/sync-wave";
-/// The key of argocd-cm that gives Applications a health check.
+/// The `argocd-cm` key that defines a health check for Application resources.
 const HEALTH_KEY: &str = "resource.customizations.health.argoproj.io_Application";
 
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
@@ -65,7 +66,7 @@ fn options(application: &Application<'_>, findings: &mut Findings) {
             let list = application.at(&["spec", "syncPolicy", "syncOptions"]).value;
             let edits = (alone && list.items().len() > 1)
                 .then(|| vec![edit::delete(&(edit::comment_start(file, *lines.start())..=*lines.end()))]);
-            findings.push(Finding::new(&DEFAULT_OPTION, file, spot.place(), message).fix("delete it", true, edits));
+            findings.push(Finding::new(&DEFAULT_OPTION, file, spot.place(), message).fix("delete the option", true, edits));
         } else if let Some(warning) = sync_options::check(option, OptionScope::Application) {
             // This finds what a template expands to. A literal option is also found in its document, and is reported once.
             findings.push(unknown_option(&warning, file, spot));
@@ -94,13 +95,15 @@ fn production(application: &Application<'_>, findings: &mut Findings) {
     let place = application.at(&["spec", "syncPolicy", "automated"]).place();
     let title = application.title();
     let message =
-        format!("{title} has the label `{key}: {value}` and syncs by itself: a merged commit is in production at once");
+        format!("{title} has the label `{key}: {value}` and automated sync: merged commits reach production without \
+             approval");
     let finding = Finding::new(&PRODUCTION, application.document.file, place, message);
-    let help = "if somebody shall approve first, delete `automated`, or release it step by step with an ApplicationSet's `strategy`";
+    let help = "to require approval, remove `automated`; to roll out in steps, use an ApplicationSet's `strategy`";
     findings.push_for(application, finding.help(help));
 }
 
-/// Applications that create others in several waves.
+/// Reports child Applications in later sync waves, because Argo CD does not wait for the earlier waves to become
+/// healthy.
 fn waves(fleet: &Fleet<'_>, findings: &mut Findings) {
     for parent in &fleet.applications {
         let mut waves: BTreeMap<i64, BTreeSet<&str>> = BTreeMap::new();
@@ -122,7 +125,7 @@ fn waves(fleet: &Fleet<'_>, findings: &mut Findings) {
             );
             let finding = Finding::new(&CHILD_WAVES, child.document.file, place, message);
             findings
-                .push(finding.help(format!("for Argo CD, add `{HEALTH_KEY}` to argocd-cm; the hub waits by itself")));
+                .push(finding.help(format!("for Argo CD, add `{HEALTH_KEY}` to argocd-cm; Windlass waits without it")));
         }
     }
 }

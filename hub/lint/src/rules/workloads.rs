@@ -1,4 +1,4 @@
-//! What several manifests do to each other once they are in a cluster.
+//! Rules for conflicts and missing references between resources deployed to the same cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +14,25 @@ use crate::{
 static SERVICE_ACCOUNT: Rule = Rule::new(
     "workload/no-service-account",
     Severity::Warning,
-    "Pods name a ServiceAccount that no manifest creates. Everything is applied, but no pod starts until somebody creates it.",
+    "A workload refers to a ServiceAccount that no manifest defines. The resources are applied, but no pod starts \
+     until the ServiceAccount exists.",
 );
 static SHARED: Rule = Rule::new(
     "workload/shared-object",
     Severity::Warning,
-    "Two Applications deploy the same object to the same cluster. Each undoes what the other does, and deleting one of them \
-     deletes the object of both.",
+    "Two Applications deploy the same resource to the same cluster. They overwrite each other's changes, and \
+     deleting either Application deletes the resource.",
 );
 static REPLICAS: Rule = Rule::new(
     "workload/replicas-and-autoscaler",
     Severity::Warning,
-    "The manifests fix `replicas`, and a HorizontalPodAutoscaler changes them. Each sync sets them back, in the middle of the load \
-     that they were raised for.",
+    "The manifests set `replicas` on a workload that a HorizontalPodAutoscaler scales. Every sync resets the \
+     replica count, even under load.",
 );
 static HOST: Rule = Rule::new(
     "workload/shared-host",
     Severity::Warning,
-    "Two Ingresses of a cluster claim the same host and path: which of them answers is chance.",
+    "Two Ingresses in one cluster define the same host and path, so it is undefined which one receives the requests.",
 );
 pub(super) static RULES: &[&Rule] = &[&SERVICE_ACCOUNT, &SHARED, &REPLICAS, &HOST];
 
@@ -44,7 +45,7 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
 }
 
-/// The pods' part of a workload.
+/// Returns the pod spec of a Pod or a built-in workload resource.
 fn pod_spec(object: &Value) -> Option<&Value> {
     let path = match json::text(object, &["kind"]) {
         "Pod" => "/spec",
@@ -55,7 +56,7 @@ fn pod_spec(object: &Value) -> Option<&Value> {
     object.pointer(path)
 }
 
-/// Where a ServiceAccount is named, and the Applications that need it.
+/// A reference to a ServiceAccount that no manifest defines, with the Applications that need it.
 struct Missing<'r> {
     file: &'r File,
     place: Place,
@@ -69,7 +70,7 @@ fn service_accounts(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
             known.insert((application.cluster(), key.namespace, key.name));
         }
     }
-    // Many Applications render the same file: they are told together.
+    // Many Applications can render the same file, so group them into one finding.
     let mut missing: BTreeMap<(&str, u32, String), Missing<'_>> = BTreeMap::new();
     for application in &fleet.applications {
         for (key, object, source) in application.objects() {
@@ -89,13 +90,13 @@ fn service_accounts(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
     for ((.., name), Missing { file, place, users }) in missing {
         let users = super::some_of(users);
-        let message = format!("no manifest creates the ServiceAccount '{name}': no pod starts (Applications: {users})");
+        let message = format!("no manifest defines the ServiceAccount '{name}', so pods cannot start (Applications: {users})");
         let finding = Finding::new(&SERVICE_ACCOUNT, file, place, message);
         findings.push(finding.help("add a ServiceAccount to the manifests, or delete the line to use `default`"));
     }
 }
 
-/// Where a text stands among the files that a source was rendered from.
+/// Returns the first occurrence of `text` in the files that `source` was rendered from.
 fn origin<'r>(repository: &'r Repository<'_>, source: &Source, text: &str) -> Option<(&'r File, Place)> {
     let read = source.outcome.as_ref().ok()?.read.keys();
     let mut files = read.filter_map(|path| repository.file(path));
@@ -106,7 +107,7 @@ fn origin<'r>(repository: &'r Repository<'_>, source: &Source, text: &str) -> Op
 fn shared(fleet: &Fleet<'_>, findings: &mut Findings) {
     let mut owners: BTreeMap<(&str, ResourceKey), (&Application<'_>, &Value)> = BTreeMap::new();
     for application in &fleet.applications {
-        // One finding for each other Application.
+        // Report one finding per conflicting Application.
         let mut others: BTreeMap<&str, (&Application<'_>, Vec<ResourceKey>, bool)> = BTreeMap::new();
         for (key, object, _) in application.objects() {
             let place = (application.cluster(), key.clone());
@@ -124,10 +125,10 @@ fn shared(fleet: &Fleet<'_>, findings: &mut Findings) {
         }
         for (owner, keys, selectors) in others.into_values() {
             let Some(first) = keys.first() else { continue };
-            let more = if keys.len() > 1 { format!(" and {} more objects", keys.len() - 1) } else { String::new() };
+            let more = if keys.len() > 1 { format!(" and {} more resources", keys.len() - 1) } else { String::new() };
             let mut message = format!("{} and {} both deploy {first}{more}", application.title(), owner.title());
             if selectors {
-                message.push_str("; their selectors differ, which Kubernetes refuses to change");
+                message.push_str("; their selectors differ, and Kubernetes does not allow changing a selector");
             }
             let field: &[&str] =
                 if application.spec.sources.is_empty() { &["spec", "source", "path"] } else { &["spec", "sources"] };
@@ -135,7 +136,7 @@ fn shared(fleet: &Fleet<'_>, findings: &mut Findings) {
             let finding = Finding::new(&SHARED, application.document.file, place, message);
             findings.push_for(
                 application,
-                finding.help("delete one of the two, or give it another namespace or a `namePrefix`"),
+                finding.help("delete one of the Applications, or give it a different namespace or a `namePrefix`"),
             );
         }
     }
@@ -183,7 +184,7 @@ fn replicas(repository: &Repository<'_>, application: &Application<'_>, findings
             continue;
         }
         let message =
-            format!("{}: {key} has `replicas: {replicas}`, which its autoscaler changes", application.title());
+            format!("{}: {key} sets `replicas: {replicas}`, which conflicts with its HorizontalPodAutoscaler", application.title());
         let place = application.at_source(source, &["path"]).place();
         let finding = Finding::new(&REPLICAS, application.document.file, place, message);
         let finding = finding.help(format!(
@@ -195,7 +196,7 @@ fn replicas(repository: &Repository<'_>, application: &Application<'_>, findings
     }
 }
 
-/// Whether the Application or argocd-cm says not to look at `replicas`.
+/// Returns whether the Application or `argocd-cm` ignores differences in the resource's `spec.replicas`.
 fn is_ignored(repository: &Repository<'_>, application: &Application<'_>, key: &ResourceKey) -> bool {
     let own = application.spec.ignore_differences.iter().any(|entry| {
         let fits = entry.kind == key.kind || entry.kind == "*";

@@ -1,4 +1,4 @@
-//! What YAML itself lets people get wrong.
+//! Rules for YAML syntax errors and duplicate keys.
 
 use windlass_protocol::yaml::{self, DuplicateKeys, ErrorKind, Outline, Place};
 
@@ -11,14 +11,14 @@ use crate::{
 static SYNTAX: Rule = Rule::new(
     "yaml/syntax",
     Severity::Error,
-    "The file is no YAML, so nothing in it is deployed. A frequent cause is a template tag without quotes: `{{name}}` opens a \
-     mapping in YAML, `'{{name}}'` is text.",
+    "The file is not valid YAML, so nothing in it is deployed. A common cause is an unquoted template tag: YAML \
+     parses `{{name}}` as a mapping and `'{{name}}'` as a string.",
 );
 static DUPLICATE_KEY: Rule = Rule::new(
     "yaml/duplicate-key",
     Severity::Error,
-    "A key stands twice in one mapping. kubectl and Argo CD keep only the last one and drop the first without a word; kustomize \
-     refuses the file. Windlass merges both in objects of argoproj.io, and refuses the rest.",
+    "A mapping has a duplicate key. kubectl and Argo CD silently keep only the last value, and Kustomize rejects \
+     the file. Windlass merges the values in argoproj.io resources and rejects duplicates elsewhere.",
 );
 pub(super) static RULES: &[&Rule] = &[&SYNTAX, &DUPLICATE_KEY];
 
@@ -35,15 +35,15 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
 
 fn syntax(file: &File, error: &yaml::Error) -> Finding {
     let place = Place { line: error.line, column: error.column, end_line: error.line, end_column: error.column };
-    let finding = Finding::new(&SYNTAX, file, place, format!("this is no YAML: {}", error.kind));
+    let finding = Finding::new(&SYNTAX, file, place, format!("invalid YAML: {}", error.kind));
     let line = file.line(error.line);
     if matches!(error.kind, ErrorKind::Key(_) | ErrorKind::Syntax(_)) && line.contains("{{") {
-        return finding.help("put quotes around the text with `{{…}}`");
+        return finding.help("quote the string that contains `{{…}}`");
     }
     finding
 }
 
-/// Looks at every mapping; the outline's depth is bounded by its reader.
+/// Reports duplicate keys in `node` and its descendants. The YAML parser limits nesting, which bounds the recursion.
 fn duplicates(document: Document<'_>, node: &Outline, findings: &mut Findings) {
     let file = document.file;
     let merged = document.text(&["apiVersion"]).starts_with("argoproj.io/");
@@ -57,21 +57,21 @@ fn duplicates(document: Document<'_>, node: &Outline, findings: &mut Findings) {
         let Some((first_key, first)) = first else { continue };
         let (name, line) = (key.text(), first_key.place.line);
         let message = if merged {
-            format!("`{name}` stands twice (first in line {line}): kubectl and Argo CD drop what the first one says")
+            format!("duplicate key `{name}` (first on line {line}): kubectl and Argo CD drop the first value")
         } else {
-            format!("`{name}` stands twice (first in line {line}): the file is refused, or the first one is lost")
+            format!("duplicate key `{name}` (first on line {line}): the file is rejected or the first value is dropped")
         };
         let severity = if merged { Severity::Warning } else { Severity::Error };
-        // An edit would carry the values of a Secret into reports.
+        // Offer no fix for a Secret, because the edit would expose its values in reports.
         let edits = if document.is_kind("", "Secret") { None } else { edit::join_entry(file, first, key, value) };
         let edits = edits.filter(|edits| !merged || keeps_meaning(file, edits));
         let finding = Finding::new(&DUPLICATE_KEY, file, key.place, message).severity(severity);
-        let finding = finding.help(format!("write one `{name}` that holds both"));
-        findings.push(finding.fix(format!("merge it into the `{name}` of line {line}"), merged, edits));
+        let finding = finding.help(format!("merge both values into one `{name}`"));
+        findings.push(finding.fix(format!("merge it into `{name}` on line {line}"), merged, edits));
     }
 }
 
-/// Whether the hub reads the same before and after.
+/// Returns whether the hub parses the file to the same values before and after `edits`.
 fn keeps_meaning(file: &File, edits: &[Edit]) -> bool {
     let options = yaml::Options { duplicates: DuplicateKeys::MergeInArgo, ..yaml::Options::default() };
     let values = |text: &str| {

@@ -1,4 +1,4 @@
-//! Deprecated fields of a kustomization rewritten as today's, line by line.
+//! Rewrites deprecated kustomization fields to their replacements, preserving the rest of the file.
 
 use windlass_protocol::yaml::{self, Outline, OutlineContent};
 
@@ -8,7 +8,7 @@ use crate::{
     repository::File,
 };
 
-/// What is written today instead of a field.
+/// Returns the replacement for a deprecated kustomization field, or `None` if the field is not deprecated.
 pub(super) fn instead_of(field: &str) -> Option<&'static str> {
     Some(match field {
         "bases" => "resources",
@@ -20,7 +20,7 @@ pub(super) fn instead_of(field: &str) -> Option<&'static str> {
     })
 }
 
-/// The whole text with one field rewritten; `None` where that needs a person.
+/// Returns the file's text with the deprecated `field` rewritten, or `None` if it must be migrated manually.
 pub(super) fn text(file: &File, field: &str) -> Option<String> {
     let document = file.outlines.first().filter(|_| file.outlines.len() == 1)?;
     let (key, value) = document.entry(field)?;
@@ -36,7 +36,7 @@ pub(super) fn text(file: &File, field: &str) -> Option<String> {
     joined(renamed, instead)
 }
 
-/// Joins the field's second mention into the first.
+/// Merges the second occurrence of the top-level key `field`, if there is one, into the first.
 fn joined(text: String, field: &str) -> Option<String> {
     let mut file = File::plain(String::new(), text.as_bytes());
     file.outlines = yaml::outline(&text, &yaml::Limits::default()).ok()?;
@@ -48,7 +48,8 @@ fn joined(text: String, field: &str) -> Option<String> {
     }
 }
 
-/// `- file` becomes `- path: file`; patches that are written in place stay for a person.
+/// Returns edits that turn each `- FILE` into `- path: FILE`, or `None` if the list has inline patches or uses flow
+/// style.
 fn paths(file: &File, value: &Outline) -> Option<Vec<Edit>> {
     let is_path =
         |item: &Outline| matches!(&item.content, OutlineContent::Scalar { text, block: false } if !text.contains('\n'));
@@ -61,7 +62,7 @@ fn paths(file: &File, value: &Outline) -> Option<Vec<Edit>> {
     fits.then(|| value.items().iter().map(start).collect())
 }
 
-/// The labels become the `pairs` of a list's only item.
+/// Returns edits that turn a `commonLabels` mapping into a single `labels` item with `pairs`.
 fn pairs(file: &File, key: &Outline, value: &Outline) -> Option<Vec<Edit>> {
     let lines = edit::entry_lines(file, key, value).filter(|_| edit::is_block(file, value))?;
     let first = lines.start().saturating_add(1);
