@@ -148,7 +148,8 @@ impl<'r> Application<'r> {
     /// Returns the Application's name as shown in findings.
     pub(crate) fn title(&self) -> String {
         let Self { name: NamespacedName { name, .. }, .. } = self;
-        let set = if self.generated { format!(" (from ApplicationSet '{}')", self.document.name()) } else { String::new() };
+        let set =
+            if self.generated { format!(" (from ApplicationSet '{}')", self.document.name()) } else { String::new() };
         format!("Application '{name}'{set}")
     }
 

@@ -97,7 +97,10 @@ impl<'t> Repository<'t> {
                 }
             }
             if bytes > limits.bytes {
-                notes.push(format!("the repository was only partly checked: its YAML and JSON files exceed {} bytes", limits.bytes));
+                notes.push(format!(
+                    "the repository was only partly checked: its YAML and JSON files exceed {} bytes",
+                    limits.bytes
+                ));
                 break;
             }
         }

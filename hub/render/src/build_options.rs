@@ -1,4 +1,4 @@
-//! `kustomize.buildOptions`: the flags with which Argo CD calls `kustomize build`.
+//! Parses `kustomize.buildOptions`, the flags that Argo CD passes to `kustomize build`.
 
 use windlass_protocol::resource::KustomizeSource;
 
@@ -7,20 +7,21 @@ use crate::{
     kustomize::{KustomizeFlags, KustomizeHelm, LoadRestrictions, Reorder},
 };
 
-/// The flags that the hub's options and those of the source ask for; what is not done is said in a warning.
+/// Returns the build flags from the hub's and the source's `buildOptions`. Each ignored option adds a warning.
 pub(crate) fn flags(
     overrides: Option<&KustomizeSource>,
     environment: &BuildEnvironment,
     warnings: &mut Vec<String>,
 ) -> KustomizeFlags {
     let mut options = Options::default();
-    // What the hub is configured with is trusted; what a source asks for must be allowed.
+    // The hub's own options are trusted. A source may lift load restrictions only if the hub allows it.
     options.read(&environment.kustomize_build_options, true, warnings);
     let own = overrides.map_or("", |overrides| overrides.build_options.as_str());
     options.read(own, environment.allow_load_restrictions_none, warnings);
     let Options { mut flags, is_helm_enabled, mut helm } = options;
     if is_helm_enabled {
-        // Argo CD says behind all options what the source asks for, else what the cluster is.
+        // Argo CD appends the source's Kubernetes and API versions, or else the cluster's, so they override the
+        // options.
         let (version, versions) = overrides.map(|overrides| (&overrides.kube_version, &overrides.api_versions)).unzip();
         let version = environment.chart_kube_version(version.map_or("", String::as_str));
         if !version.is_empty() {
@@ -63,15 +64,16 @@ impl Options {
                 "--enable-helm" => self.is_helm_enabled = is_on,
                 "--helm-kube-version" => self.helm.kube_version = value().to_owned(),
                 "--helm-api-versions" => self.helm.api_versions.push(value().to_owned()),
-                // Of a program that is not run.
+                // Windlass never runs the `helm` binary, so skip the argument.
                 "--helm-command" => {
                     value();
                 }
                 "--helm-debug" => {}
                 "--enable-alpha-plugins" | "--enable-exec" | "--enable-star" | "--network" => {
-                    warnings.push(format!("kustomize.buildOptions: {name} is ignored; programs and containers are never run"));
+                    warnings.push(format!("kustomize.buildOptions: {name} is ignored; Windlass never runs executables or containers \
+                         during a build"));
                 }
-                other => warnings.push(format!("kustomize.buildOptions: {other} is ignored")),
+                other => warnings.push(format!("kustomize.buildOptions: {other} is not supported and is ignored")),
             }
         }
     }
@@ -110,14 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn charts_are_told_what_the_cluster_is() {
+    fn charts_receive_the_cluster_version_and_api_versions() {
         let helm = |version: &str, versions: &[&str]| {
             let api_versions = versions.iter().map(|version| (*version).to_owned()).collect();
             Some(KustomizeHelm { kube_version: version.to_owned(), api_versions, chance: Chance::None })
         };
         let options = "--enable-helm --helm-kube-version 1.20 --helm-api-versions=a/v1";
         assert_eq!(read(options, "", "v1.34.2").0.helm, helm("1.34.2", &["a/v1", "b/v1"]));
-        // Of a simulated cluster nothing is known.
+        // A simulated cluster reports no version.
         assert_eq!(read("", options, "").0.helm, helm("1.20", &["a/v1", "b/v1"]));
     }
 }

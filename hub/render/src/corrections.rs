@@ -1,4 +1,4 @@
-//! Changes to the manifests that a source renders to, each with the state version at which it starts.
+//! Changes to rendering behavior, each with the state version from which it applies.
 //!
 //! A hub must be able to render exactly as the previous Windlass version did: while hubs of two versions run together, and afterwards to
 //! tell whether the upgrade or a commit changed an Application. Every change to the output for an existing input therefore gets a name
@@ -8,7 +8,7 @@
 /// A change to how sources are rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Correction {
-    /// A block scalar at the end of a manifest or a values file has the line breaks that Argo CD reads there.
+    /// A block scalar at the end of a manifest or values file gets the same trailing newlines as in Argo CD.
     FinalLineBreak,
     /// Empty `directory`, `helm` and `kustomize` blocks of `spec.source` do not select a tool.
     EmptyToolBlocks,
@@ -50,7 +50,8 @@ impl Correction {
     }
 }
 
-/// The corrections that apply to a rendering. The default is all of them.
+/// The set of rendering changes that are enabled, determined by the hub's state version. The default enables all of
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrections {
     state_version: u32,

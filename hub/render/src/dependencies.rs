@@ -1,4 +1,5 @@
-//! Dependencies of a chart that its `charts/` lacks: what `helm dependency build` would fetch, so that nobody has to commit archives.
+//! Finds the dependencies missing from a chart's `charts/` directory. The hub fetches them as `helm dependency build`
+//! would, so users need not commit archives.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,27 +14,27 @@ use crate::{
     reader::Reader,
 };
 
-/// A chart that has to stand in the `charts/` of another one, or of a kustomization, before that can be rendered.
+/// A chart that must be fetched into a `charts/` directory before a parent chart or kustomization can be rendered.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChartDependency {
     pub name: String,
-    /// The directory that it goes to.
+    /// The directory to put the chart in.
     pub directory: String,
-    /// Whether it stands there in a directory of its name, and not packed.
+    /// Whether the chart must be unpacked into a subdirectory with its name, instead of stored as an archive.
     pub is_unpacked: bool,
     pub from: ChartOrigin,
 }
 
-/// Where a dependency comes from.
+/// The location to fetch a chart dependency from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChartOrigin {
-    /// A directory of the same tree.
+    /// A directory in the same repository.
     Directory(String),
-    /// A Helm repository, by its URL or as `@name`, and a version or a range of them.
+    /// A Helm repository URL or `@name` alias, with a version or version range.
     Repository { url: String, version: String },
 }
 
-/// A list of `Chart.yaml`, `Chart.lock` or their older names.
+/// The `dependencies` list of `Chart.yaml`, `Chart.lock`, `requirements.yaml` or `requirements.lock`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Listing {
@@ -48,7 +49,8 @@ struct Listed {
     repository: String,
 }
 
-/// Where the missing dependencies of the chart at `root` come from. Versions are those of its lock file, as far as that is still right.
+/// Returns where to fetch the `missing` dependencies of the chart at `root`. A version from the lock file is used if it
+/// still satisfies the declared constraint.
 pub(crate) fn wanted(reader: &mut Reader<'_>, root: &str, missing: &[&str]) -> Result<Vec<ChartDependency>, Problem> {
     let mut listed = listing(reader, root, "Chart.yaml")?;
     listed.extend(listing(reader, root, "requirements.yaml")?);
@@ -61,15 +63,15 @@ pub(crate) fn wanted(reader: &mut Reader<'_>, root: &str, missing: &[&str]) -> R
             Problem::new(ProblemKind::Field, message).in_file(&format!("{root}/Chart.yaml")).in_field("dependencies")
         };
         if dependency.name.contains(['/', '\\']) || dependency.name.starts_with('.') {
-            return Err(refuse("has a name that no chart can have"));
+            return Err(refuse("has an invalid chart name: it must not contain slashes or start with a dot"));
         }
         let from = match dependency.repository.as_str() {
-            "" => return Err(refuse("is not in charts/, and names no repository that has it")),
+            "" => return Err(refuse("is not in charts/ and has no `repository` to fetch it from")),
             local if local.starts_with("file://") => {
                 let place = local.trim_start_matches("file://");
                 let directory = path::join(root, place).map_err(|problem| refuse(&problem.message))?;
                 if !reader.is_directory(&directory)? {
-                    return Err(refuse(&format!("is not there: {directory} is no directory")));
+                    return Err(refuse(&format!("was not found: {directory} is not a directory")));
                 }
                 ChartOrigin::Directory(directory)
             }
@@ -96,7 +98,8 @@ fn listing(reader: &mut Reader<'_>, root: &str, name: &str) -> Result<Vec<Listed
 }
 
 impl Listed {
-    /// Whether a lock file still gives what is asked for. A name such as `@stable` stands there as the URL behind it.
+    /// Returns whether the lock file entry still satisfies this dependency. Lock files store the URL of an alias such
+    /// as `@stable`, so an alias matches any repository.
     fn is_met_by(&self, lock: &Self) -> bool {
         let is_alias = self.repository.starts_with('@') || self.repository.starts_with("alias:");
         let place = |repository: &str| repository.trim_end_matches('/').to_owned();
@@ -129,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_file_counts_while_it_is_right() {
+    fn locked_version_is_used_only_if_it_satisfies_the_dependency() {
         let lock = |name: &str, version: &str, repository: &str| {
             format!(
                 "dependencies:\n- name: {name}\n  version: {version}\n  repository: {repository}\ndigest: sha256:0\n"
@@ -143,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_missing_is_wanted() {
+    fn only_missing_dependencies_are_requested() {
         let chart = "dependencies:\n- {name: a, version: '1', repository: '@own'}\n- {name: b, version: '1', repository: 'file://../lib'}\n\
                      - {name: c, version: '1'}\n- {name: d, version: '1', repository: 'file://../../lib'}\n";
         let files = [("app/Chart.yaml", chart), ("lib/Chart.yaml", "name: b\n")];

@@ -1,4 +1,4 @@
-//! Which tool a source is for, and the files in the repository that override a source.
+//! Detects which tool renders a source, and applies `.argocd-source.yaml` override files.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -15,21 +15,21 @@ use crate::{
     reader::Reader,
 };
 
-/// The tools a source may be for.
+/// The tool that renders a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceType {
     /// Plain manifests.
     Directory,
     /// A kustomization.
     Kustomize,
-    /// A chart.
+    /// A Helm chart.
     Helm,
     /// A config management plugin.
     Plugin,
 }
 
 impl SourceType {
-    /// The name Argo CD shows in `status.sourceType`.
+    /// Returns the name that Argo CD shows in `status.sourceType`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -41,14 +41,14 @@ impl SourceType {
     }
 }
 
-/// The type a source names, or else the one its files show.
+/// Returns the source's explicit tool, or else detects the tool from the files in `root`.
 pub(crate) fn source_type(
     reader: &mut Reader<'_>,
     root: &str,
     source: &ApplicationSource,
 ) -> Result<SourceType, Problem> {
     if !source.chart.is_empty() {
-        // Without its plugin a chart would give something else than it is meant to, such as placeholders for secrets.
+        // Rendering the chart without its plugin would give wrong output, such as unresolved secret placeholders.
         return Ok(if source.plugin.is_some() { SourceType::Plugin } else { SourceType::Helm });
     }
     let named = [
@@ -104,7 +104,8 @@ fn is_empty_helm(helm: &Value) -> bool {
     helm.as_object().is_some_and(|fields| fields.values().all(is_zero))
 }
 
-/// Flags that only modify labels and annotations do not count.
+/// Returns whether no Kustomize option is set, ignoring the flags that only modify how labels and annotations are
+/// applied.
 fn is_empty_kustomize(kustomize: &KustomizeSource) -> bool {
     let without_modifiers = KustomizeSource {
         label_without_selector: false,
@@ -117,7 +118,8 @@ fn is_empty_kustomize(kustomize: &KustomizeSource) -> bool {
     without_modifiers == KustomizeSource::default()
 }
 
-/// Returns whether Go reads a field as its zero value. An empty object, such as `valuesObject: {}`, is not one.
+/// Returns whether Go would decode the field as its zero value. An empty object, such as `valuesObject: {}`, is not
+/// zero.
 fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
@@ -127,8 +129,8 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// The source with `.argocd-source.yaml` and then `.argocd-source-<app>.yaml` of its directory merged over it. Where
-/// it comes from (repository, revision, path, chart) cannot be overridden.
+/// Returns the source merged with `.argocd-source.yaml` and then `.argocd-source-<app>.yaml` from its directory. The
+/// repository, revision, path and chart cannot be overridden.
 pub(crate) fn overridden(
     reader: &mut Reader<'_>,
     root: &str,

@@ -1,4 +1,4 @@
-//! Plain directories: every manifest file, in order, with Argo CD's rules of what is passed over.
+//! Renders a plain directory of manifests, following Argo CD's rules for file order and skipped files.
 
 use serde_json::{Map, Value};
 use windlass_protocol::{
@@ -19,10 +19,10 @@ use crate::{
     tree::EntryKind,
 };
 
-/// A file that holds this text is passed over.
+/// The marker that makes the renderer skip a file.
 const SKIP_MARKER: &[u8] = b"+argocd:skip-file-rendering";
 
-/// Reads the manifests below `root`. Problems of all files are reported together.
+/// Reads the manifests below `root`. Errors from all files are reported together.
 pub(crate) fn render(
     reader: &mut Reader<'_>,
     root: &str,
@@ -68,10 +68,10 @@ fn list(
                     Ok(false) => {
                         reader
                             .warnings
-                            .push(format!("{path}: is not read, since the symbolic link leads to a directory"));
+                            .push(format!("{path}: skipped because the symbolic link points to a directory"));
                     }
                     Err(why) => {
-                        reader.warnings.push(format!("{path}: is not read: {why}"));
+                        reader.warnings.push(format!("{path}: skipped: {why}"));
                         reader.unreadable.push(path);
                     }
                 }
@@ -79,7 +79,7 @@ fn list(
             EntryKind::File if is_misnamed(&entry.name) && is_wanted(root, &path, options) => {
                 reader
                     .warnings
-                    .push(format!("{path}: is not read, since its name ends neither in .yaml, .yml nor .json"));
+                    .push(format!("{path}: skipped because the file name does not end in .yaml, .yml or .json"));
             }
             EntryKind::Directory | EntryKind::File | EntryKind::Symlink | EntryKind::Submodule => {}
         }
@@ -92,12 +92,13 @@ fn is_manifest(name: &str, options: &DirectorySource) -> bool {
     !is_companion(name) && (is_any || [".yaml", ".yml", ".json", ".jsonnet"].iter().any(|end| name.ends_with(end)))
 }
 
-/// What offices, macOS and Emacs put beside a file while somebody has it open.
+/// Returns whether `name` is a lock or metadata file that Microsoft Office, macOS or Emacs creates next to another
+/// file.
 fn is_companion(name: &str) -> bool {
     ["~$", "._", ".#"].iter().any(|start| name.starts_with(start))
 }
 
-/// What Windows makes of the name of a manifest.
+/// Returns whether `name` looks like a manifest that was misnamed on Windows, such as `a.YAML` or `a.yaml.txt`.
 fn is_misnamed(name: &str) -> bool {
     if is_companion(name) {
         return false;
@@ -116,12 +117,12 @@ fn is_wanted(root: &str, path: &str, options: &DirectorySource) -> bool {
 fn read(reader: &mut Reader<'_>, file: &str, jsonnet: &Setting<'_>, manifests: &mut Vec<Value>) -> Result<(), Problem> {
     let Some(content) = reader.file(file)? else {
         reader.unreadable.push(file.to_owned());
-        reader.warnings.push(format!("{file}: the symbolic link leads to nothing"));
+        reader.warnings.push(format!("{file}: skipped because the target of the symbolic link does not exist"));
         return Ok(());
     };
     let content = match encoding::decode(&content) {
         Content::Text(text) => text,
-        // What it held before would be pruned.
+        // Skipping the file would prune the resources that it used to define.
         Content::Foreign(words) => return Err(Problem::new(ProblemKind::Syntax, words).in_file(file)),
     };
     if content.windows(SKIP_MARKER.len()).any(|window| window == SKIP_MARKER) {
@@ -135,7 +136,7 @@ fn read(reader: &mut Reader<'_>, file: &str, jsonnet: &Setting<'_>, manifests: &
         Ok(()) => Ok(()),
         Err(problem) if manifests.len() > before || must_be_manifest(&content, &problem) => Err(problem),
         Err(problem) => {
-            // Some other YAML that lies here, such as the values of a chart; or a manifest that was cut off, or replaced by a web page.
+            // This may be other YAML such as Helm values, or a manifest that was truncated or replaced by a web page.
             reader.unreadable.push(file.to_owned());
             reader.warnings.push(format!("ignored: {problem}"));
             Ok(())
@@ -143,7 +144,8 @@ fn read(reader: &mut Reader<'_>, file: &str, jsonnet: &Setting<'_>, manifests: &
     }
 }
 
-/// Whether a file of a plain directory holds manifests: one that held some and gives none any more must not take them away.
+/// Returns whether a file contains at least one manifest. Callers use this to avoid pruning resources when such a file
+/// later becomes unreadable.
 #[must_use]
 pub fn holds_manifests(file: &str, content: &[u8]) -> bool {
     let Content::Text(content) = encoding::decode(content) else { return false };
@@ -151,7 +153,8 @@ pub fn holds_manifests(file: &str, content: &[u8]) -> bool {
     parse(file, &content).is_ok_and(|documents| documents.iter().any(|document| is_manifest(&document.value)))
 }
 
-/// Whether a file that cannot be read as manifests was meant as some: what it held before would be pruned.
+/// Returns whether a file that failed to parse was meant to contain manifests. Such a file must fail the rendering, or
+/// its resources would be pruned.
 fn must_be_manifest(content: &[u8], problem: &Problem) -> bool {
     let has = |word: &[u8]| content.windows(word.len()).any(|window| window == word);
     match problem.kind {
@@ -161,10 +164,10 @@ fn must_be_manifest(content: &[u8], problem: &Problem) -> bool {
     }
 }
 
-/// Whether some line begins with one of the keys that only manifests have at their beginning.
+/// Returns whether any line starts with the key `apiVersion` or `kind`, tolerating damaged quotes and colons.
 fn names_kind(content: &[u8]) -> bool {
     content.split(|byte| matches!(byte, b'\n' | b'\r' | b'{' | b',')).any(|line| {
-        // Word processors make marks of quotes that are no ASCII.
+        // Word processors replace quotes with non-ASCII characters.
         let is_around = |byte: &u8| {
             !byte.is_ascii() || byte.is_ascii_whitespace() || matches!(byte, b'"' | b'\'' | b'-' | b'\\' | b'[')
         };
@@ -172,14 +175,14 @@ fn names_kind(content: &[u8]) -> bool {
         let line = line.get(start..).unwrap_or_default();
         [&b"apiVersion"[..], b"kind"].into_iter().any(|key| {
             let rest = line.strip_prefix(key).unwrap_or_default();
-            // Spreadsheets and keyboards make other marks of a colon.
+            // Spreadsheets and typos replace the colon with other characters.
             matches!(rest.iter().find(|byte| !is_around(byte)), Some(b':' | b';' | b'=' | b','))
         })
     })
 }
 
 fn documents(reader: &mut Reader<'_>, file: &str, content: &[u8], manifests: &mut Vec<Value>) -> Result<(), Problem> {
-    // Argo CD reads a file line by line, and ends the last line like every other.
+    // Argo CD reads a file line by line, which adds a newline to an unterminated last line.
     let lacks_line_break = reader.corrections.has(Correction::FinalLineBreak) && !content.ends_with(b"\n");
     let ended = lacks_line_break.then(|| [content, b"\n"].concat());
     for document in parse(file, ended.as_deref().unwrap_or(content))? {
@@ -226,22 +229,22 @@ fn is_nameless(map: &Map<String, Value>) -> bool {
     !has("name") && !has("generateName")
 }
 
-/// A key without the marks that a word processor makes of its quotes.
+/// Returns `key` without the typographic quotes that a word processor may have put around it.
 fn unquoted(key: &str) -> &str {
     key.trim_matches(|letter: char| !letter.is_ascii())
 }
 
-/// Adds a manifest, or the items of a list of them.
+/// Appends a manifest to `manifests`, or each of its `items` if it is a list.
 pub(crate) fn flatten(value: Value, file: &str, line: u32, manifests: &mut Vec<Value>) -> Result<(), Problem> {
     let Value::Object(mut map) = value else {
-        let problem = Problem::new(ProblemKind::Syntax, "is not a manifest: a mapping is expected");
+        let problem = Problem::new(ProblemKind::Syntax, "the document is not a manifest: expected a YAML mapping");
         return Err(problem.in_file(file).at_line(line));
     };
     let text = |name: &str| map.get(name).and_then(Value::as_str).unwrap_or_default();
     if text("kind").is_empty() {
         let name = map.get("metadata").and_then(|metadata| metadata.get("name")).and_then(Value::as_str);
         let message = format!("Object 'Kind' is missing in the manifest '{}'", name.unwrap_or("without a name"));
-        // With both of these it can be nothing else than a manifest.
+        // A document with both `apiVersion` and `metadata` must be meant as a manifest.
         let is_manifest = map.contains_key("apiVersion") && map.contains_key("metadata")
             || map.keys().any(|key| key != "apiVersion" && unquoted(key) == "apiVersion");
         let kind = if is_manifest { ProblemKind::Object } else { ProblemKind::Field };

@@ -1,7 +1,8 @@
-//! Manifests as people's editors save them: UTF-8 with or without its mark, UTF-16 and UTF-32. What is no text at all is told apart from
-//! a note in some old encoding.
+//! Decodes manifest files from UTF-8 (with or without a byte order mark), UTF-16 and UTF-32. Binary files are rejected,
+//! but text in legacy encodings is passed through.
 //!
-//! Files that were joined have a mark at the start of each: YAML allows one before a document, and it goes from all lines here.
+//! Concatenated files can have a byte order mark before each YAML document, so the mark is removed from the start of
+//! every line.
 
 use std::borrow::Cow;
 
@@ -10,31 +11,31 @@ use crate::error::{Problem, ProblemKind};
 const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
 const IN_LFS: &str = "the file is in Git LFS; commit its content, or add the repository with --enable-lfs";
 
-/// For a file that becomes a value as it is.
+/// Returns an error if `content` is a Git LFS pointer. Used for files whose content becomes a value unchanged.
 pub(crate) fn refuse_pointer(file: &str, content: &[u8]) -> Result<(), Problem> {
     if content.starts_with(LFS_POINTER) { Err(Problem::new(ProblemKind::Syntax, IN_LFS).in_file(file)) } else { Ok(()) }
 }
 
-/// What a file is.
+/// The result of decoding a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Content<'a> {
-    /// UTF-8 without a mark, or bytes above 127 that are none.
+    /// The text without byte order marks. It is UTF-8 unless the file uses a legacy 8-bit encoding.
     Text(Cow<'a, [u8]>),
-    /// Nothing that could be read here, and what to do.
+    /// The file is not readable text. Contains an error message with advice.
     Foreign(&'static str),
 }
 
-/// What stands at the beginning of files that only look like text, or not even that.
+/// The magic prefixes of files that cannot be read as text, each with its error message.
 const FOREIGN: [(&[u8], &str); 3] = [
     (LFS_POINTER, IN_LFS),
     (
         b"\0GITCRYPT\0",
-        "the file is encrypted by git-crypt; commit its content, or leave it out with `directory.exclude`",
+        "the file is encrypted by git-crypt; commit it unencrypted, or exclude it with `directory.exclude`",
     ),
-    (b"\x1f\x8b", "the file is compressed; commit its content"),
+    (b"\x1f\x8b", "the file is compressed; commit it uncompressed"),
 ];
 
-/// Reads the encoding out of the first bytes, as YAML's specification has it (5.2).
+/// Decodes `content`, detecting the encoding from its first bytes as in section 5.2 of the YAML specification.
 pub(crate) fn decode(content: &[u8]) -> Content<'_> {
     if let Some((_, words)) = FOREIGN.iter().find(|(start, _)| content.starts_with(start)) {
         return Content::Foreign(words);
@@ -60,11 +61,13 @@ pub(crate) fn decode(content: &[u8]) -> Content<'_> {
             let text = text.strip_prefix('\u{feff}').unwrap_or(&text).replace("\n\u{feff}", "\n");
             Content::Text(Cow::Owned(text.into_bytes()))
         }
-        None => Content::Foreign("the file is no text; save it as UTF-8, or leave it out with `directory.exclude`"),
+        None => {
+            Content::Foreign("the file is not a text file; save it as UTF-8, or exclude it with `directory.exclude`")
+        }
     }
 }
 
-/// Without the marks at the start of lines.
+/// Returns `content` without the UTF-8 byte order marks that follow a newline.
 fn unmarked(content: &[u8]) -> Cow<'_, [u8]> {
     let is_mark = |window: &[u8]| window == b"\n\xef\xbb\xbf";
     if !content.windows(4).any(is_mark) {
@@ -107,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_of_editors_are_read() {
+    fn common_unicode_encodings_are_decoded() {
         let sixteen = |big: bool| -> Vec<u8> {
             TEXT.encode_utf16().flat_map(|unit| if big { unit.to_be_bytes() } else { unit.to_le_bytes() }).collect()
         };
@@ -126,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_told() {
+    fn binary_files_are_detected() {
         for content in [
             &b"\0GITCRYPT\0\x01\x02"[..],
             b"\x1f\x8b\x08\0",
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_were_joined_are_read() {
+    fn concatenated_files_are_decoded() {
         let joined = b"\xef\xbb\xbfa: 1\n---\n\xef\xbb\xbfb: 2\n---\n\xef\xbb\xbfc: x\xef\xbb\xbf\n";
         assert_eq!(text(joined).as_deref(), Some("a: 1\n---\nb: 2\n---\nc: x\u{feff}\n"));
         let wide: Vec<u8> = "\u{feff}a: 1\n\u{feff}b: 2".encode_utf16().flat_map(u16::to_le_bytes).collect();

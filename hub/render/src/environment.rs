@@ -1,4 +1,4 @@
-//! The build environment: what an Application tells its manifests about itself.
+//! The build environment: the Application and cluster details that are available during rendering.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,47 +10,50 @@ use crate::{
     helm::Chance,
 };
 
-/// What is known about the Application being rendered, and what the hub allows.
+/// The Application details, destination cluster details and hub settings that affect rendering.
 #[derive(Debug, Clone, Default)]
 pub struct BuildEnvironment {
     /// The name of the Application, which is the default name of its Helm release.
     pub app_name: String,
     /// The name in tracking annotations: `NAMESPACE_NAME` outside the control namespace. Empty means `app_name`.
     pub tracking_name: String,
-    /// `ARGOCD_APP_NAMESPACE`: the destination's namespace.
+    /// The destination namespace, exposed as `ARGOCD_APP_NAMESPACE`.
     pub app_namespace: String,
-    /// `ARGOCD_APP_PROJECT_NAME`
+    /// The AppProject name, exposed as `ARGOCD_APP_PROJECT_NAME`.
     pub project_name: String,
-    /// `ARGOCD_APP_REVISION`: the commit.
+    /// The commit being rendered, exposed as `ARGOCD_APP_REVISION`.
     pub revision: String,
-    /// `kustomize.buildOptions` of the hub's configuration, used before those of the source.
+    /// The hub's global `kustomize.buildOptions`, applied before the source's own options.
     pub kustomize_build_options: String,
-    /// Whether a source may lift the load restrictions of Kustomize.
+    /// Whether a source may set Kustomize's `--load-restrictor=LoadRestrictionsNone`.
     pub allow_load_restrictions_none: bool,
-    /// Version of the destination's cluster, as charts ask for it; empty where it is unknown.
+    /// The Kubernetes version of the destination cluster, for Helm's `.Capabilities`. Empty if unknown.
     pub kube_version: String,
-    /// What the destination's cluster serves: `apps/v1`, and with each kind `apps/v1/Deployment`.
+    /// The API versions that the destination cluster serves, both as `apps/v1` and as `apps/v1/Deployment`.
     pub api_versions: Arc<[String]>,
-    /// What is random in a chart, and its time.
+    /// The random seed and current time that chart templates use.
     pub chance: Chance,
-    /// By `ref` of the Application's sources, the directory of the tree that holds their files; `None` for one that is not at hand.
+    /// The root directory of each source that has a `ref`, by ref name. `None` means that the source has not been
+    /// fetched.
     pub references: BTreeMap<String, Option<String>>,
-    /// Without one, files of Jsonnet are refused.
+    /// The Jsonnet evaluator. If it is `None`, Jsonnet files are rejected.
     pub jsonnet: Option<&'static dyn Evaluator>,
-    /// The corrections that apply; a hub takes them from the version of its state.
+    /// The rendering changes that are enabled. A hub derives them from its state version.
     pub corrections: Corrections,
-    /// Whether the source is an entry of `spec.sources`. Argo CD keeps the empty tool blocks of those.
+    /// Whether the source is an entry of `spec.sources`, where Argo CD keeps empty `helm`, `kustomize` and `directory`
+    /// blocks.
     pub is_listed_source: bool,
-    /// Whether the Application has the annotation that permits ciphertext and placeholders.
+    /// Whether the Application has the annotation that allows deploying SOPS ciphertext and secret placeholders
+    /// unchanged.
     pub allows_unresolved_secrets: bool,
 }
 
 impl BuildEnvironment {
-    /// With what the agent of the destination's cluster has told of it (`status.facts` of a Cluster).
+    /// Sets the Kubernetes version and API versions from a Cluster's `status.facts`, which its agent reports.
     #[must_use]
     pub fn on_cluster(mut self, facts: &Value) -> Self {
         let version = json::text(facts, &["kubernetesVersion"]);
-        // Simulated clusters have none: charts are told the usual one then.
+        // Simulated clusters have no numeric version, so charts get Helm's default.
         if version.trim_start_matches('v').starts_with(|first: char| first.is_ascii_digit()) {
             self.kube_version = version.to_owned();
         }
@@ -81,7 +84,7 @@ impl BuildEnvironment {
         if is_plain { numbers.trim_end_matches('.') } else { version }.to_owned()
     }
 
-    /// Expands `$NAME` and `${NAME}` as Go's `os.Expand` does; `$$` is a dollar, unknown names are empty.
+    /// Expands `$NAME` and `${NAME}` as Go's `os.Expand` does. `$$` becomes `$`, and unknown variables become empty.
     pub(crate) fn expand(&self, text: &str, source: &ApplicationSource) -> String {
         let mut result = String::with_capacity(text.len());
         let mut rest = text;
@@ -119,11 +122,11 @@ impl BuildEnvironment {
 
 enum Name<'t> {
     Variable(&'t str),
-    /// `$$`
+    /// `$$`, an escaped dollar sign.
     Dollar,
-    /// `${` without an end, or nothing inside: it is dropped.
+    /// An unclosed `${` or an empty `${}`, which is dropped.
     Invalid,
-    /// A dollar before something that is no name.
+    /// A dollar sign that is not followed by a variable name.
     None,
 }
 

@@ -1,4 +1,4 @@
-//! What can be wrong with a tree: many problems at once, each with its place.
+//! Rendering errors. One error can contain several problems, each with its file, line and field.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use windlass_protocol::yaml;
 
 use crate::{dependencies::ChartDependency, tree::TreeError};
 
-/// Why a source could not be rendered: every problem that was found, at least one.
+/// The error of a failed rendering, with at least one problem.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct RenderError {
     /// The problems, in the order in which they were found.
@@ -14,13 +14,13 @@ pub struct RenderError {
 }
 
 impl RenderError {
-    /// Asks for what `url` names, when that is where rendering starts.
+    /// Returns an error that requests `url` to be fetched, for a source whose root is itself remote.
     #[must_use]
     pub fn needing(url: &str) -> Self {
         Problem::remote(url).into()
     }
 
-    /// Says which of several sources it is about.
+    /// Adds the source's index in `spec.sources` to each problem.
     pub(crate) fn of_source(mut self, index: usize) -> Self {
         for problem in &mut self.problems {
             match problem.field.as_ref().and_then(|field| field.strip_prefix("spec.source")) {
@@ -31,14 +31,15 @@ impl RenderError {
         self
     }
 
-    /// What is to be fetched before the source can be rendered; empty when something else is wrong.
+    /// Returns the URLs that must be fetched before rendering can succeed. Empty if there is any other kind of problem.
     #[must_use]
     pub fn remotes(&self) -> Vec<&str> {
         let remotes: Option<Vec<&str>> = self.problems.iter().map(|problem| problem.remote.as_deref()).collect();
         remotes.unwrap_or_default()
     }
 
-    /// Charts that have to be fetched before the source can be rendered; empty when something else is wrong.
+    /// Returns the charts that must be fetched before rendering can succeed. Empty if there is any other kind of
+    /// problem.
     #[must_use]
     pub fn dependencies(&self) -> Vec<&ChartDependency> {
         let wanted: Option<Vec<_>> = self.problems.iter().map(|problem| problem.dependency.as_deref()).collect();
@@ -64,53 +65,53 @@ impl From<Problem> for RenderError {
     }
 }
 
-/// One problem and its place.
+/// One cause of a failed rendering, with its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// What sort of problem it is.
+    /// The category of the problem.
     pub kind: ProblemKind,
-    /// The file or directory, from the root of the tree.
+    /// The affected file or directory, relative to the repository root.
     pub file: Option<String>,
-    /// Line in that file, from 1.
+    /// The 1-based line number in `file`.
     pub line: Option<u32>,
-    /// The field, as a path with dots.
+    /// The affected field, as a dotted path.
     pub field: Option<String>,
-    /// The cause, with the steps that led to it.
+    /// The cause, prefixed with the operations that were in progress.
     pub message: String,
-    /// What is to be fetched before the source can be rendered, as its kustomization writes it.
+    /// The URL, as written in the kustomization, that must be fetched before rendering can succeed.
     pub remote: Option<String>,
-    /// The same for a chart.
+    /// The chart that must be fetched before rendering can succeed.
     pub dependency: Option<Box<ChartDependency>>,
 }
 
-/// Sorts of problems; callers map them to conditions.
+/// The category of a rendering problem. Callers map categories to Application conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProblemKind {
     /// A file or directory does not exist.
     NotFound,
-    /// A path leads out of the repository, or a file out of its kustomization's directory.
+    /// A path points outside the repository, or outside its kustomization's directory.
     Escape,
-    /// A kustomization reaches itself.
+    /// A kustomization includes itself, directly or indirectly.
     Cycle,
-    /// A bound of [`crate::Limits`] is exceeded.
+    /// One of the [`crate::Limits`] was exceeded.
     Limit,
-    /// Not YAML or not JSON.
+    /// A file is not valid YAML or JSON.
     Syntax,
     /// A field is unknown, misplaced, or of the wrong type.
     Field,
-    /// An object without kind, name or the like.
+    /// A resource is malformed, for example because it has no kind or name.
     Object,
-    /// Two objects claim one identity, or a reference fits several.
+    /// Two resources have the same identity, or a reference matches several resources.
     Conflict,
-    /// A patch, replacement or variable does not fit.
+    /// A patch, replacement or variable cannot be applied.
     Patch,
-    /// Something that is elsewhere and was not fetched; see [`Problem::remote`].
+    /// A remote file, repository or chart has not been fetched. See [`Problem::remote`].
     Remote,
-    /// Something Windlass does not do, with what to do instead.
+    /// The source uses a feature that Windlass does not support.
     Unsupported,
-    /// Ciphertext, a placeholder or a file that only a plugin could resolve.
+    /// The source contains ciphertext, a secret placeholder or a file that only a plugin could resolve.
     UnresolvedSecret,
-    /// The tree could not be read.
+    /// The repository could not be read.
     Io,
 }
 
@@ -170,14 +171,14 @@ impl Problem {
         Self::new(ProblemKind::Limit, format!("exceeds the limit `{name}` of {limit}"))
     }
 
-    /// Names the file, unless one is named already.
+    /// Sets the problem's file, unless it is already set.
     #[must_use]
     pub(crate) fn in_file(mut self, file: &str) -> Self {
         self.file.get_or_insert_with(|| file.to_owned());
         self
     }
 
-    /// Names the line, unless one is named already; 0 is no line.
+    /// Sets the problem's line, unless it is already set. Line 0 means unknown and is ignored.
     #[must_use]
     pub(crate) fn at_line(mut self, line: u32) -> Self {
         if line > 0 {
@@ -186,14 +187,14 @@ impl Problem {
         self
     }
 
-    /// Names the field, unless one is named already.
+    /// Sets the problem's field, unless it is already set.
     #[must_use]
     pub(crate) fn in_field(mut self, field: impl Into<String>) -> Self {
         self.field.get_or_insert_with(|| field.into());
         self
     }
 
-    /// Says what was being done.
+    /// Prefixes the message with the operation that was in progress.
     #[must_use]
     pub(crate) fn while_(mut self, step: impl fmt::Display) -> Self {
         self.message = format!("{step}: {}", self.message);

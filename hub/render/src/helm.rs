@@ -1,9 +1,14 @@
-//! Charts, as `helm template` of Helm 4.2 prints them.
+//! Renders Helm charts with the same output as `helm template` in Helm 4.2.
 //!
-//! The steps are those of the original, since charts rely on each of them. Files become a [`chart`] with its subcharts; what is
-//! given is put together ([`set`]); [`dependencies`] are switched on and off; [`values`] are handed down and checked against
-//! the chart's [`schema`]; templates run, deepest path first ([`engine`]); what they print is cut into documents and ordered
-//! ([`manifest`]). Nothing asks a cluster or another host.
+//! The steps follow Helm's, because charts depend on each of them:
+//!
+//! 1. Load the [`chart`] and its subcharts, and merge the user's values ([`set`]).
+//! 2. Enable or disable [`dependencies`].
+//! 3. Pass [`values`] down to subcharts and validate them against the [`schema`].
+//! 4. Execute the templates, deepest path first ([`engine`]).
+//! 5. Split the output into documents and sort them ([`manifest`]).
+//!
+//! No step contacts a cluster or any other host.
 
 mod archive;
 mod capabilities;
@@ -58,18 +63,18 @@ use crate::{
     tree::Tree,
 };
 
-/// Files with their names, in an order that counts.
+/// An ordered list of files, as (name, content) pairs.
 pub(crate) type NamedFiles = Vec<(String, Arc<[u8]>)>;
 
-/// Bytes of a release's name.
+/// The maximum length of a Helm release name, in bytes.
 const RELEASE_BYTES_MAX: usize = 53;
 
-/// Where a chart is.
+/// The location of a chart to render.
 #[derive(Clone, Copy)]
 pub enum ChartAt<'c> {
-    /// In a directory of a tree.
+    /// A directory in a file tree.
     Directory(&'c dyn Tree, &'c str),
-    /// In a packed file.
+    /// The bytes of a `.tgz` chart archive.
     Archive(&'c [u8]),
 }
 
@@ -82,15 +87,15 @@ impl fmt::Debug for ChartAt<'_> {
     }
 }
 
-/// What is random, and what time it is.
+/// The source of random values and of the current time for chart templates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Chance {
-    /// Templates that ask for either fail.
+    /// Templates that use random values or the current time fail.
     #[default]
     None,
-    /// New with each seed, as Helm has it.
+    /// Random values are generated in call order from the seed, so they change between renderings as in Helm.
     Fresh(Circumstances),
-    /// The same for the same seed, field by field: see [`chance`].
+    /// Random values are derived from the seed and the field that they end up in, so they stay stable. See [`chance`].
     Kept(Circumstances),
 }
 
@@ -103,56 +108,56 @@ impl Chance {
     }
 }
 
-/// What `helm template` is told besides chart and values.
+/// The options of `helm template`, other than the chart and its values.
 #[derive(Clone, Debug, Default)]
 pub struct HelmOptions {
-    /// Name of the release.
+    /// The Helm release name.
     pub release: String,
     pub namespace: String,
-    /// Version of the cluster, such as `1.34`; empty for the one that this version of Helm assumes.
+    /// The Kubernetes version, such as `1.34`. If empty, Helm's default is used.
     pub kube_version: String,
-    /// What the cluster serves beside the usual: `monitoring.coreos.com/v1`, or with a kind behind it.
+    /// Additional API versions for `.Capabilities`, such as `monitoring.coreos.com/v1`, optionally followed by `/KIND`.
     pub api_versions: Vec<String>,
-    /// Print what stands in `crds/`.
+    /// Whether to include the files in `crds/` in the output.
     pub include_crds: bool,
-    /// Leave out all hooks.
+    /// Whether to omit all hooks.
     pub skip_hooks: bool,
-    /// Leave out hooks that are tests.
+    /// Whether to omit test hooks.
     pub skip_tests: bool,
     pub skip_schema_validation: bool,
-    /// What templates see as `.Release.IsUpgrade`.
+    /// The value of `.Release.IsUpgrade` in templates.
     pub is_upgrade: bool,
     pub chance: Chance,
-    /// Gets what Helm warns of; `None` where nobody reads it.
+    /// The collector for Helm's warnings, or `None` to skip computing them.
     pub warnings: Option<HelmWarnings>,
-    /// Set by whoever does not wait for the result any more.
+    /// A cancellation flag that the caller sets to abort the rendering.
     pub given_up: Option<Arc<AtomicBool>>,
 }
 
-/// What is given over the defaults of a chart; later kinds win over earlier ones.
+/// The user's overrides of a chart's default values. Later fields take precedence over earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct HelmValues {
-    /// Values files with their names.
+    /// The `--values` files, as (name, content) pairs.
     pub files: NamedFiles,
-    /// `--set-json`
+    /// The `--set-json` arguments.
     pub json: Vec<String>,
-    /// `--set`
+    /// The `--set` arguments.
     pub typed: Vec<String>,
-    /// `--set-string`
+    /// The `--set-string` arguments.
     pub texts: Vec<String>,
-    /// `--set-file`
+    /// The `--set-file` arguments.
     pub contents: Vec<String>,
-    /// `--set-literal`
+    /// The `--set-literal` arguments.
     pub literals: Vec<String>,
 }
 
-/// Reads a file that `--set-file` names.
+/// A callback that reads a file named by `--set-file`.
 pub type ReadFile<'r> = dyn Fn(&str) -> Result<Vec<u8>, String> + 'r;
 
-/// Renders a chart: its documents, in the order in which Helm prints them.
+/// Renders a chart and returns its documents in the order in which Helm prints them.
 ///
 /// # Errors
-/// Whatever Helm refuses, in its words; and [`Limits`].
+/// Fails with Helm's message wherever Helm fails, or if one of the [`Limits`] is exceeded.
 pub fn helm_template(
     chart: ChartAt<'_>,
     values: &HelmValues,
@@ -168,7 +173,7 @@ pub fn helm_template(
     Ok(template(chart, &given, options, limits)?.documents)
 }
 
-/// What `helm template` prints for a chart in a directory, with these values files.
+/// Returns the output of `helm template` for the chart in `root` with the given values files.
 pub(crate) fn inflate(
     reader: &mut Reader<'_>,
     root: &str,
@@ -180,14 +185,14 @@ pub(crate) fn inflate(
     }
     let given = together(
         &HelmValues { files, ..HelmValues::default() },
-        &|name| Err(format!("no file {name}")),
+        &|name| Err(format!("file not found: {name}")),
         reader.corrections,
     );
     let (given, chart) = (given.map_err(failed)?, Chart::in_directory(reader, root)?);
     documents_within(reader, chart, &given, options).map(|documents| helm_text(&documents))
 }
 
-/// Renders a chart as a part of something larger: what it costs counts there.
+/// Renders a chart as part of a larger rendering, charging its steps and output size to the limits of `reader`.
 fn documents_within(
     reader: &mut Reader<'_>,
     chart: Chart,
@@ -201,10 +206,10 @@ fn documents_within(
     Ok(documents)
 }
 
-/// What stands before each document, with its source behind it.
+/// The header that Helm prints before each document, followed by the template's path.
 const START: &[u8] = b"---\n# Source: ";
 
-/// The bytes that `helm template` prints.
+/// Formats `documents` exactly as `helm template` prints them.
 #[must_use]
 pub fn helm_text(documents: &[ChartDocument]) -> Vec<u8> {
     let length = |document: &ChartDocument| document.source.len() + document.text.len() + START.len() + 2;
@@ -217,14 +222,16 @@ pub fn helm_text(documents: &[ChartDocument]) -> Vec<u8> {
         }
     };
     print(&mut text, false);
-    // Blanks around the manifests go, those around hooks stay. Each manifest begins with dashes.
+    // Helm trims whitespace around the manifests but not around hooks. The output starts with `---`, so only trim the
+    // end.
     text.truncate(text.trim_ascii_end().len());
     text.push(b'\n');
     print(&mut text, true);
     text
 }
 
-/// What `--show-only` prints for a pattern, such as `templates/*.yaml`, of what [`helm_text`] gives; nothing when none fits.
+/// Filters the output of [`helm_text`] as `helm template --show-only` does for a pattern such as `templates/*.yaml`.
+/// The result is empty if no template matches.
 #[must_use]
 pub fn helm_shown(text: &[u8], pattern: &str) -> Vec<u8> {
     let is_meant = |document: &&[u8]| {
@@ -237,10 +244,10 @@ pub fn helm_shown(text: &[u8], pattern: &str) -> Vec<u8> {
     meant.iter().flat_map(|document| [b"---\n".as_slice(), document, b"\n"].concat()).collect()
 }
 
-/// The name of a release that is written as a template, such as `shop-{{ randAlpha 4 | lower }}`.
+/// Renders a `--name-template`, such as `shop-{{ randAlpha 4 | lower }}`, to a Helm release name.
 ///
 /// # Errors
-/// The template cannot be parsed or run.
+/// The template fails to parse or execute.
 pub fn helm_release_name(template: &str, circumstances: Circumstances) -> Result<String, RenderError> {
     Ok(release_name(template, Some(circumstances))?)
 }
@@ -258,7 +265,7 @@ fn failed(message: impl Into<String>) -> Problem {
     Problem::new(ProblemKind::Field, message)
 }
 
-/// Everything that is given, in one table.
+/// Merges all values files and `--set` arguments into one map, in Helm's order of precedence.
 fn together(given: &HelmValues, read: &ReadFile<'_>, corrections: Corrections) -> Result<Map, String> {
     let mut all = values::empty();
     for (name, content) in &given.files {
@@ -289,7 +296,7 @@ fn together(given: &HelmValues, read: &ReadFile<'_>, corrections: Corrections) -
     Ok(all)
 }
 
-/// The documents of a chart, and the steps that all attempts at them took.
+/// The rendered documents of a chart and the template steps used by all rendering passes.
 struct Printed {
     documents: Vec<ChartDocument>,
     steps: usize,
@@ -388,7 +395,7 @@ fn check_dependencies(chart: &Chart) -> Result<(), Problem> {
     )))
 }
 
-/// A release's name is that of a DNS subdomain, and short enough to be a label with something behind it.
+/// Checks that a Helm release name is a DNS subdomain that is short enough to take a suffix in a label value.
 fn check_release(name: &str) -> Result<(), Problem> {
     let is_word = |part: &str| {
         let ends = [part.chars().next(), part.chars().next_back()];

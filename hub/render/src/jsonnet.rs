@@ -1,4 +1,5 @@
-//! Jsonnet in a plain directory: `directory.jsonnet`, where imports lead, and what counts as manifests. Somebody else evaluates.
+//! Renders Jsonnet files in a plain directory: reads `directory.jsonnet`, resolves imports and collects the manifests.
+//! The caller provides the evaluator.
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -19,7 +20,7 @@ use crate::{
 
 const FIELD: &str = "spec.source.directory.jsonnet";
 
-/// A field without a value is an empty one, as in Go.
+/// The fields of `directory.jsonnet`. As in Go, a null field is treated as empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Options {
@@ -35,7 +36,7 @@ struct Variable {
     code: Option<bool>,
 }
 
-/// What the files of one source are evaluated with.
+/// The source and build environment in which Jsonnet files are evaluated.
 pub(crate) struct Setting<'a> {
     pub(crate) root: &'a str,
     pub(crate) source: &'a ApplicationSource,
@@ -43,14 +44,17 @@ pub(crate) struct Setting<'a> {
 }
 
 impl Setting<'_> {
-    /// Adds what a file gives: a manifest, or an array of them.
+    /// Evaluates a Jsonnet file and appends the resulting manifest, or array of manifests, to `manifests`.
     pub(crate) fn render(
         &self,
         reader: &mut Reader<'_>,
         file: &File,
         manifests: &mut Vec<Value>,
     ) -> Result<(), Problem> {
-        let absent = || Problem::unsupported("Jsonnet is not evaluated here").in_file(&file.path);
+        let absent = || {
+            Problem::unsupported("Jsonnet files cannot be rendered because no Jsonnet evaluator is available")
+                .in_file(&file.path)
+        };
         let evaluator = self.environment.jsonnet.ok_or_else(absent)?;
         let (inputs, libraries) = self.options()?;
         let value = evaluator.evaluate(file, &inputs, &mut Importer { reader, libraries }).map_err(|failure| {
@@ -58,7 +62,7 @@ impl Setting<'_> {
             let problem = Problem::new(ProblemKind::Syntax, failure.message).in_file(&place).at_line(line);
             if place == file.path { problem } else { problem.while_(format!("evaluating {}", file.path)) }
         })?;
-        // A line of it can give megabytes.
+        // One line of Jsonnet can produce megabytes, so charge the output to the memory limit.
         reader.hold(crate::request::size(&value)).map_err(|problem| problem.in_file(&file.path))?;
         let values = if let Value::Array(values) = value { values } else { vec![value] };
         // `if` without `else` gives null.
@@ -68,7 +72,8 @@ impl Setting<'_> {
             .try_for_each(|value| flatten(value, &file.path, 0, manifests))
     }
 
-    /// The inputs, and the directories where imports are looked for, in go-jsonnet's order: the last library first.
+    /// Returns the external variables and arguments, and the import directories in go-jsonnet's search order (last
+    /// library first).
     fn options(&self) -> Result<(Inputs, Vec<String>), Problem> {
         let options: Options = match self.source.directory.as_ref().and_then(|options| options.jsonnet.as_ref()) {
             Some(given) => parse(FIELD, &given.0).map_err(|error| Problem::field(error.to_string()))?.value,
@@ -103,7 +108,8 @@ impl Imports for Importer<'_, '_> {
         }
         path::join(beside, wanted).map_err(|problem| problem.to_string())?;
         Err(format!(
-            "cannot import {wanted:?}: it is neither beside this file, nor in the source's path or directory.jsonnet.libs"
+            "cannot import {wanted:?}: not found in the importing file's directory, the source's path or \
+             directory.jsonnet.libs"
         ))
     }
 

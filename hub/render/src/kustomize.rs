@@ -1,16 +1,16 @@
-//! The Kustomize engine: `kustomize build` of version 5.8, in process.
+//! An in-process implementation of `kustomize build` 5.8.
 //!
-//! Each file is parsed once into nodes that keep style and type; every step edits those nodes, and JSON values are
-//! made only at the end. Modules follow Kustomize's own seams:
+//! Each file is parsed into YAML nodes that keep their style and type. Every step edits those nodes, and they are
+//! converted to JSON only at the end. The modules mirror Kustomize's structure:
 //!
-//! - `file`, `decode`: the kustomization file; `config`: which fields transformers act on
-//! - `build`: the recursion and the order of steps; `plugin`: built-in plugins configured by resources
-//! - `resource`, `id`, `resource_map`, `shared`: identities, their history, and what is where
-//! - `charts`: `helmCharts`, by the engine of `crate::helm`
-//! - `transform`, `generator`, `replacement`, `variables`, `name_reference`, `hash`, `sort`: the steps
-//! - `merge`, `json_patch`, `schema`: patches; `fields`, `fieldspec`, `path_match`: walks over nodes
+//! - `file`, `decode`: parsing the kustomization file; `config`: the fields that transformers act on
+//! - `build`: recursion and step order; `plugin`: built-in plugins configured by resources
+//! - `resource`, `id`, `resource_map`, `shared`: resources, their identities and their rename history
+//! - `charts`: `helmCharts`, rendered by `crate::helm`
+//! - `transform`, `generator`, `replacement`, `variables`, `name_reference`, `hash`, `sort`: the build steps
+//! - `merge`, `json_patch`, `schema`: patches; `fields`, `fieldspec`, `path_match`: node traversal
 //!
-//! It never follows a link out of the tree, fetches nothing and runs nothing.
+//! It never follows a link out of the repository, fetches anything or runs an executable.
 
 mod build;
 mod build_annotations;
@@ -62,65 +62,65 @@ use crate::{
     tree::Tree,
 };
 
-/// The version whose output is reproduced; it goes into the `managedByLabel`.
+/// The Kustomize version whose output is reproduced. It appears in the `managedByLabel` value.
 const VERSION: &str = "v5.8.1";
 
-/// The flags of `kustomize build` that matter here.
+/// The supported flags of `kustomize build`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KustomizeFlags {
-    /// `--load-restrictor`
+    /// The `--load-restrictor` flag, which limits the files that a kustomization may read.
     pub load_restrictions: LoadRestrictions,
-    /// `--reorder`
+    /// The `--reorder` flag, which sets the order of the output.
     pub reorder: Reorder,
-    /// `--enable-managedby-label`
+    /// Whether `--enable-managedby-label` is set.
     pub managed_by_label: bool,
-    /// `--enable-helm`; without it charts are refused.
+    /// The Helm options if `--enable-helm` is set. Without them, `helmCharts` entries are rejected.
     pub helm: Option<KustomizeHelm>,
 }
 
-/// What charts in kustomizations are told, unless these say something else.
+/// The default Helm options for a kustomization's `helmCharts`. Each chart entry can override them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KustomizeHelm {
-    /// `--helm-kube-version`; empty for the one that Helm assumes.
+    /// The `--helm-kube-version` flag. If empty, Helm's default is used.
     pub kube_version: String,
-    /// `--helm-api-versions`
+    /// The `--helm-api-versions` flags.
     pub api_versions: Vec<String>,
     pub chance: Chance,
 }
 
-/// Where files named by a kustomization may be.
+/// The restriction on which files a kustomization may read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LoadRestrictions {
-    /// In or below the directory of the kustomization.
+    /// Only files in or below the kustomization's directory.
     #[default]
     RootOnly,
-    /// Anywhere in the tree.
+    /// Any file in the repository.
     None,
 }
 
 /// The order of the output, unless the kustomization has `sortOptions`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Reorder {
-    /// The command line's default, which is legacy.
+    /// The default, which behaves like `Legacy`.
     #[default]
     Unspecified,
-    /// By kind.
+    /// Kustomize's legacy order, sorted by kind.
     Legacy,
-    /// As read.
+    /// The order in which the resources were read.
     None,
 }
 
-/// The result of a build.
+/// The result of a Kustomize build.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Built {
-    /// The manifests in their order.
+    /// The manifests, in output order.
     pub manifests: Vec<Value>,
-    /// What its author should know: deprecated fields, merged keys, unused variables.
+    /// Warnings about deprecated fields, merged duplicate keys and unused variables.
     pub warnings: Vec<String>,
 }
 
 impl Built {
-    /// What `kustomize build` writes to its standard output, byte for byte.
+    /// Returns the manifests exactly as `kustomize build` prints them.
     #[must_use]
     pub fn to_yaml(&self) -> String {
         yaml::to_yaml_documents(&self.manifests)
@@ -130,8 +130,8 @@ impl Built {
 /// Builds the kustomization in the directory `path`.
 ///
 /// # Errors
-/// Everything that makes `kustomize build` fail, and exceeded limits; every problem names its file, and its line or
-/// field where there is one.
+/// Fails wherever `kustomize build` fails, or if a limit is exceeded. Each problem names its file and, if known, its
+/// line or field.
 pub fn kustomize_build(
     tree: &dyn Tree,
     path: &str,
@@ -144,12 +144,12 @@ pub fn kustomize_build(
     Ok(Built { manifests, warnings: reader.warnings })
 }
 
-/// Name, tag and digest of an image.
+/// Splits an image reference into name, tag and digest.
 pub(crate) fn split_image(image: &str) -> (&str, &str, &str) {
     transform::split_image(image)
 }
 
-/// Builds with changes to the root kustomization, as `kustomize edit` would make them.
+/// Builds a kustomization after `adjust` has modified the root file in memory, as `kustomize edit` would.
 pub(crate) fn build_adjusted(
     reader: &mut Reader<'_>,
     path: &str,
@@ -192,7 +192,8 @@ impl Finish {
         Ok(values)
     }
 
-    /// Removes what only the build needed, adds what `buildMetadata` asks for, and makes annotations strings.
+    /// Removes internal build annotations, adds the metadata requested by `buildMetadata`, and converts annotation
+    /// values to strings.
     fn annotate(&self, resource: &mut Resource) -> Result<(), Problem> {
         if self.managed_by {
             let label = Node::string(format!("kustomize-{VERSION}"));

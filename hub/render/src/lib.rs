@@ -1,11 +1,12 @@
-//! Rendering: an immutable tree of files and a source's options become manifests.
+//! Renders an Application source to manifests, given an immutable file tree and the source's options.
 //!
-//! Pure: it reads only through [`Tree`], never a file system, a clock, the environment or the network, and starts no
-//! process. The same inputs give the same bytes on every node. It never panics on input: whatever is wrong with
-//! a tree comes back as a [`RenderError`] that names file, line or field, and cause.
+//! The crate reads only through [`Tree`]. It never uses the file system, clock, environment or network, and starts no
+//! process, so the same inputs give the same bytes on every hub. Invalid input never causes a panic: it returns a
+//! [`RenderError`] with the file, the line or field, and the cause.
 //!
-//! - [`render`] is what a hub calls for an Application: type detection, overrides, plain directories, Kustomize, charts.
-//! - [`kustomize_build`] is `kustomize build` alone, and [`helm_template`] `helm template`, byte for byte.
+//! - [`render`] renders an Application source: it detects the tool, applies overrides, and handles plain directories,
+//!   Kustomize and Helm.
+//! - [`kustomize_build`] and [`helm_template`] reproduce `kustomize build` and `helm template` byte for byte.
 
 mod build_options;
 mod corrections;

@@ -1,29 +1,31 @@
-//! Bounds on one rendering, so that no repository can take a hub down; each refusal names the bound.
+//! Resource limits for one rendering, so that no repository can overload a hub. Each error names the exceeded limit.
 
-/// Stack that a thread needs to render whatever these bounds let through: templates may be nested hundreds of times. Only what is used takes
-/// memory.
+/// The stack size that a rendering thread needs, because templates may nest hundreds of levels deep. Unused stack takes
+/// no memory.
 pub const STACK_BYTES: usize = 16 << 20;
 
-/// Bounds on one rendering.
+/// The resource limits for rendering one source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of one source file.
+    /// The maximum size of one source file, in bytes.
     pub source_file_bytes: u64,
-    /// Files and directories that may be listed.
+    /// The maximum total number of directory entries listed.
     pub tree_files: usize,
-    /// Bytes read by one rendering; each reading of a file counts, as each is a copy in memory.
+    /// The maximum number of bytes read or generated. A file is counted on every read, because each read makes a copy
+    /// in memory.
     pub render_bytes: u64,
-    /// Steps of one rendering: a resource that a transformer looks at is one, a kustomization [`KUSTOMIZATION`].
+    /// The maximum number of work steps. A transformer's visit to a resource costs one, and a kustomization costs
+    /// [`KUSTOMIZATION`].
     pub steps: usize,
-    /// Resources in the result.
+    /// The maximum number of rendered resources.
     pub bundle_resources: usize,
-    /// Bytes of one manifest as JSON.
+    /// The maximum size of one manifest as JSON, in bytes.
     pub manifest_bytes: usize,
-    /// Bytes of all manifests as JSON.
+    /// The maximum total size of all manifests as JSON, in bytes.
     pub bundle_bytes: usize,
-    /// Kustomizations inside one another, and directories inside one another.
+    /// The maximum nesting depth of kustomizations and of directories.
     pub depth: usize,
-    /// Files and directories from elsewhere that kustomizations name by URL.
+    /// The maximum number of remote files and directories that a source may refer to by URL.
     pub remotes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! A tree in which stands what was fetched from elsewhere.
+//! A file tree that overlays fetched files, repositories and charts on the files of a commit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,17 +13,18 @@ use crate::{
     tree::{Entry, EntryKind, Remote, Tree, TreeError},
 };
 
-/// The files of a commit, and with them the files and repositories that its kustomizations name by URL.
+/// The files of a commit, plus the remote files and repositories that its kustomizations refer to by URL.
 ///
-/// What is fetched stands at a path made of its URL, so that problems name it, and the memo can tell what was read.
+/// Fetched content is mounted at a path derived from its URL, so that errors can name it and the render cache can track
+/// it.
 #[derive(Clone)]
 pub struct Mounted {
     base: Arc<dyn Tree>,
-    /// By path. A submodule stands inside of its repository: the longest path counts.
+    /// The mounted content by path. Mounts can nest, as submodules do, and the longest matching path wins.
     mounts: BTreeMap<String, Mount>,
-    /// By URL, as a kustomization writes it.
+    /// The location of each fetched URL, keyed by the URL as written in the kustomization.
     remotes: BTreeMap<String, Remote>,
-    /// Mounts that whoever lists a directory finds there.
+    /// The paths of the mounts that appear in directory listings.
     shown: BTreeSet<String>,
 }
 
@@ -31,7 +32,7 @@ pub struct Mounted {
 enum Mount {
     File(Arc<[u8]>),
     Tree(Arc<dyn Tree>),
-    /// The same as another directory of the commit.
+    /// An alias of another directory in the commit.
     Copy(String),
 }
 
@@ -42,7 +43,7 @@ impl std::fmt::Debug for Mounted {
 }
 
 impl Mounted {
-    /// Nothing but a tree, yet.
+    /// Creates a tree that contains only the files of `base`.
     #[must_use]
     pub fn new(base: Arc<dyn Tree>) -> Self {
         Self { base, mounts: BTreeMap::new(), remotes: BTreeMap::new(), shown: BTreeSet::new() }
@@ -54,7 +55,7 @@ impl Mounted {
         self.remotes.insert(url.to_owned(), Remote { path: root.clone(), root });
     }
 
-    /// Says that a URL names a directory of a repository; `false` when the repository is still to be added.
+    /// Maps `url` to a directory of a mounted repository. Returns `false` if that repository has not been added yet.
     pub fn refer(&mut self, url: &str, directory: &GitDirectory) -> bool {
         let root = repository_place(directory);
         let present = self.mounts.contains_key(&root);
@@ -65,7 +66,7 @@ impl Mounted {
         present
     }
 
-    /// Adds the files of a repository; [`refer`](Self::refer) makes a URL lead there.
+    /// Mounts the files of a remote repository. Call [`refer`](Self::refer) to map a URL to it.
     pub fn add_repository(&mut self, directory: &GitDirectory, tree: Arc<dyn Tree>) {
         self.mounts.insert(repository_place(directory), Mount::Tree(tree));
     }
@@ -75,32 +76,33 @@ impl Mounted {
         self.mounts.insert(format!("{}/{}", repository_place(directory), place(path)), Mount::Tree(tree));
     }
 
-    /// Adds the files of a source that has this `ref`; gives the directory where they stand.
+    /// Mounts the files of the source whose `ref` is `name`, and returns their root directory.
     pub fn add_reference(&mut self, name: &str, tree: Arc<dyn Tree>) -> String {
         let root = format!("${name}");
         self.mounts.insert(root.clone(), Mount::Tree(tree));
         root
     }
 
-    /// Puts a file among those of the commit, such as a chart's archive into a `charts/` that need not be there.
+    /// Inserts a file into the commit's tree, such as a chart archive in `charts/`. Its parent directories need not
+    /// exist.
     pub fn insert_file(&mut self, path: &str, content: impl Into<Arc<[u8]>>) {
         self.mounts.insert(path.to_owned(), Mount::File(content.into()));
         self.shown.insert(path.to_owned());
     }
 
-    /// The same for a whole directory, such as a chart's.
+    /// Inserts a whole directory, such as an unpacked chart, into the commit's tree.
     pub fn insert_tree(&mut self, path: &str, tree: Arc<dyn Tree>) {
         self.mounts.insert(path.to_owned(), Mount::Tree(tree));
         self.shown.insert(path.to_owned());
     }
 
-    /// Makes a directory of the commit stand in another place as well.
+    /// Makes the commit's directory `of` also appear at `path`.
     pub fn insert_copy(&mut self, path: &str, of: &str) {
         self.mounts.insert(path.to_owned(), Mount::Copy(of.to_owned()));
         self.shown.insert(path.to_owned());
     }
 
-    /// What was inserted below a directory, with the rest of its path.
+    /// Returns the inserted entries below `directory`, each as (full path, path relative to `directory`).
     fn below<'s>(&'s self, directory: &str) -> impl Iterator<Item = (&'s str, &'s str)> {
         let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
         let first = self.shown.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
@@ -108,7 +110,7 @@ impl Mounted {
         inside.into_iter()
     }
 
-    /// The mount that holds a path, and the rest of the path.
+    /// Returns the mount that contains `path`, and the path relative to that mount.
     fn find<'p>(&self, path: &'p str) -> Option<(&Mount, &'p str)> {
         let inside = |root: &String| match path.strip_prefix(root.as_str())? {
             "" => Some(""),
@@ -205,7 +207,7 @@ fn repository_place(directory: &GitDirectory) -> String {
     place(&format!("{}?ref={reference}", directory.repository))
 }
 
-/// A URL as a path: nothing in it leads up, and two URLs never share one.
+/// Converts a URL to a mount path. The path has no `..` segments, and different URLs get different paths.
 fn place(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").map_or(("", url), |(scheme, rest)| (scheme, rest));
     let parts = rest.split('/').map(|part| match part {
@@ -224,7 +226,7 @@ mod tests {
     use crate::tree::MemoryTree;
 
     #[test]
-    fn what_is_inserted_stands_among_the_files() {
+    fn inserted_files_appear_in_directory_listings() {
         let base = MemoryTree::new([("app/Chart.yaml", "chart"), ("lib/a", "library"), ("app-2", "")]);
         let (base, mut mounted) = (Arc::new(base.clone()), Mounted::new(Arc::new(base)));
         let names = |tree: &dyn Tree, path: &str| -> Vec<(String, EntryKind)> {
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_fetched_stands_beside_the_files() {
+    fn fetched_content_is_mounted_at_url_paths() {
         let tree = |files: &[(&str, &str)]| -> Arc<dyn Tree> { Arc::new(MemoryTree::new(files.iter().copied())) };
         let mut mounted = Mounted::new(tree(&[("a", "base")]));
         let url = "https://h.example/o/r/deep?ref=v1";

@@ -1,4 +1,5 @@
-//! `source.kustomize`: changes to the root kustomization with the meaning of the `kustomize edit` commands Argo CD runs.
+//! Applies `source.kustomize` to the root kustomization, with the same effect as the `kustomize edit` commands that
+//! Argo CD runs.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,9 @@ use crate::{
     remote::GitDirectory,
 };
 
-/// Keeps the value of the kustomization.
+/// The placeholder in an image override that keeps the kustomization's name, tag or digest.
 const KEEP: &str = "*";
-/// Characters that make a component a pattern.
+/// The characters that make a component path a glob pattern.
 const WILD: [char; 3] = ['*', '?', '['];
 
 /// Applies the overrides in the order in which Argo CD runs the commands.
@@ -77,7 +78,8 @@ pub(crate) fn apply(
     Ok(())
 }
 
-/// The directories that fit a pattern, as `kustomize edit add component` finds them; anything else stands for itself.
+/// Expands a glob pattern to directories, as `kustomize edit add component` does. A plain path or URL is returned
+/// unchanged.
 fn matching(pattern: &str, reader: &mut Reader<'_>, root: &str) -> Result<Vec<String>, Problem> {
     if !pattern.contains(WILD) || GitDirectory::parse(pattern).is_some() {
         return Ok(vec![pattern.to_owned()]);
@@ -108,7 +110,7 @@ fn matching(pattern: &str, reader: &mut Reader<'_>, root: &str) -> Result<Vec<St
     Ok(directories)
 }
 
-/// Whether there is a kustomization; one of another repository is taken to be there.
+/// Returns whether the directory `component` contains a kustomization file. A remote component is assumed to exist.
 fn is_component(component: &str, reader: &mut Reader<'_>, root: &str) -> Result<bool, Problem> {
     let mut found = GitDirectory::parse(component).is_some();
     for name in FILE_NAMES {
@@ -117,7 +119,7 @@ fn is_component(component: &str, reader: &mut Reader<'_>, root: &str) -> Result<
     Ok(found)
 }
 
-/// A value as `kustomize edit` reads it from its command line: without quotes around it.
+/// Removes surrounding double quotes, as `kustomize edit` does for its arguments.
 fn unquoted(value: String) -> String {
     match value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(inner) => inner.to_owned(),
@@ -125,7 +127,8 @@ fn unquoted(value: String) -> String {
     }
 }
 
-/// `kustomize edit set image`: entries of the same name are replaced, and all are sorted.
+/// Applies image overrides like `kustomize edit set image`: entries with the same name are replaced, and the list is
+/// sorted.
 fn set_images(kustomization: &mut Kustomization, arguments: impl Iterator<Item = String>) -> Result<(), Problem> {
     let mut images: BTreeMap<String, Image> = BTreeMap::new();
     for argument in arguments {
@@ -164,7 +167,7 @@ fn set_images(kustomization: &mut Kustomization, arguments: impl Iterator<Item =
     Ok(())
 }
 
-/// `[old=]name[:tag|@digest]`
+/// Parses an image override of the form `[old=]name[:tag|@digest]`.
 fn parse_image(argument: &str) -> Result<Image, Problem> {
     let (old, value) = match argument.split_once('=') {
         Some((old, value)) => (Some(old), value),
@@ -188,7 +191,7 @@ fn parse_image(argument: &str) -> Result<Image, Problem> {
     Ok(image)
 }
 
-/// `kustomize edit set replicas`
+/// Applies replica overrides like `kustomize edit set replicas`.
 fn set_replicas(kustomization: &mut Kustomization, overrides: &[KustomizeReplica]) -> Result<(), Problem> {
     if overrides.is_empty() {
         return Ok(());
@@ -202,7 +205,7 @@ fn set_replicas(kustomization: &mut Kustomization, overrides: &[KustomizeReplica
             _ => None,
         };
         let Some(count) = number.filter(|count| *count >= 0) else {
-            let message = format!("the count of '{name}' is not a whole number: {}", count.0);
+            let message = format!("the replica count of '{name}' is not a whole number: {}", count.0);
             return Err(Problem::field(message).in_field("kustomize.replicas"));
         };
         replicas.insert(name.clone(), Replica { name: name.clone(), count });
@@ -211,7 +214,7 @@ fn set_replicas(kustomization: &mut Kustomization, overrides: &[KustomizeReplica
     Ok(())
 }
 
-/// `kustomize edit add label`
+/// Adds common labels like `kustomize edit add label`.
 fn add_labels(
     kustomization: &mut Kustomization,
     overrides: &KustomizeSource,
@@ -249,7 +252,7 @@ fn add_labels(
     Ok(())
 }
 
-/// Sets a pair. Where the overlay says something else, and it was not asked to force it, a warning tells.
+/// Sets a label or annotation in `map`. Overriding a different value adds a warning unless `forced` is set.
 fn add(
     map: &mut BTreeMap<String, String>,
     field: &str,

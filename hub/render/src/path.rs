@@ -1,11 +1,11 @@
-//! Paths inside a tree: joining without ever leaving it.
+//! Path helpers that never resolve to a location outside the repository.
 
 use crate::error::{Problem, ProblemKind};
 
 /// Joins `relative` to the directory `base` and removes `.` and `..`.
 ///
 /// # Errors
-/// The path is absolute or leads out of the tree.
+/// The path is absolute or points outside the repository.
 pub(crate) fn join(base: &str, relative: &str) -> Result<String, Problem> {
     let escape = |reason: &str| {
         let place = if base.is_empty() { "." } else { base };
@@ -29,12 +29,12 @@ pub(crate) fn join(base: &str, relative: &str) -> Result<String, Problem> {
     Ok(parts.join("/"))
 }
 
-/// The last part of a path.
+/// Returns the last segment of `path`.
 pub(crate) fn base_name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
-/// Whether `path` is `directory` or below it.
+/// Returns whether `path` is `directory` or is below it.
 pub(crate) fn is_within(path: &str, directory: &str) -> bool {
     directory.is_empty() || path == directory || path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }

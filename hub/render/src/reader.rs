@@ -1,4 +1,5 @@
-//! The one way to the tree: counts what is read, remembers it for the memo, and keeps the limits.
+//! The renderer's only access to the file tree. It enforces the limits and records each path that was read, for the
+//! render cache.
 
 use std::{
     borrow::Cow,
@@ -20,29 +21,29 @@ use crate::{
     tree::{Entry, Tree, TreeError},
 };
 
-/// A tree with a memory of what was asked of it.
+/// A wrapper around a file tree that enforces rendering limits and records the paths that were read.
 pub(crate) struct Reader<'t> {
     tree: &'t dyn Tree,
     pub(crate) limits: &'t Limits,
-    /// All of them, unless an Application is rendered at an earlier state version.
+    /// The enabled rendering changes: all of them, unless rendering for an earlier state version.
     pub(crate) corrections: Corrections,
-    /// Every path that was asked for, absent ones too: they matter as much.
+    /// Every path that was looked up. Missing paths are included, because creating one can change the output.
     read: BTreeSet<String>,
     pub(crate) warnings: Vec<String>,
-    /// Files that were passed over because nobody can read them.
+    /// The files that were skipped because they could not be read as manifests.
     pub(crate) unreadable: Vec<String>,
-    /// Charts were rendered: they see what the cluster is, and draw by chance.
+    /// Whether a Helm chart was rendered, which makes the output depend on cluster capabilities and the random seed.
     pub(crate) has_charts: bool,
     /// Ciphertext in the Helm values and generator inputs that were read.
     pub(crate) encrypted: EncryptedInputs,
     bytes: u64,
     steps: usize,
     entries: usize,
-    /// What comes from elsewhere: URL and root, which is empty until it is fetched.
+    /// The mount root of each remote URL that was referenced. The root is empty if the URL has not been fetched.
     remotes: BTreeMap<String, String>,
-    /// Files that were parsed: their documents are kept from the second time on, since most are read once.
+    /// A cache of parsed files. Documents are stored only from the second parse on, because most files are read once.
     parsed: BTreeMap<String, Option<Arc<[Node]>>>,
-    /// As the tree has it.
+    /// The tree's cancellation flag.
     given_up: Option<Arc<AtomicBool>>,
 }
 
@@ -66,12 +67,12 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Set by whoever does not wait for the result any more.
+    /// Returns the flag that the caller sets to cancel the rendering.
     pub(crate) fn given_up(&self) -> Option<Arc<AtomicBool>> {
         self.given_up.clone()
     }
 
-    /// The path of what `url` names; a problem that asks for it when it was not fetched.
+    /// Returns the path at which `url` is mounted, or an error that requests it to be fetched.
     pub(crate) fn remote(&mut self, url: &str) -> Result<String, Problem> {
         let remote = self.tree.remote(url);
         let root = remote.as_ref().map(|remote| remote.root.clone()).unwrap_or_default();
@@ -82,13 +83,13 @@ impl<'t> Reader<'t> {
         remote.map(|remote| remote.path).ok_or_else(|| Problem::remote(url))
     }
 
-    /// The root of what came from elsewhere and holds a path; `None` for the source's own files.
+    /// Returns the root of the fetched repository or file that contains `path`, or `None` for the source's own files.
     pub(crate) fn remote_root(&self, path: &str) -> Option<&str> {
         let roots = self.remotes.values().filter(|root| !root.is_empty());
         roots.filter(|root| path::is_within(path, root)).max_by_key(|root| root.len()).map(String::as_str)
     }
 
-    /// The file at `path`, or `None`.
+    /// Reads the file at `path`, or returns `None` if there is none.
     pub(crate) fn file(&mut self, path: &str) -> Result<Option<Arc<[u8]>>, Problem> {
         self.note(path);
         self.spend(1)?;
@@ -97,7 +98,7 @@ impl<'t> Reader<'t> {
             let size = u64::try_from(content.len()).unwrap_or(u64::MAX);
             if size > self.limits.source_file_bytes {
                 let message = format!(
-                    "has {size} bytes, which exceeds the limit `source_file_bytes` of {}",
+                    "the file has {size} bytes, which exceeds the limit `source_file_bytes` of {}",
                     self.limits.source_file_bytes
                 );
                 return Err(Problem::new(ProblemKind::Limit, message).in_file(path));
@@ -107,17 +108,17 @@ impl<'t> Reader<'t> {
         Ok(content)
     }
 
-    /// Counts bytes that are in memory now.
+    /// Charges `bytes` to the rendering's memory limit.
     ///
     /// # Errors
-    /// They are more than one rendering may have.
+    /// The total exceeds `render_bytes`.
     pub(crate) fn hold(&mut self, bytes: usize) -> Result<(), Problem> {
         self.bytes = self.bytes.saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
         let limit = self.limits.render_bytes;
         if self.bytes > limit { Err(Problem::limit("render_bytes", limit)) } else { Ok(()) }
     }
 
-    /// The entries of the directory at `path`, or `None`.
+    /// Lists the directory at `path`, or returns `None` if there is none.
     pub(crate) fn directory(&mut self, path: &str) -> Result<Option<Vec<Entry>>, Problem> {
         self.note(path);
         let entries = self.tree.list(path).map_err(Problem::from)?;
@@ -128,35 +129,36 @@ impl<'t> Reader<'t> {
         Ok(entries)
     }
 
-    /// Whether a directory is at `path`.
+    /// Returns whether `path` is a directory.
     pub(crate) fn is_directory(&mut self, path: &str) -> Result<bool, Problem> {
         Ok(self.tree.list(path).map_err(Problem::from)?.is_some())
     }
 
-    /// Whether the symbolic link at `path` leads to a file, or nothing, rather than a directory; why it leads nowhere that may be read.
+    /// Follows the symbolic link at `path`. Returns `Ok(false)` for a directory and `Ok(true)` for a file or a missing
+    /// target. The inner `Err` is the reason why the link may not be followed.
     pub(crate) fn link(&mut self, path: &str) -> Result<Result<bool, &'static str>, Problem> {
         match self.tree.list(path) {
             Ok(entries) => {
                 self.note(path);
                 Ok(Ok(entries.is_none()))
             }
-            // What it says is part of its directory.
+            // The link's target is part of its directory's object ID, so the path need not be recorded.
             Err(TreeError::Link { message, .. }) => Ok(Err(message)),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// The path of what is at `path` without symbolic links; `None` when it has none.
+    /// Returns `path` with symbolic links resolved, or `None` if it contains no links.
     pub(crate) fn without_links(&mut self, path: &str) -> Result<Option<String>, Problem> {
         let real = self.tree.without_links(path).map_err(Problem::from)?;
         if real.is_some() {
-            // Where it leads may change while all that is read there stays.
+            // Record the link, because its target can change while the files behind it stay the same.
             self.note(path);
         }
         Ok(real)
     }
 
-    /// The documents of the file at `path` as Kustomize reads them; no file is parsed more than twice.
+    /// Parses the file at `path` as Kustomize does. Results are cached, so no file is parsed more than twice.
     pub(crate) fn documents(&mut self, path: &str, content: &[u8]) -> Result<Vec<Node>, Problem> {
         match self.parsed.get(path) {
             Some(Some(known)) => Ok(known.to_vec()),
@@ -172,26 +174,26 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Object ids of everything that was asked for; `None` for what is absent.
+    /// Returns the object ID of every path that was looked up, with `None` for missing paths.
     pub(crate) fn object_ids(&self) -> Result<BTreeMap<String, Option<String>>, Problem> {
         let id = |path: &String| Ok((path.clone(), self.tree.object_id(path).map_err(Problem::from)?));
         self.read.iter().map(id).collect()
     }
 
-    /// Counts work that is about to be done.
+    /// Charges `steps` to the rendering's work limit.
     ///
     /// # Errors
-    /// It is more than one rendering may do, or nobody waits for it any more.
+    /// The total exceeds the limit, or the rendering was cancelled.
     pub(crate) fn spend(&mut self, steps: usize) -> Result<(), Problem> {
         self.steps = self.steps.saturating_add(steps);
         if self.steps > self.limits.steps {
             return Err(Problem::limit("steps", self.limits.steps));
         }
         let given_up = self.given_up.as_ref().is_some_and(|given_up| given_up.load(Ordering::Relaxed));
-        if given_up { Err(Problem::new(ProblemKind::Limit, "took too long")) } else { Ok(()) }
+        if given_up { Err(Problem::new(ProblemKind::Limit, "rendering took too long")) } else { Ok(()) }
     }
 
-    /// Remembers a path.
+    /// Records that the output depends on `path`.
     fn note(&mut self, path: &str) {
         if !self.read.contains(path) {
             self.read.insert(path.to_owned());
@@ -199,7 +201,7 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// Parses a text of resources or patches; `name` is what problems and warnings call it.
+/// Parses YAML resources or patches. `name` identifies the text in errors and warnings.
 pub(crate) fn parse(name: &str, content: &[u8], warnings: &mut Vec<String>) -> Result<Vec<Node>, Problem> {
     let options = yaml::Options {
         dialect: Dialect::Kyaml,
@@ -218,12 +220,13 @@ pub(crate) fn parse(name: &str, content: &[u8], warnings: &mut Vec<String>) -> R
     Ok(nodes)
 }
 
-/// The text of a file that Kustomize reads; what is none is refused, not mended.
+/// Decodes a file that Kustomize reads. Invalid text is an error and is not repaired.
 pub(crate) fn text<'c>(name: &str, content: &'c [u8]) -> Result<Cow<'c, str>, Problem> {
     yaml::text(content).map_err(|error| Problem::from_yaml(name, &error))
 }
 
-/// Kustomize cuts a text into documents at its lines, before it is YAML: only a comment may follow `---`.
+/// Checks that only a comment follows each `---`. Kustomize requires this because it splits documents by line before
+/// parsing them.
 fn check_separators(name: &str, content: &[u8]) -> Result<(), Problem> {
     for (index, line) in content.split(|byte| *byte == b'\n').enumerate().skip(1) {
         let Some(rest) = line.strip_prefix(b"---") else { continue };

@@ -1,34 +1,34 @@
-//! How a kustomization names what is elsewhere: files by URL, and directories of Git repositories.
+//! Parses the remote references of a kustomization: file URLs and Git repository directories.
 //!
-//! Nothing is fetched here. The renderer reports a URL that is not in its tree (`Problem::remote`); whoever called it
-//! fetches it, mounts it in a [`Mounted`](crate::Mounted) tree and renders again.
+//! Nothing is fetched here. The renderer reports a URL that is not in its tree (`Problem::remote`). The caller then
+//! fetches it, adds it to a [`Mounted`](crate::Mounted) tree and renders again.
 
 use windlass_protocol::{percent, time::Millis};
 
 use crate::path;
 
-/// A directory of a Git repository, as Kustomize reads it out of one text:
+/// A directory in a remote Git repository, parsed from a Kustomize URL such as
 /// `https://github.com/owner/repository/directory?ref=v1`, `https://host/any/depth.git/directory`,
 /// `https://host/any/depth//directory`, `git@host:owner/repository.git`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GitDirectory {
-    /// What Git would clone.
+    /// The URL to clone.
     pub repository: String,
-    /// The directory, from the root of the repository; empty for the root itself.
+    /// The directory, relative to the repository root. Empty for the root itself.
     pub path: String,
-    /// `?ref=`, or its older name `?version=`: a branch, tag or commit. Empty for the default branch.
+    /// The branch, tag or commit from `?ref=` or the older `?version=`. Empty for the default branch.
     pub reference: String,
-    /// `?submodules=`; true unless it says otherwise.
+    /// Whether to fetch submodules, from `?submodules=`. Defaults to true.
     pub submodules: bool,
-    /// `?timeout=`: what fetching may take.
+    /// The fetch timeout, from `?timeout=`.
     pub timeout: Millis,
 }
 
 impl GitDirectory {
-    /// Kustomize's own default.
+    /// Kustomize's default fetch timeout.
     const TIMEOUT: Millis = Millis::from_secs(27);
 
-    /// Reads a text; `None` for one that Kustomize takes for a path of this repository.
+    /// Parses a Kustomize Git URL. Returns `None` if Kustomize would treat `text` as a local path.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text.starts_with('/') {
@@ -76,7 +76,7 @@ impl GitDirectory {
     }
 }
 
-/// Whether a text names a file on a web server, or something that may turn out to be one.
+/// Returns whether `text` is an HTTP or HTTPS URL. It may refer to a file or to a Git repository.
 #[must_use]
 pub fn is_web_address(text: &str) -> bool {
     [HTTPS, HTTP].iter().any(|scheme| without_prefix(text, scheme).is_some_and(|rest| !rest.is_empty()))
@@ -87,7 +87,8 @@ const HTTP: &str = "http://";
 const HTTPS: &str = "https://";
 const SSH: &str = "ssh://";
 
-/// Scheme, user and host with the separator behind it, and what follows. GitHub's addresses are brought to one form.
+/// Splits a Git address into its prefix (scheme, user, host and separator) and its path. GitHub addresses are
+/// normalized.
 fn split_host(address: &str) -> Option<(String, String)> {
     let scheme = [SSH, HTTPS, HTTP, FILE].into_iter().find(|scheme| without_prefix(address, scheme).is_some());
     let scheme = scheme.unwrap_or_default();
@@ -100,7 +101,7 @@ fn split_host(address: &str) -> Option<(String, String)> {
         && user.chars().all(|character| character.is_ascii_alphanumeric() || character == '-');
     let (user, rest) = if is_user { rest.split_at(user.len() + 1) } else { ("", rest) };
     let is_github = ["github.com/", "github.com:"].iter().any(|host| without_prefix(rest, host).is_some());
-    // `user@host:path`, where a colon ends the host.
+    // The scp-like form is `user@host:path`, where a colon ends the host.
     let is_short = scheme.is_empty() && (!user.is_empty() || is_github);
     if scheme.is_empty() && !is_short {
         return None;
@@ -120,7 +121,8 @@ fn split_host(address: &str) -> Option<(String, String)> {
     Some((host, path.to_owned()))
 }
 
-/// The repository's part of a path, and the directory's: at a mark where there is one, else after two names.
+/// Splits a URL path into repository and directory. The split is at `_git/NAME`, `//` or `.git` if present, and
+/// otherwise after two segments.
 fn split_path(path: &str, is_local: bool) -> Option<(String, String)> {
     const AZURE: &str = "_git/";
     let halves = |at: usize, skip: usize| Some((path.get(..at)?.to_owned(), path.get(at + skip..)?.to_owned()));
@@ -143,7 +145,7 @@ fn split_path(path: &str, is_local: bool) -> Option<(String, String)> {
     halves(slashes.next().unwrap_or(path.len()), 0)
 }
 
-/// What follows `prefix`, which is in lower case, whatever the case of the text.
+/// Strips `prefix` from `text`, ignoring ASCII case.
 fn without_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
     let head = text.get(..prefix.len())?;
     if head.eq_ignore_ascii_case(prefix) { text.get(prefix.len()..) } else { None }
@@ -156,7 +158,7 @@ mod tests {
     #[test]
     fn directories_are_read_as_kustomize_reads_them() {
         let check = |text: &str, repository: &str, path: &str, reference: &str| {
-            let found = GitDirectory::parse(text).unwrap_or_else(|| panic!("{text} is one"));
+            let found = GitDirectory::parse(text).unwrap_or_else(|| panic!("{text} should parse as a Git directory"));
             assert_eq!(
                 (found.repository.as_str(), found.path.as_str(), found.reference.as_str()),
                 (repository, path, reference),
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_this_repository_are_none() {
+    fn local_paths_are_not_git_directories() {
         for text in [
             "",
             "..",
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_query_says_how_to_fetch() {
+    fn query_parameters_set_fetch_options() {
         let found = GitDirectory::parse("https://h/o/r?submodules=false&timeout=1m30s").unwrap();
         assert_eq!((found.submodules, found.timeout), (false, Millis(90_000)));
         let found = GitDirectory::parse("https://h/o/r?submodules=perhaps&timeout=-1").unwrap();

@@ -1,4 +1,4 @@
-//! What a hub asks for an Application's source, and what it gets.
+//! The entry point for rendering an Application's sources, with its request and result types.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +23,13 @@ use crate::{
 const NO_PLUGINS: &str = "config management plugins are never run. Use `helm`, `kustomize` (which inflates charts, too) or `directory` \
                           with Jsonnet; or run the tool in CI, and push its output to Git or as an OCI artifact (repoURL: oci://...)";
 
-/// A source at a commit.
+/// A request to render one Application source at one commit.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The files of the commit.
     pub tree: &'a dyn Tree,
     pub source: &'a ApplicationSource,
-    /// What the Application tells about itself.
+    /// The details of the Application and its destination cluster that affect rendering.
     pub environment: &'a BuildEnvironment,
     pub limits: &'a Limits,
 }
@@ -44,28 +44,29 @@ impl std::fmt::Debug for Request<'_> {
     }
 }
 
-/// The manifests of a source.
+/// The result of rendering one source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rendered {
-    /// The tool that was used.
+    /// The tool that rendered the source.
     pub source_type: SourceType,
-    /// The manifests, lists opened, in the tool's order.
+    /// The manifests in the tool's output order, with `List` resources expanded.
     pub manifests: Vec<Value>,
-    /// What the author should know.
+    /// Warnings for the author of the source.
     pub warnings: Vec<String>,
-    /// Files that were passed over because nothing in them can be read as a manifest: see [`crate::holds_manifests`].
+    /// The files that were skipped because they could not be read as manifests. See [`crate::holds_manifests`].
     pub unreadable: Vec<String>,
-    /// Whether charts were rendered: the result depends on version and kinds of the cluster then, and on chance.
+    /// Whether a Helm chart was rendered. The result then also depends on the cluster's capabilities and the random
+    /// seed.
     pub has_charts: bool,
-    /// Every path that was read, with its object id then; `None` for one that was looked for and absent. While these
-    /// stay the same, so does the result.
+    /// The object ID of every path that was looked up, with `None` for missing paths. The result stays valid while
+    /// these IDs are unchanged.
     pub read: BTreeMap<String, Option<String>>,
 }
 
-/// Renders a source.
+/// Renders one Application source to manifests.
 ///
 /// # Errors
-/// Whatever keeps the source from being rendered, as far as it can be found at once.
+/// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<Rendered, RenderError> {
     let mut reader = Reader::new(request.tree, request.limits);
     reader.corrections = request.environment.corrections;
@@ -94,10 +95,11 @@ pub fn render(request: &Request<'_>) -> Result<Rendered, RenderError> {
     Ok(Rendered { source_type, manifests, warnings, unreadable, has_charts, read })
 }
 
-/// Renders all sources of an Application, within the limits of one; `None` for those that are only referred to.
+/// Renders all sources of an Application, with one size limit for their combined output. A source that only provides a
+/// `ref` yields `None`.
 ///
 /// # Errors
-/// The first source that cannot be rendered, by its index, and why.
+/// Returns the index and error of the first source that fails to render.
 pub fn render_all(requests: &[Request<'_>]) -> Result<Vec<Option<Rendered>>, (usize, RenderError)> {
     if let [only] = requests {
         return render(only).map(|rendered| vec![Some(rendered)]).map_err(|error| (0, error));
@@ -141,14 +143,14 @@ fn kustomize(
     })
 }
 
-/// A name that YAML takes for something else than a text.
+/// Rejects a manifest whose name, namespace or `generateName` is not a string, such as an unquoted number.
 pub(crate) fn check_name(manifest: &Value) -> Result<(), Problem> {
     let Some(metadata) = manifest.get("metadata") else { return Ok(()) };
     for field in ["name", "namespace", "generateName"] {
         let Some(value) = metadata.get(field).filter(|value| !value.is_string() && !value.is_null()) else { continue };
         let kind = manifest.get("kind").and_then(Value::as_str).unwrap_or_default();
         let message =
-            format!("the {field} of the manifest of kind '{kind}' is {value}, which is no text: put it in quotes");
+            format!("the {field} of the manifest of kind '{kind}' is {value}, which is not a string: put it in quotes");
         return Err(Problem::new(ProblemKind::Object, message).in_field(format!("metadata.{field}")));
     }
     Ok(())
@@ -172,7 +174,7 @@ fn check_limits(manifests: &[Value], limits: &Limits) -> Result<(), Problem> {
     if bundle > limits.bundle_bytes { Err(Problem::limit("bundle_bytes", limits.bundle_bytes)) } else { Ok(()) }
 }
 
-/// Bytes of a value as JSON.
+/// Returns the size of `value` as JSON, in bytes.
 pub(crate) fn size(value: &Value) -> usize {
     let mut counter = Counter(0);
     // Counting cannot fail, and a value can always be written.

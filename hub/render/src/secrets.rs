@@ -27,7 +27,7 @@ use crate::error::{Problem, ProblemKind, RenderError};
 const VAULT_PATH_ANNOTATION: &str = "avp.kubernetes.io/path";
 /// With this annotation, argocd-vault-plugin leaves a resource unchanged.
 const VAULT_IGNORE_ANNOTATION: &str = "avp.kubernetes.io/ignore";
-/// Problems reported for one source. Each becomes a condition of the Application.
+/// The maximum number of problems reported for one source. Each becomes a condition of the Application.
 const PROBLEMS_MAX: usize = 10;
 
 const CIPHERTEXT: &str = "SOPS ciphertext, which Windlass does not decrypt";
@@ -36,7 +36,7 @@ const PLACEHOLDER: &str = "an argocd-vault-plugin placeholder, which Windlass do
 /// The ciphertext that a rendering has read from Helm values and generator inputs.
 #[derive(Debug, Default)]
 pub(crate) struct EncryptedInputs {
-    /// By input, then by ciphertext: the field that contains it.
+    /// The name of the field that contains each ciphertext, indexed by input and then by ciphertext.
     inputs: BTreeMap<Input, BTreeMap<String, String>>,
 }
 

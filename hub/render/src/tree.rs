@@ -1,98 +1,98 @@
-//! The files of a commit, as the renderer sees them.
+//! The read-only file tree through which the renderer accesses a commit.
 
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::AtomicBool},
 };
 
-/// What a name in a directory stands for.
+/// The type of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntryKind {
     File,
     Directory,
-    /// A symbolic link: its path reads as what it leads to within the tree.
+    /// A symbolic link. Reading its path returns the target within the tree.
     Symlink,
-    /// Another repository; it is never entered.
+    /// A Git submodule, which the renderer never enters.
     Submodule,
 }
 
-/// A name in a directory.
+/// An entry in a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     /// The name, without slashes.
     pub name: String,
-    /// What it stands for.
     pub kind: EntryKind,
 }
 
 /// An immutable set of files at a commit. Paths are separated by `/` and have no leading one; "" is the root.
 pub trait Tree: Send + Sync {
-    /// The content of the file at `path`; `None` when it is absent or not a file.
+    /// Returns the content of the file at `path`, or `None` if it is missing or not a file.
     ///
     /// # Errors
-    /// The file is too large, or the store failed.
+    /// The file is too large, or the underlying storage failed.
     fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError>;
 
-    /// The entries of the directory at `path`, sorted by name; `None` when it is absent or not a directory.
+    /// Returns the entries of the directory at `path` sorted by name, or `None` if it is missing or not a directory.
     ///
     /// # Errors
-    /// The store failed.
+    /// The underlying storage failed.
     fn list(&self, path: &str) -> Result<Option<Vec<Entry>>, TreeError>;
 
-    /// Id of the file or directory at `path`, for the keys of memos; equal ids mean equal content, and that links lead to the same place.
+    /// Returns the ID of the file or directory at `path`, for use in cache keys. Equal IDs mean equal content and equal
+    /// link targets.
     ///
     /// # Errors
-    /// The store failed.
+    /// The underlying storage failed.
     fn object_id(&self, path: &str) -> Result<Option<String>, TreeError>;
 
-    /// The path without symbolic links of what is at `path`; `None` when there are none on the way, or nothing at its end.
+    /// Returns `path` with symbolic links resolved, or `None` if it contains no links or does not exist.
     ///
     /// # Errors
-    /// A link leads nowhere that may be read, or the store failed.
+    /// A link may not be followed, or the underlying storage failed.
     fn without_links(&self, _path: &str) -> Result<Option<String>, TreeError> {
         Ok(None)
     }
 
-    /// Where that stands which a kustomization names by URL; `None` when it has not been fetched.
+    /// Returns where the content of a kustomization's remote `url` is mounted, or `None` if it has not been fetched.
     fn remote(&self, _url: &str) -> Option<Remote> {
         None
     }
 
-    /// Set by whoever does not wait for the result any more: the rendering ends then.
+    /// Returns the flag that the caller sets to cancel the rendering.
     fn given_up(&self) -> Option<Arc<AtomicBool>> {
         None
     }
 }
 
-/// A place in a tree that came from elsewhere.
+/// The location in a tree at which fetched remote content is mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remote {
-    /// The file, or the root of the repository: no path below leads out of it.
+    /// The path of the fetched file or repository root. Paths inside it may not point outside it.
     pub root: String,
-    /// The file or directory that the URL is about.
+    /// The path of the file or directory that the URL refers to.
     pub path: String,
 }
 
-/// Why a tree could not answer.
+/// An error reading a file tree.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
-    /// A file is over the limit.
+    /// A file exceeds the size limit.
     #[error("the file `{path}` has {size} bytes, which exceeds the limit `source_file_bytes` of {limit}")]
     TooLarge { path: String, size: u64, limit: u64 },
-    /// A symbolic link leads nowhere that may be read.
+    /// A symbolic link may not be followed, for example because it points outside the repository.
     #[error("cannot read `{path}`: {message}")]
     Link { path: String, message: &'static str },
-    /// The store failed.
+    /// The underlying storage failed.
     #[error("cannot read `{path}`: {message}")]
     Io {
-        /// What was being read.
+        /// The path that was being read.
         path: String,
         message: String,
     },
 }
 
 impl TreeError {
-    /// The path that was asked for.
+    /// Returns the path that could not be read.
     #[must_use]
     pub fn path(&self) -> &str {
         match self {
@@ -101,14 +101,14 @@ impl TreeError {
     }
 }
 
-/// A tree in memory, for tests, the demo and offline commands.
+/// An in-memory file tree, for tests, the demo and offline commands.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryTree {
     files: BTreeMap<String, Arc<[u8]>>,
 }
 
 impl MemoryTree {
-    /// A tree of (path, content) pairs; leading slashes and `./` are dropped, a later pair wins.
+    /// Creates a tree from (path, content) pairs. Leading `/` and `./` are removed, and the last pair for a path wins.
     pub fn new<P: AsRef<str>, C: Into<Vec<u8>>>(files: impl IntoIterator<Item = (P, C)>) -> Self {
         let mut tree = Self::default();
         for (path, content) in files {
@@ -123,7 +123,7 @@ impl MemoryTree {
         self.files.insert(path, content.into().into());
     }
 
-    /// The paths of all files, sorted.
+    /// Returns the paths of all files, sorted.
     pub fn paths(&self) -> impl Iterator<Item = &str> {
         self.files.keys().map(String::as_str)
     }

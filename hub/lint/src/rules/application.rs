@@ -81,7 +81,9 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
     let finding = if fitting.is_empty() {
         finding.help("add `project:` below `spec:`")
     } else {
-        finding.help(format!("add `project:` below `spec:`; projects in this repository that permit the Application: {fitting}"))
+        finding.help(format!(
+            "add `project:` below `spec:`; projects in this repository that permit the Application: {fitting}"
+        ))
     };
     let is_absent = spec.value.entry("project").is_none() && edit::is_block(application.document.file, spec.value);
     let first = spec.value.entries().first().filter(|_| is_absent);
@@ -175,7 +177,10 @@ fn missing_paths(fleet: &Fleet<'_>, findings: &mut Findings) {
             let message =
                 format!("{}: source path '{}' does not exist in this repository", application.title(), source.path);
             let finding = Finding::new(&MISSING_PATH, application.document.file, place, message);
-            findings.push_for(application, finding.help("correct `path`, or ignore this finding if the directory is on another branch"));
+            findings.push_for(
+                application,
+                finding.help("correct `path`, or ignore this finding if the directory is on another branch"),
+            );
         }
     }
 }

@@ -59,7 +59,9 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
                 let place = Place { column: first_column(map.file.line(line)), ..place };
                 let message = "this health check returns Healthy without checking the remaining conditions";
                 let finding = Finding::new(&FIRST_CONDITION, map.file, place, message);
-                findings.push(finding.help("check all conditions before returning, and give unhealthy conditions precedence"));
+                findings.push(
+                    finding.help("check all conditions before returning, and give unhealthy conditions precedence"),
+                );
             }
         }
     }

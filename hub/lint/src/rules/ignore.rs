@@ -83,7 +83,8 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
                 );
                 let edits = spot.key.map(|key| vec![edit::replace(key.place, wanted.as_str())]);
                 let title = format!("rename the key to `{wanted}`");
-                findings.push(finding.help(format!("omit the group for core kinds: `{wanted}`")).fix(title, true, edits));
+                findings
+                    .push(finding.help(format!("omit the group for core kinds: `{wanted}`")).fix(title, true, edits));
             }
             if what == "ignoreDifferences" {
                 let entry = value.as_str().and_then(|text| yaml::value(text).ok());
@@ -109,8 +110,12 @@ fn ignored(file: &File, line: u32, entry: &IgnoreDifference, findings: &mut Find
         let place = file.find(pointer, line);
         if !pointer.starts_with('/') {
             let wanted = format!("/{}", pointer.trim_start_matches('.').replace('.', "/"));
-            let finding =
-                Finding::new(&POINTER, file, place, format!("`{pointer}` is not a valid JSON pointer, so no field is ignored"));
+            let finding = Finding::new(
+                &POINTER,
+                file,
+                place,
+                format!("`{pointer}` is not a valid JSON pointer, so no field is ignored"),
+            );
             let edits = Some(vec![edit::replace(place, wanted.as_str())]);
             findings.push(finding.help(format!("write `{wanted}`")).fix(format!("write `{wanted}`"), false, edits));
         } else if pointer == "/stringData" {
@@ -134,9 +139,11 @@ fn ignored(file: &File, line: u32, entry: &IgnoreDifference, findings: &mut Find
     for expression in entry.jq_path_expressions.iter().filter(|_| !entry.json_pointers.is_empty()) {
         if expression.starts_with(".metadata.annotations") || expression.starts_with(".metadata.labels") {
             let place = file.find(expression, line);
-            let message =
-                format!("this jq expression ignores an additional field; it does not filter which {} resources the \
-                     entry applies to", entry.kind);
+            let message = format!(
+                "this jq expression ignores an additional field; it does not filter which {} resources the \
+                     entry applies to",
+                entry.kind
+            );
             let finding = Finding::new(&NO_FILTER, file, place, message);
             findings.push(finding.help("to restrict an entry, add `name:` or `namespace:`"));
         }

@@ -64,7 +64,10 @@ pub(super) fn check(
         }
     }
     if builder.left == 0 {
-        notes.push(format!("some kustomizations were not checked: the limit of {} trial builds was reached", limits.probes));
+        notes.push(format!(
+            "some kustomizations were not checked: the limit of {} trial builds was reached",
+            limits.probes
+        ));
     }
     let mut unread = 0_usize;
     for application in &fleet.applications {
@@ -218,7 +221,8 @@ fn unmatched_image(document: Document<'_>, index: usize, entry: &Value, manifest
     let wanted = [text("newTag"), text("digest")].into_iter().find(|text| !text.is_empty()).unwrap_or("the change");
     let deployed = near.map_or_else(|| super::some_of(found.iter().map(String::as_str)), Clone::clone);
     let deployed = if deployed.is_empty() { "no images".to_owned() } else { format!("`{deployed}`") };
-    let message = format!("no container uses the image `{name}`, so `{wanted}` is never applied; the build has {deployed}");
+    let message =
+        format!("no container uses the image `{name}`, so `{wanted}` is never applied; the build has {deployed}");
     let finding = Finding::new(&IMAGE, document.file, spot.place(), message);
     let Some(near) = near.map(|near| image_name(near)) else {
         return finding.help("use the image name that the base's build output has, or delete the entry");
@@ -300,7 +304,8 @@ fn lost_keys(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut F
                 continue;
             }
             let place = document.at(&[field, &index.to_string(), "behavior"]).place();
-            let message = format!("`behavior: replace` drops keys that the base defines in '{name}': {}", super::some_of(lost));
+            let message =
+                format!("`behavior: replace` drops keys that the base defines in '{name}': {}", super::some_of(lost));
             let finding = Finding::new(&LOST_KEYS, document.file, place, message);
             findings.push(finding.help("write `behavior: merge` to keep them"));
         }
@@ -321,7 +326,9 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
     let field = problem.field.as_deref().map(|field| format!("{field}: ")).unwrap_or_default();
     let (rule, severity, says) = match problem.kind {
         ProblemKind::Unsupported => (&FAILS, Severity::Warning, "Windlass does not support this source"),
-        ProblemKind::UnresolvedSecret => (&super::secrets::UNRESOLVED, Severity::Error, "Windlass refuses to deploy this source"),
+        ProblemKind::UnresolvedSecret => {
+            (&super::secrets::UNRESOLVED, Severity::Error, "Windlass refuses to deploy this source")
+        }
         _ => (&FAILS, Severity::Error, "failed to render the manifests"),
     };
     let message = format!("{says}: {field}{}", problem.message);
@@ -336,7 +343,10 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
         }
     };
     let help: BTreeMap<&str, &str> = [
-        ("no matches", "the patch targets a resource that does not exist: add it to the base, or correct `kind` and `name`"),
+        (
+            "no matches",
+            "the patch targets a resource that does not exist: add it to the base, or correct `kind` and `name`",
+        ),
         ("may not add resource", "two resources have this name: rename one, or set `behavior: merge` on the generator"),
     ]
     .into();

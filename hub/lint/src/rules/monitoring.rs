@@ -67,8 +67,10 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
                     };
                     let finding = Finding::new(&UNKNOWN_METRIC, rules.file, rules.file.find(name, line), message);
                     findings.push(if name.contains("reconcile") {
-                        finding.help("use Argo CD's histogram `argocd_app_reconcile`, for example \
-                             `increase(argocd_app_reconcile_count[24h]) == 0`")
+                        finding.help(
+                            "use Argo CD's histogram `argocd_app_reconcile`, for example \
+                             `increase(argocd_app_reconcile_count[24h]) == 0`",
+                        )
                     } else {
                         finding
                     });

@@ -33,8 +33,11 @@ static EMPTY_REQUEST: Rule = Rule::new(
     "A webhook's request is defined under `webhook:` in the notification template. Without that section, the \
      request has no body.",
 );
-static NO_VALUE: Rule =
-    Rule::new("notifications/no-value", Severity::Warning, "A notification prints `<no value>` for each template field that is missing.");
+static NO_VALUE: Rule = Rule::new(
+    "notifications/no-value",
+    Severity::Warning,
+    "A notification prints `<no value>` for each template field that is missing.",
+);
 static UNUSED_SERVICE: Rule =
     Rule::new("notifications/unused-service", Severity::Info, "A service is configured, but no subscription uses it.");
 static REPEATED: Rule = Rule::new(
@@ -120,7 +123,8 @@ impl<'r> Configuration<'r> {
                 }
                 let when = json::text(condition, &["when"]);
                 if when.contains("Succeeded") && !when.contains("health") && condition.get("oncePer").is_none() {
-                    let message = "this trigger fires before the pods are ready, and may fire more than once per commit";
+                    let message =
+                        "this trigger fires before the pods are ready, and may fire more than once per commit";
                     let finding = self.finding(&REPEATED, &setting, when, message);
                     findings.push(finding.help(
                         "add `and app.status.health.status == 'Healthy'` and `oncePer: app.status.operationState.syncResult.revision`",
@@ -151,8 +155,10 @@ impl<'r> Configuration<'r> {
                     self.empty_requests(subscription, recipient, rest, findings);
                 } else {
                     let known = super::some_of(self.services.keys().copied());
-                    let message = format!("the service `{service}` is not defined, so no notification is sent (defined services: \
-                         {known})");
+                    let message = format!(
+                        "the service `{service}` is not defined, so no notification is sent (defined services: \
+                         {known})"
+                    );
                     findings.push(self.finding(&UNKNOWN_NAME, "subscriptions", recipient, message));
                 }
             }
@@ -169,10 +175,12 @@ impl<'r> Configuration<'r> {
         });
         let silent = super::some_of(silent);
         if !silent.is_empty() {
-            let message = format!("webhook '{service}' receives requests without a body from these templates: {silent}");
+            let message =
+                format!("webhook '{service}' receives requests without a body from these templates: {silent}");
             let finding = self.finding(&EMPTY_REQUEST, "subscriptions", recipient, message);
-            findings
-                .push(finding.help(format!("add `webhook: {{{service}: {{method: POST, body: …}}}}` to each template")));
+            findings.push(
+                finding.help(format!("add `webhook: {{{service}: {{method: POST, body: …}}}}` to each template")),
+            );
         }
     }
 
@@ -226,7 +234,8 @@ impl<'r> Configuration<'r> {
                 } else {
                     let message =
                         "Applications often have no health message, in which case the notification prints `<no \
-                         value>`".to_owned();
+                         value>`"
+                            .to_owned();
                     (message, format!("write {{{{with .{field}}}}}…{{{{end}}}}"))
                 };
                 findings.push(self.finding(&NO_VALUE, &setting, field, message).help(help));
@@ -250,7 +259,10 @@ impl<'r> Configuration<'r> {
         });
         let left: Vec<&str> = left.map(|application| application.name.name.as_str()).collect();
         if !left.is_empty() {
-            let message = format!("no subscription selects these Applications, so their failures send no notification: {}", super::some_of(left));
+            let message = format!(
+                "no subscription selects these Applications, so their failures send no notification: {}",
+                super::some_of(left)
+            );
             findings.push(self.finding(&NOT_SELECTED, "subscriptions", "subscriptions", message));
         }
     }

@@ -127,7 +127,9 @@ fn denials(
             _ => String::new(),
         };
         let finding = match project.filter(|_| !entry.is_empty()) {
-            Some(project) => finding.help(format!("to allow it, edit {} and add to {entry}", project.document.file.path)),
+            Some(project) => {
+                finding.help(format!("to allow it, edit {} and add to {entry}", project.document.file.path))
+            }
             None => finding,
         };
         findings.push_for(application, finding);
@@ -219,7 +221,9 @@ fn read<'p>(project: &str, role: &str, line: &'p str) -> Result<Policy<'p>, Stri
     };
     let wanted = format!("proj:{project}:{role}");
     if subject != wanted {
-        return Err(format!("the policy's subject `{subject}` does not match its role `{wanted}`, so the policy never applies"));
+        return Err(format!(
+            "the policy's subject `{subject}` does not match its role `{wanted}`, so the policy never applies"
+        ));
     }
     let resources = ["applications", "applicationsets", "clusters", "repositories", "logs", "exec", "projects", "*"];
     if !resources.contains(&resource) {
@@ -294,7 +298,10 @@ fn no_effect(project: &Project<'_>, findings: &mut Findings) {
     let idle: Vec<&str> = idle.map(|pattern| pattern.kind.as_str()).collect();
     if !idle.is_empty() && idle.len() == denied.len() {
         let place = project.document.at(&["spec", "namespaceResourceBlacklist"]).place();
-        let message = format!("denying {} has no effect: `namespaceResourceWhitelist` already excludes each of these kinds", super::some_of(idle));
+        let message = format!(
+            "denying {} has no effect: `namespaceResourceWhitelist` already excludes each of these kinds",
+            super::some_of(idle)
+        );
         findings.push(Finding::new(&NO_EFFECT, project.document.file, place, message));
     }
 }

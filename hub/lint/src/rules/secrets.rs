@@ -123,7 +123,8 @@ fn generators(repository: &Repository<'_>, document: Document<'_>, findings: &mu
         }
         let at = |field: &str, item: &str| document.at(&["secretGenerator", &index.to_string(), field, item]).place();
         let name = json::text(generator, &["name"]);
-        let message = format!("`secretGenerator` builds Secret '{name}' from values that are stored unencrypted in Git");
+        let message =
+            format!("`secretGenerator` builds Secret '{name}' from values that are stored unencrypted in Git");
         findings.push(Finding::new(&PLAIN, document.file, at("name", ""), message).help(HELP));
         for (number, file) in files.iter().enumerate() {
             let path = file.split_once('=').map_or(*file, |(_, path)| path);

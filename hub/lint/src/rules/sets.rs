@@ -78,7 +78,8 @@ fn handlebars(set: Document<'_>, go: bool, findings: &mut Findings) {
         let tag = tag.split_inclusive("}}").next().unwrap_or(tag);
         let place = set.file.find(tag, number);
         let finding = if go {
-            let message = format!("`{tag}` is not valid in Go templates, so the ApplicationSet generates no Applications");
+            let message =
+                format!("`{tag}` is not valid in Go templates, so the ApplicationSet generates no Applications");
             Finding::new(&HANDLEBARS, set.file, place, message)
                 .severity(Severity::Error)
                 .help("write `{{if eq .name \"value\"}} … {{else}} … {{end}}`")
@@ -147,7 +148,10 @@ fn walk(set: Document<'_>, file: &File, node: &Outline, findings: &mut Findings)
     let text = node.text();
     let is_large = text.parse::<i64>().is_ok_and(|number| number.unsigned_abs() >= 1_000_000);
     if is_large && !matches!(edit::first_letter(file, node), Some('"' | '\'')) {
-        let message = format!("Argo CD prints {text} in scientific notation in the Applications of ApplicationSet '{}'", set.name());
+        let message = format!(
+            "Argo CD prints {text} in scientific notation in the Applications of ApplicationSet '{}'",
+            set.name()
+        );
         let finding = Finding::new(&NUMBER, file, node.place, message).help("quote the number");
         findings.push(finding.fix(
             "quote the number",

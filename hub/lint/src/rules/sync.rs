@@ -66,7 +66,11 @@ fn options(application: &Application<'_>, findings: &mut Findings) {
             let list = application.at(&["spec", "syncPolicy", "syncOptions"]).value;
             let edits = (alone && list.items().len() > 1)
                 .then(|| vec![edit::delete(&(edit::comment_start(file, *lines.start())..=*lines.end()))]);
-            findings.push(Finding::new(&DEFAULT_OPTION, file, spot.place(), message).fix("delete the option", true, edits));
+            findings.push(Finding::new(&DEFAULT_OPTION, file, spot.place(), message).fix(
+                "delete the option",
+                true,
+                edits,
+            ));
         } else if let Some(warning) = sync_options::check(option, OptionScope::Application) {
             // This finds what a template expands to. A literal option is also found in its document, and is reported once.
             findings.push(unknown_option(&warning, file, spot));
@@ -94,9 +98,10 @@ fn production(application: &Application<'_>, findings: &mut Findings) {
     let (Some((key, value)), Some(_)) = (label, application.spec.automated()) else { return };
     let place = application.at(&["spec", "syncPolicy", "automated"]).place();
     let title = application.title();
-    let message =
-        format!("{title} has the label `{key}: {value}` and automated sync: merged commits reach production without \
-             approval");
+    let message = format!(
+        "{title} has the label `{key}: {value}` and automated sync: merged commits reach production without \
+             approval"
+    );
     let finding = Finding::new(&PRODUCTION, application.document.file, place, message);
     let help = "to require approval, remove `automated`; to roll out in steps, use an ApplicationSet's `strategy`";
     findings.push_for(application, finding.help(help));

@@ -90,7 +90,8 @@ fn service_accounts(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
     for ((.., name), Missing { file, place, users }) in missing {
         let users = super::some_of(users);
-        let message = format!("no manifest defines the ServiceAccount '{name}', so pods cannot start (Applications: {users})");
+        let message =
+            format!("no manifest defines the ServiceAccount '{name}', so pods cannot start (Applications: {users})");
         let finding = Finding::new(&SERVICE_ACCOUNT, file, place, message);
         findings.push(finding.help("add a ServiceAccount to the manifests, or delete the line to use `default`"));
     }
@@ -183,8 +184,10 @@ fn replicas(repository: &Repository<'_>, application: &Application<'_>, findings
         if !scaled.contains(&(&key.kind, &key.name)) || is_ignored(repository, application, &key) {
             continue;
         }
-        let message =
-            format!("{}: {key} sets `replicas: {replicas}`, which conflicts with its HorizontalPodAutoscaler", application.title());
+        let message = format!(
+            "{}: {key} sets `replicas: {replicas}`, which conflicts with its HorizontalPodAutoscaler",
+            application.title()
+        );
         let place = application.at_source(source, &["path"]).place();
         let finding = Finding::new(&REPLICAS, application.document.file, place, message);
         let finding = finding.help(format!(

@@ -1,22 +1,22 @@
-//! A packed chart: a tar archive in gzip, whose files stand below one directory. The layer of an OCI artifact is one without that
-//! directory, and maybe without gzip.
+//! Unpacks chart archives and OCI artifact layers. A chart is a gzipped tar archive with one top-level directory. An
+//! OCI layer has no such directory and may be uncompressed.
 
 use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
 
-/// Bytes that all files of a packed chart may have, as Helm has it. Charts that are packed inside of it count, too.
+/// Helm's limit on the unpacked size of a chart archive in bytes, including nested archives.
 const BYTES_MAX: u64 = 100 << 20;
 const GZIP: &[u8] = b"\x1f\x8b";
 
-/// What may still come out of a packed chart and those inside of it.
+/// The remaining unpacking budget, shared by a chart archive and the archives nested in it.
 #[derive(Clone, Copy, Debug)]
 pub struct ArchiveLimits {
-    /// Bytes of all files together.
+    /// The remaining total unpacked size, in bytes.
     pub bytes: u64,
-    /// Bytes of one file.
+    /// The maximum size of one file, in bytes.
     pub file_bytes: u64,
-    /// Files and directories.
+    /// The remaining number of files and directories.
     pub entries: usize,
 }
 
@@ -26,31 +26,32 @@ impl Default for ArchiveLimits {
     }
 }
 
-/// Why a packed chart cannot be used.
+/// An error unpacking a chart archive or an OCI artifact layer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
-    #[error("it cannot be unpacked: {0}")]
+    #[error("the archive cannot be unpacked: {0}")]
     Unreadable(String),
-    #[error("{0:?} stands beside the chart's directory")]
+    #[error("the archive entry {0:?} is outside the chart's top-level directory")]
     Beside(String),
-    #[error("the path {0:?} leaves the chart")]
+    #[error("the path {0:?} points outside the chart")]
     Leaves(String),
     #[error("{0:?} is a link: pack the file itself (tar --dereference --hard-dereference)")]
     Link(String),
-    #[error("the path {0:?} leaves the archive")]
+    #[error("the path {0:?} points outside the archive")]
     Outside(String),
-    #[error("its files have more than {} bytes", BYTES_MAX)]
+    #[error("the unpacked archive is larger than {} bytes", BYTES_MAX)]
     TooLarge,
     #[error("{0} is too large")]
     LargeFile(String),
-    #[error("it has too many files")]
+    #[error("the archive has too many files")]
     TooMany,
 }
 
-/// The files of a packed chart, with paths below its directory. What they take goes off the limits.
+/// Unpacks a chart archive and returns its files, with paths relative to the chart's directory. Their size and number
+/// are subtracted from `limits`.
 ///
 /// # Errors
-/// It is no such archive, holds more than it may, or a path leads out of it.
+/// The data is not a chart archive, exceeds `limits`, or has a path that points outside the chart.
 pub fn unpack_chart(packed: &[u8], limits: &mut ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
     if !packed.starts_with(GZIP) {
         return Err(ArchiveError::Unreadable("does not appear to be a gzipped archive".to_owned()));
@@ -58,10 +59,10 @@ pub fn unpack_chart(packed: &[u8], limits: &mut ArchiveLimits) -> Result<Vec<(St
     unpack(&mut MultiGzDecoder::new(packed), Root::TopDirectory, limits)
 }
 
-/// The files of a tar archive, in gzip or not, with the paths that they have there.
+/// Unpacks a tar archive, gzipped or not, and returns its files with their full paths.
 ///
 /// # Errors
-/// As [`unpack_chart`]; or it holds a link.
+/// Fails like [`unpack_chart`], and also if the archive contains a link.
 pub fn unpack_files(packed: &[u8], limits: &mut ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
     if packed.starts_with(GZIP) {
         unpack(&mut MultiGzDecoder::new(packed), Root::Archive, limits)
@@ -70,7 +71,7 @@ pub fn unpack_files(packed: &[u8], limits: &mut ArchiveLimits) -> Result<Vec<(St
     }
 }
 
-/// Where paths begin.
+/// The directory that unpacked paths are made relative to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Root {
     TopDirectory,
@@ -86,7 +87,7 @@ fn unpack(
     let read = files(&mut stream, root, limits);
     let is_over = stream.is_over;
     limits.bytes = stream.left;
-    // What ends the stream is not the archive's own end.
+    // If the size limit cut the stream off, report that instead of the resulting read error.
     if is_over { Err(ArchiveError::TooLarge) } else { read }
 }
 
@@ -102,10 +103,10 @@ fn files(
         limits.entries = limits.entries.checked_sub(1).ok_or(ArchiveError::TooMany)?;
         let (kind, path) = (entry.header().entry_type(), String::from_utf8_lossy(&entry.path_bytes()).into_owned());
         if root == Root::Archive && (kind.is_symlink() || kind.is_hard_link()) {
-            // Left out, what it leads to would be pruned.
+            // Skipping the link would prune the resources that its target defines.
             return Err(ArchiveError::Link(path));
         }
-        // Directories show by their files; links of charts are left out.
+        // Directories are implied by their files, and links in charts are skipped.
         if !kind.is_file() {
             continue;
         }
@@ -129,7 +130,8 @@ fn files(
     Ok(files)
 }
 
-/// Of `tar cz ./redis` the first directory is the dot; `tar cz .` has no other.
+/// Removes the top-level directory if all files share one. Paths from `tar cz ./redis` still have it after `./` is
+/// stripped, but paths from `tar cz .` do not.
 fn without_common(files: &mut [(String, Vec<u8>)]) {
     let root = files.first().and_then(|(name, _)| Some(name.split_once('/')?.0.to_owned()));
     let Some(root) = root.map(|root| format!("{root}/")) else { return };
@@ -138,7 +140,7 @@ fn without_common(files: &mut [(String, Vec<u8>)]) {
     }
 }
 
-/// Ends a stream that unpacks to far more than a chart: an archive of a few kilobytes can fill any memory.
+/// A reader that fails after a byte limit, because an archive of a few kilobytes can expand to exhaust memory.
 struct Bounded<R> {
     inner: R,
     left: u64,
@@ -155,9 +157,10 @@ impl<R: Read> Read for Bounded<R> {
     }
 }
 
-/// A file's path without the chart's own directory.
+/// Returns an archive entry's path without the chart's top-level directory, rejecting paths that point outside the
+/// chart.
 fn place(name: &str) -> Result<String, ArchiveError> {
-    // Archives of Windows.
+    // Archives created on Windows use backslashes.
     let delimiter = if name.contains('\\') { '\\' } else { '/' };
     let Some((_, inside)) = name.split_once(delimiter) else {
         return Err(ArchiveError::Beside(name.to_owned()));
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn no_path_leads_out_of_the_chart() {
+    fn paths_outside_the_chart_are_rejected() {
         for (name, expect) in [
             ("redis/Chart.yaml", "Chart.yaml"),
             ("./templates/a.yaml", "templates/a.yaml"),
@@ -209,7 +212,7 @@ mod tests {
     #[test]
     fn the_directory_of_a_chart_may_be_the_dot() {
         for paths in [["./Chart.yaml", "./templates/a.yaml"], ["./redis/Chart.yaml", "./redis/templates/a.yaml"]] {
-            // A builder cleans the paths that it is given.
+            // Write the header bytes directly, because the tar builder normalizes paths.
             let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
             for path in paths {
                 let mut header = tar::Header::new_gnu();
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_out_is_bounded_over_all_archives() {
+    fn unpacking_limits_are_shared_between_archives() {
         let archive = packed(&[("a/Chart.yaml", b"x"), ("a/b", &[0; 20_000])]);
         let mut limits = ArchiveLimits { bytes: 50_000, ..ArchiveLimits::default() };
         let names: Vec<String> =
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_an_artifact_stay_where_they_are() {
+    fn artifact_files_keep_their_paths() {
         let first = |path: &str, kind| {
             let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
             header.as_mut_bytes()[..path.len()].copy_from_slice(path.as_bytes());
@@ -260,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_archive_is_refused() {
+    fn invalid_archives_are_rejected() {
         let archive = packed(&[("a/Chart.yaml", &[7; 5_000])]);
         let mut text = GzEncoder::new(Vec::new(), Compression::fast());
         text.write_all(&[b'x'; 2_000]).unwrap();

@@ -1,4 +1,4 @@
-//! `.Capabilities`: what a chart may ask of the cluster that it is rendered for.
+//! Helm's `.Capabilities` object, which describes the destination cluster to chart templates.
 
 use std::rc::Rc;
 
@@ -11,12 +11,12 @@ use windlass_template::go::{
 
 use super::metadata::record;
 
-/// The version that charts see; what is printed is compared with this one's.
+/// The Helm version reported to charts. Conformance tests compare the output with this version's.
 const HELM_VERSION: &str = "v4.2.4";
-/// The cluster that is assumed where none is named: the one that this version of Helm was made for.
+/// The default Kubernetes version, which is the one that this Helm version was built for.
 pub(super) const KUBERNETES_VERSION: &str = "v1.36.0";
 
-/// What every cluster is taken to serve.
+/// The API versions that Helm assumes every cluster serves.
 const API_VERSIONS: [&str; 55] = [
     "v1",
     "admissionregistration.k8s.io/v1",
@@ -75,17 +75,17 @@ const API_VERSIONS: [&str; 55] = [
     "apiextensions.k8s.io/v1",
 ];
 
-/// The version of a cluster, as it says it and as constraints are asked about it.
+/// A Kubernetes version, exposed to templates as `.Capabilities.KubeVersion`.
 #[derive(Clone, Debug)]
 pub(super) struct KubeVersion {
     pub(super) full: String,
-    /// Without what providers append.
+    /// The version without a provider suffix such as `-eks-1234`.
     pub(super) plain: String,
     numbers: [String; 2],
 }
 
 impl KubeVersion {
-    /// Reads `1.34`, `v1.34.2` or `v1.34.2-eks-1234`.
+    /// Parses a version such as `1.34`, `v1.34.2` or `v1.34.2-eks-1234`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let full = if text.starts_with('v') { text.to_owned() } else { format!("v{text}") };
         let end = full.char_indices().skip(1).find(|(_, next)| !next.is_ascii_digit() && *next != '.');
@@ -101,7 +101,7 @@ impl KubeVersion {
         }
     }
 
-    /// What constraints are asked about.
+    /// Returns the semantic version that a chart's `kubeVersion` constraint is checked against.
     pub(super) fn version(&self) -> Option<Version> {
         Version::parse(&self.plain).ok()
     }
@@ -138,7 +138,7 @@ impl Object for KubeVersion {
     }
 }
 
-/// `.Capabilities.APIVersions`
+/// The `.Capabilities.APIVersions` template object.
 #[derive(Clone, Debug)]
 struct VersionSet(Vec<String>);
 
@@ -161,12 +161,12 @@ impl Object for VersionSet {
     }
 }
 
-/// `.Capabilities` itself.
+/// The `.Capabilities` template object.
 #[derive(Clone, Debug)]
 pub(super) struct Capabilities(Value);
 
 impl Capabilities {
-    /// Of a cluster of this version that serves these versions and kinds beside what all do.
+    /// Creates the capabilities of a cluster that serves the API versions in `served` in addition to Helm's defaults.
     pub(super) fn new(version: &KubeVersion, served: &[String]) -> Self {
         let known = API_VERSIONS.iter().map(|version| (*version).to_owned());
         let client = KUBERNETES_VERSION.rsplit_once('.').map_or(KUBERNETES_VERSION, |(minor, _)| minor);

@@ -1,12 +1,13 @@
-//! What is random in a chart, drawn so that it stays: a password belongs to the field that it ends in.
+//! Keeps a chart's random values, such as generated passwords, stable between renderings.
 //!
-//! Helm draws anew each time, and a chart with a generated password would never be in sync. Here each draw gets a seed that is
-//! made of the place where its result ends: the object, the field, and in a longer text the word before it. So it survives another
-//! order, another version of the chart, and more draws beside it.
+//! Helm generates new values every time, so such a chart would never be in sync. Here each call to a random function (a
+//! draw) is seeded from the location of its result: the resource, the field and, in a longer string, the preceding
+//! word. The value therefore survives reordered templates, chart upgrades and additional draws.
 //!
-//! A first rendering shows where each drawn text stands. What cannot be found so, as a key, a short number or a hash, is changed in a
-//! rendering of its own, and the fields that follow tell. Of several places the one that a new version is least likely to add counts: a
-//! Secret before anything else, the text alone before one that holds it.
+//! A trial rendering shows where each result appears. If a result cannot be found by searching (a key, a short number
+//! or a hash), an extra rendering changes only that draw and the changed fields identify it. Among several locations,
+//! the one that a new chart version is least likely to have added is chosen: Secrets first, then fields that contain
+//! only the value.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -18,22 +19,23 @@ use windlass_template::go::{Draws, Text};
 use super::manifest::ChartDocument;
 use crate::error::Problem;
 
-/// Draws whose places are looked for; further ones are told apart by their order.
+/// The maximum number of random calls whose output field is tracked. Later calls are seeded by call order.
 const DRAWS_MAX: usize = 64;
-/// Shorter texts may stand somewhere by accident.
+/// The minimum length of a random value that is searched for in the output. Shorter strings could match by accident.
 const FOUND_MIN: usize = 8;
-/// Shorter ones are not taken for a part of a name.
+/// The minimum length of a random value that is masked in resource names. Shorter strings could match by accident.
 const MASKED_MIN: usize = 4;
 
-/// Shorter words may be equal by accident.
+/// The minimum length of a word that identifies a position in a line. Shorter words could match by accident.
 const WORD_MIN: usize = 3;
 
 type Seed = [u8; 32];
 
-/// Renders a chart with these draws, and says what each of them gave where that was a text.
+/// A callback that renders the chart with the given seeds. It returns the documents and the result of each random call
+/// that produced a string.
 pub(super) type Render<'r> = dyn Fn(Draws) -> Result<(Vec<ChartDocument>, Vec<Option<Text>>), Problem> + 'r;
 
-/// The documents of a chart with lasting chance.
+/// Renders a chart with each random value derived from `secret` and from the field in which the value appears.
 pub(super) fn settled(secret: &Seed, render: &Render<'_>) -> Result<Vec<ChartDocument>, Problem> {
     let ours = |what: &str, number: usize| seed(secret, &format!("{what} {number}"));
     let plain: Vec<Seed> = (0..DRAWS_MAX).map(|number| ours("plain", number)).collect();
@@ -43,7 +45,7 @@ pub(super) fn settled(secret: &Seed, render: &Render<'_>) -> Result<Vec<ChartDoc
         return Ok(first);
     }
     let fields = fields(&first, &drawn);
-    // What is equal here, too, was written by people.
+    // Render again with other seeds: text that appears in both outputs is not random.
     let (other, others) = trial((0..DRAWS_MAX).map(|number| ours("other", number)).collect())?;
     let written = self::fields(&other, &others);
     let mut taken: BTreeMap<(&str, String), usize> = BTreeMap::new();
@@ -79,21 +81,21 @@ fn seed(secret: &Seed, what: &str) -> Seed {
     Sha256::new().chain_update(secret).chain_update(what).finalize().into()
 }
 
-/// A text or number in an object.
+/// A scalar field of a rendered resource.
 struct Field {
-    /// Object and path, without what was drawn in them.
+    /// The resource's identity and the field path, with random parts of the identity masked.
     name: String,
     is_secret: bool,
-    /// As people write it: decoded where a Secret has it encoded.
+    /// The field's value, base64-decoded if it is in a Secret's `data`.
     text: String,
 }
 
-/// Where the result of a draw ends.
+/// A position in the rendered output at which a random value appears.
 struct Place<'f> {
     index: usize,
     field: &'f Field,
     start: usize,
-    /// Nothing else is in the field.
+    /// Whether the random value is the field's entire content.
     is_alone: bool,
 }
 
@@ -105,7 +107,7 @@ impl<'f> Place<'f> {
         })
     }
 
-    /// The place of what differs, if anything does.
+    /// Returns the position at which `field` and `other` start to differ, or `None` if they are equal.
     fn of_change(index: usize, field: &'f Field, other: &Field) -> Option<Self> {
         if field.text == other.text {
             return None;
@@ -114,17 +116,17 @@ impl<'f> Place<'f> {
         let before = field.text.chars().zip(other.text.chars()).take_while(same);
         let start: usize = before.map(|(one, _)| one.len_utf8()).sum();
         let after = field.text.chars().rev().zip(other.text.chars().rev()).take_while(same).count();
-        // Some characters are the same by accident.
+        // Two random values can share a few characters by accident.
         Some(Self { index, field, start, is_alone: start < MASKED_MIN && after < MASKED_MIN })
     }
 
-    /// The last word before it in its line that is there whatever is drawn: the key of a configuration.
+    /// Returns the last non-random word before this position on the same line, which is typically a configuration key.
     fn word(&self, written: &Field) -> String {
         if self.is_alone {
             return String::new();
         }
         let line = self.field.text.get(..self.start).and_then(|before| before.rsplit('\n').next()).unwrap_or_default();
-        // What stands right before it may be a part of it.
+        // The characters directly before the position may belong to the random value.
         let line = line.trim_end_matches(char::is_alphanumeric);
         let words = line.rsplit(|char: char| !char.is_alphanumeric() && !matches!(char, '_' | '-' | '.'));
         let mut words = words.filter(|word| word.len() >= WORD_MIN);
@@ -132,7 +134,7 @@ impl<'f> Place<'f> {
     }
 }
 
-/// A text without what was drawn in it.
+/// Returns `text` with each random value replaced by `*`.
 fn masked(text: &str, drawn: &[Cow<'_, str>]) -> String {
     let mut masked = text.to_owned();
     for one in drawn.iter().filter(|one| one.len() >= MASKED_MIN) {
@@ -167,7 +169,8 @@ fn gather(value: &Json, is_secret: bool, path: &mut String, fields: &mut Vec<Fie
         Json::Object(map) => map.iter().for_each(|(key, value)| go_on(key, value)),
         Json::Array(list) => {
             for (index, value) in list.iter().enumerate() {
-                // Containers and variables keep their names where others come before them.
+                // Use the name of a container or variable if it has one, because its index changes when items are
+                // inserted.
                 match value.get("name").and_then(Json::as_str) {
                     Some(name) => go_on(name, value),
                     None => go_on(&index.to_string(), value),

@@ -1,4 +1,4 @@
-//! A chart and its subcharts, made of files.
+//! Loads a chart and its subcharts from a directory or an archive.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,19 +19,19 @@ use crate::{
     tree::EntryKind,
 };
 
-/// Charts inside of charts.
+/// The maximum nesting depth of subcharts.
 const LEVELS_MAX: usize = 32;
 
 /// A file of a chart.
 #[derive(Clone, Debug)]
 pub(super) struct File {
-    /// Its path below the chart.
+    /// The path relative to the chart's root directory.
     pub(super) name: String,
     pub(super) data: Arc<[u8]>,
 }
 
 impl File {
-    /// Without the mark that some editors put in front.
+    /// Creates a chart file, removing a leading UTF-8 byte order mark.
     pub(super) fn new(name: String, data: Arc<[u8]>) -> Self {
         match data.strip_prefix(b"\xef\xbb\xbf") {
             Some(rest) => Self { name, data: rest.into() },
@@ -44,18 +44,18 @@ impl File {
 pub(super) struct Chart {
     pub(super) metadata: Metadata,
     pub(super) templates: Vec<File>,
-    /// All that is nothing else: what `.Files` holds, and custom resource definitions.
+    /// The remaining files, which templates can read through `.Files`. They include the CRDs.
     pub(super) files: Vec<File>,
-    /// The defaults. Nobody changes them in place: aliases share them.
+    /// The chart's default values. They must not be modified in place, because aliases of the chart share them.
     pub(super) values: Map,
-    /// The file that the defaults were read from.
+    /// The raw content of `values.yaml`.
     values_file: Option<Arc<[u8]>>,
     pub(super) schema: Option<Arc<[u8]>>,
     pub(super) dependencies: Vec<Self>,
 }
 
 impl Chart {
-    /// The chart in a directory of a tree.
+    /// Loads the chart in the directory `root`, honoring `.helmignore`.
     pub(super) fn in_directory(reader: &mut Reader<'_>, root: &str) -> Result<Self, Problem> {
         let ignore = match reader.file(&path::join(root, ".helmignore")?)? {
             Some(text) => String::from_utf8_lossy(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text)).into_owned(),
@@ -82,13 +82,14 @@ impl Chart {
         }
     }
 
-    /// A packed chart.
+    /// Loads a chart from a `.tgz` archive.
     pub(super) fn packed(archive: &[u8]) -> Result<Self, String> {
         let mut limits = ArchiveLimits::default();
         Self::at_level(unpack(archive, &mut limits)?, LEVELS_MAX, &mut limits, Corrections::default())
     }
 
-    /// `limits` are those of all archives inside.
+    /// Builds a chart from its files. `levels` is the remaining subchart depth, and `limits` is shared by all nested
+    /// archives.
     fn at_level(
         files: Vec<File>,
         levels: usize,
@@ -127,7 +128,7 @@ impl Chart {
         Ok(chart)
     }
 
-    /// What stands in `charts/`: a packed chart, or a directory.
+    /// Loads one entry of `charts/`, which is either an archive or a directory.
     fn below(
         name: &str,
         files: Vec<File>,
@@ -189,7 +190,7 @@ impl Chart {
         &self.metadata.name
     }
 
-    /// Custom resource definitions: the file of each, with its path from the root chart's name on.
+    /// Returns the CRD files of the chart and its subcharts, each with a path that starts with the root chart's name.
     pub(super) fn definitions(&self, above: &str) -> Vec<(String, File)> {
         let path = self.path(above);
         let is_manifest = |name: &str| {
@@ -202,7 +203,7 @@ impl Chart {
         all
     }
 
-    /// The path that names it in messages and comments: that of its parent, and its own name.
+    /// Returns the chart's path as shown in messages and `# Source:` comments. `above` is the parent chart's path.
     pub(super) fn path(&self, above: &str) -> String {
         if above.is_empty() { self.name().to_owned() } else { format!("{above}/charts/{}", self.name()) }
     }
@@ -213,7 +214,7 @@ fn unpack(archive: &[u8], limits: &mut ArchiveLimits) -> Result<Vec<File>, Strin
     Ok(files.into_iter().map(|(name, data)| File::new(name, data.into())).collect())
 }
 
-/// All files below a directory that are not ignored, in the order of their names.
+/// Collects all files below a directory that `.helmignore` does not exclude, sorted by name.
 fn gather(
     reader: &mut Reader<'_>,
     root: &str,

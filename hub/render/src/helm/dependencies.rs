@@ -1,4 +1,4 @@
-//! Which subcharts are there, under which names, and what their parents take over from their defaults.
+//! Applies a chart's dependency settings: aliases, conditions, tags and `import-values`.
 
 use windlass_protocol::semver::{Constraint, Version};
 use windlass_template::go::{Map, Value};
@@ -10,7 +10,7 @@ use super::{
     warnings::HelmWarnings,
 };
 
-/// Names of subcharts that `Chart.yaml` lists and `charts/` lacks.
+/// Returns the names of the subcharts that `Chart.yaml` lists but `charts/` does not contain.
 pub(super) fn missing(chart: &Chart) -> Vec<&str> {
     let has = |name: &str| chart.dependencies.iter().any(|subchart| subchart.name() == name);
     let listed = chart.metadata.dependencies.iter().flatten().map(|dependency| dependency.name.as_str());
@@ -23,7 +23,8 @@ pub(super) fn process(chart: &mut Chart, given: &Map, warnings: Option<&HelmWarn
     import(chart)
 }
 
-/// Leaves out what is switched off. `path` is that of the chart in the values of all, with a dot at its end.
+/// Applies aliases and removes the subcharts that conditions or tags disable. `path` is the chart's key path in the
+/// root values, with a trailing dot.
 fn switch(chart: &mut Chart, given: &Map, path: &str, warnings: Option<&HelmWarnings>) -> Result<(), String> {
     let Some(mut listed) = chart.metadata.dependencies.take() else { return Ok(()) };
     let unlisted = |subchart: &&Chart| !listed.iter().any(|dependency| is_meant(dependency, subchart));
@@ -63,7 +64,7 @@ fn switch(chart: &mut Chart, given: &Map, path: &str, warnings: Option<&HelmWarn
     Ok(())
 }
 
-/// Whether a dependency names this chart, and allows its version.
+/// Returns whether `chart` has the dependency's name and satisfies its version constraint.
 fn is_meant(dependency: &Dependency, chart: &Chart) -> bool {
     let is_allowed = || {
         let (version, constraint) = (Version::parse(&chart.metadata.version), Constraint::parse(&dependency.version));
@@ -85,7 +86,7 @@ fn ask_tags(dependency: &mut Dependency, all: &Map) {
     dependency.enabled = said.is_empty() || said.contains(&true);
 }
 
-/// The first path that leads to a truth value decides.
+/// Enables or disables the dependency according to the first `condition` path that resolves to a boolean.
 fn ask_conditions(dependency: &mut Dependency, all: &Map, path: &str) {
     let conditions = dependency.condition.trim().split(',').filter(|condition| !condition.is_empty());
     let said = conditions.filter_map(|condition| match values::leaf(all, &format!("{path}{condition}")) {
@@ -97,7 +98,8 @@ fn ask_conditions(dependency: &mut Dependency, all: &Map, path: &str) {
     }
 }
 
-/// Takes over the tables that `import-values` names, innermost charts first. What a parent says itself wins.
+/// Copies the maps listed in `import-values` from subcharts to their parents, innermost first. The parent's own values
+/// take precedence.
 fn import(chart: &mut Chart) -> Result<(), String> {
     chart.dependencies.iter_mut().try_for_each(import)?;
     let Some(listed) = &chart.metadata.dependencies else { return Ok(()) };
@@ -123,7 +125,7 @@ fn import(chart: &mut Chart) -> Result<(), String> {
     Ok(())
 }
 
-/// A table at a path with dots, alone in the tables above it.
+/// Returns `table` nested in new maps along the dotted `path`.
 fn below(path: &str, table: Map) -> Map {
     if path == "." {
         return table;

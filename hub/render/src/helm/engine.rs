@@ -1,4 +1,5 @@
-//! Runs the templates of a chart and its subcharts: each chart sees its own values, and all see each other's definitions.
+//! Executes the templates of a chart and its subcharts. Each chart has its own values, but named templates are shared
+//! by all.
 
 use std::{
     cmp::Ordering,
@@ -15,21 +16,21 @@ use windlass_template::{
 use super::{chart::Chart, files::Files, metadata::record, values};
 use crate::error::{Problem, ProblemKind};
 
-/// A file with a template, and what `.` is in it.
+/// A template file and the value of `.` when it executes.
 struct Template<'c> {
     text: &'c [u8],
     scope: Map,
-    /// The folder of the templates of its chart.
+    /// The path of the chart's `templates` directory, exposed as `.Template.BasePath`.
     base: String,
 }
 
-/// Templates by their paths. They run, and are parsed, in the order of [`order`].
+/// The parsed templates of a chart and its subcharts, sorted by [`order`] for parsing and execution.
 pub(super) struct Parsed<'c> {
     templates: Templates,
     files: Vec<(String, Template<'c>)>,
 }
 
-/// Parses all templates. `top` holds what all charts see, and the values.
+/// Parses all templates. `top` contains the `Release`, `Capabilities` and `Values` objects.
 pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<Parsed<'c>, Problem> {
     static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::functions()));
     let mut found = BTreeMap::new();
@@ -37,7 +38,7 @@ pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<Parsed<'c>, Probl
     let mut files: Vec<(String, Template<'c>)> = found.into_iter().collect();
     files.sort_by(|(first, _), (other, _)| order(first, other));
     let mut templates = Templates::new(Arc::clone(&FUNCTIONS));
-    // Go's sign for nothing is taken away later.
+    // As in Helm, the resulting `<no value>` strings are removed after execution.
     templates.option("missingkey=zero").map_err(|error| Problem::new(ProblemKind::Syntax, error.to_string()))?;
     let mut known = Known::default();
     for (name, template) in &files {
@@ -51,7 +52,7 @@ pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<Parsed<'c>, Probl
 }
 
 impl Parsed<'_> {
-    /// What each file printed, by its path.
+    /// Executes every template that is not a partial and returns the output by template path.
     pub(super) fn run(&self, session: &Session) -> Result<BTreeMap<String, Vec<u8>>, Problem> {
         let mut printed = BTreeMap::new();
         for (name, template) in &self.files {
@@ -68,13 +69,14 @@ impl Parsed<'_> {
     }
 }
 
-/// Deeper folders first, later names before earlier ones: of two definitions, that of the outermost chart wins.
+/// Sorts template paths deepest first, then in reverse alphabetical order. If two files define the same template, the
+/// outermost chart's definition therefore wins.
 fn order(first: &str, other: &str) -> Ordering {
     let depth = |path: &str| path.bytes().filter(|byte| *byte == b'/').count();
     (depth(other), other).cmp(&(depth(first), first))
 }
 
-/// The templates of a chart and its subcharts; gives the chart's scope.
+/// Collects the templates of a chart and its subcharts into `found`, and returns the chart's `.` value.
 fn gather<'c>(chart: &'c Chart, above: &str, outer: &Map, found: &mut BTreeMap<String, Template<'c>>) -> Map {
     let is_root = above.is_empty();
     let own = if is_root { "Values".to_owned() } else { format!("Values.{}", chart.name()) };
@@ -95,7 +97,7 @@ fn gather<'c>(chart: &'c Chart, above: &str, outer: &Map, found: &mut BTreeMap<S
         subcharts.insert(subchart.name().into(), Value::Map(inner));
     }
     for file in &chart.templates {
-        // Of a library only definitions count.
+        // A library chart contributes only its partials.
         if chart.metadata.is_library() && !crate::path::base_name(&file.name).starts_with('_') {
             continue;
         }
@@ -115,7 +117,7 @@ fn not_parsed(name: &str, error: &Error) -> Problem {
     Problem::new(ProblemKind::Syntax, message)
 }
 
-/// The message of a template that failed, as Helm lays it out: place by place, from the outermost template inwards.
+/// Converts a template execution error to Helm's format, which lists each location from the outermost template inwards.
 fn not_run(error: &Error) -> Problem {
     let Error::Template(message) = error else {
         return Problem::new(ProblemKind::Limit, error.to_string());
@@ -135,7 +137,7 @@ fn laid_out(message: &str) -> String {
         if places.last() != Some(&text) {
             places.push(text);
         }
-        // A function that failed gives the cause on as an error of its own.
+        // A failed function call wraps the inner template's error, so continue with that error.
         let Some((_, inner)) = cause.strip_prefix("error calling ").and_then(|call| call.split_once(": ")) else {
             return places.concat().trim().to_owned();
         };
@@ -147,7 +149,7 @@ fn laid_out(message: &str) -> String {
     }
 }
 
-/// What `required` or `fail` said, and where.
+/// Extracts the location and the user's message from an error raised by `required` or `fail`.
 fn told(message: &str) -> Option<(&str, &str)> {
     let [start, end] = TOLD;
     let (_, rest) = message.split_once(start)?;
@@ -156,7 +158,7 @@ fn told(message: &str) -> Option<(&str, &str)> {
     Some((place, told))
 }
 
-/// `template: PLACE: executing "NAME" at <NODE>: CAUSE`
+/// One frame of a Go template error, parsed from `template: PLACE: executing "NAME" at <NODE>: CAUSE`.
 struct Step<'m> {
     place: &'m str,
     name: &'m str,
@@ -175,7 +177,7 @@ impl<'m> Step<'m> {
 
 impl std::fmt::Display for Step<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // What an inner template says stands on lines of its own.
+        // The inner template's error is printed on separate lines.
         let cause = self.cause.split(" template:").next().unwrap_or_default();
         writeln!(f, "{}\n  executing \"{}\" at <{}>:\n    {cause}", self.place, self.name, self.node)
     }
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_lead_from_outside_inwards() {
+    fn errors_list_the_outermost_template_first() {
         let outer = r#"template: c/templates/a.yaml:3:4: executing "c/templates/a.yaml" at <include "x" .>: "#;
         let inner =
             r#"template: c/templates/_h.tpl:1:2: executing "x" at <.a.b>: nil pointer evaluating interface {}.b"#;

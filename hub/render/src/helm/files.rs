@@ -1,4 +1,4 @@
-//! `.Files`: what stands in a chart beside its templates.
+//! Helm's `.Files` object, which gives templates access to a chart's non-template files.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -16,7 +16,7 @@ use windlass_template::go::{
 
 use super::chart::File;
 
-/// Files by their paths.
+/// The `.Files` template object: file contents by path.
 #[derive(Clone, Debug)]
 pub(super) struct Files(BTreeMap<String, Arc<[u8]>>);
 
@@ -25,7 +25,7 @@ impl Files {
         Self(files.iter().map(|file| (file.name.clone(), Arc::clone(&file.data))).collect())
     }
 
-    /// Those whose path fits; a pattern that cannot be read fits all, as in Helm.
+    /// Returns the files that match `pattern`. As in Helm, an invalid pattern matches all files.
     fn glob(&self, pattern: &str) -> Self {
         let glob = Glob::new(pattern, Dialect::Url).ok();
         let fits = |name: &str| glob.as_ref().is_none_or(|glob| glob.matches(name));
@@ -34,7 +34,7 @@ impl Files {
         )
     }
 
-    /// A YAML map of the files by their names alone.
+    /// Returns a YAML map from each file's base name to its content, encoded with `show`.
     fn as_yaml(&self, show: fn(&[u8]) -> String) -> String {
         if self.0.is_empty() {
             return "{}".to_owned();
@@ -89,7 +89,7 @@ impl Object for Files {
     }
 }
 
-/// The content of a file, which is no text to Go until somebody makes it one.
+/// A file's content as a Go `[]byte`, which templates must convert before using it as a string.
 #[derive(Clone, Debug)]
 struct Bytes(Arc<[u8]>);
 

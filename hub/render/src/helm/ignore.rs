@@ -1,5 +1,5 @@
-//! `.helmignore`: like `.gitignore` at a distance. The first rule that fits decides, and `!` turns a rule round instead of
-//! taking something back: it ignores all that it does not match.
+//! Implements `.helmignore`. Unlike in `.gitignore`, the first matching rule decides, and `!` inverts a rule so that it
+//! ignores every path that it does not match.
 
 use windlass_protocol::glob::{Dialect, Glob};
 
@@ -8,18 +8,18 @@ pub(super) struct Ignore {
 }
 
 struct Rule {
-    /// None for one that matches nothing.
+    /// The compiled pattern, or `None` for a rule that matches nothing.
     pattern: Option<Glob>,
     negated: bool,
     directories_only: bool,
-    /// Whether the whole path has to fit, not only the name.
+    /// Whether the pattern must match the whole path instead of only the file name.
     is_path: bool,
 }
 
 impl Ignore {
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let mut rules = Vec::new();
-        // Hidden files among the templates are never meant.
+        // Helm always ignores hidden files in `templates/`.
         for line in text.lines().chain(["templates/.?*"]) {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
@@ -40,7 +40,7 @@ impl Ignore {
         Ok(Self { rules })
     }
 
-    /// Whether a path below the chart is left out.
+    /// Returns whether a path, relative to the chart, is ignored.
     pub(super) fn has(&self, path: &str, is_directory: bool) -> bool {
         let name = crate::path::base_name(path);
         for rule in &self.rules {

@@ -1,4 +1,4 @@
-//! Cuts what templates printed into documents, and puts those in the order in which Helm installs them.
+//! Splits template output into documents and sorts them in Helm's install order.
 
 use std::collections::BTreeMap;
 
@@ -8,28 +8,29 @@ use windlass_protocol::yaml::{self, DuplicateKeys};
 use super::metadata::{mismatch, plain_text};
 use crate::error::{Problem, ProblemKind};
 
-/// A document that a template printed, or a file of custom resource definitions.
+/// A YAML document produced by a chart template, or a whole file from `crds/`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ChartDocument {
-    /// The path of its file from the chart's name on.
+    /// The path of the source file, starting with the chart's name.
     pub source: String,
-    /// Its bytes, as they were printed.
+    /// The document's exact bytes.
     pub text: Vec<u8>,
-    /// The manifests in it: one, but for files of definitions, and for those with nothing but comments.
+    /// The parsed manifests. A template's document has one, or none if it has only comments. A CRD file may have
+    /// several.
     pub values: Vec<Json>,
     role: Role,
 }
 
-/// What a document is for.
+/// The role of a chart document: regular manifest, hook or test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Manifest,
-    /// Helm installs hooks by themselves, and prints them last.
+    /// A Helm hook, which Helm installs separately and prints last.
     Hook,
     Test,
 }
 
-/// The place of a kind: those that are not listed come last, by name.
+/// The position of a kind in Helm's install order. Unlisted kinds come last, sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     Known(usize),
@@ -92,7 +93,7 @@ const HOOKS: [&str; 10] = [
 ];
 
 impl ChartDocument {
-    /// A file in `crds/`: it is printed as it stands.
+    /// Creates a document from a file in `crds/`, which is printed unchanged.
     pub(super) fn definition(source: String, text: &[u8]) -> Result<Self, Problem> {
         let options = yaml::Options { duplicates: DuplicateKeys::LastWins, ..yaml::Options::default() };
         let documents = yaml::values(text, &options).map_err(|error| Problem::from_yaml(&source, &error))?;
@@ -100,7 +101,7 @@ impl ChartDocument {
         Ok(Self { source, text: text.to_vec(), values, role: Role::Manifest })
     }
 
-    /// Whether Helm runs it at an event, and not with the others.
+    /// Returns whether the document is a Helm hook or test.
     #[must_use]
     pub fn is_hook(&self) -> bool {
         self.role != Role::Manifest
@@ -111,7 +112,7 @@ impl ChartDocument {
     }
 }
 
-/// The documents of all files in the order of their names, then in that of their kinds; hooks last.
+/// Splits the template output into documents, sorted by install order and then by file name, with hooks last.
 pub(super) fn documents(printed: &BTreeMap<String, Vec<u8>>) -> Result<Vec<ChartDocument>, Problem> {
     let mut documents = Vec::new();
     for (source, text) in printed {
@@ -156,13 +157,14 @@ fn may_depend_on_ending(written: &[u8], printed: &[u8]) -> bool {
         return false;
     }
     if written == printed && written.ends_with(b"\n") {
-        // An additional empty line counts only after the header `|+`, `>+` or, with an indentation, `|2+`.
+        // An extra empty line matters only after the block scalar header `|+`, `>+` or, with an indentation indicator,
+        // `|2+`.
         return written.windows(2).any(|pair| matches!(pair, [b'|' | b'>' | b'1'..=b'9', b'+']));
     }
     written.contains(&b'|') || written.contains(&b'>')
 }
 
-/// None for a hook of an event that Helm does not know.
+/// Parses one document and returns it with its install order, or `None` if it is a hook for an event unknown to Helm.
 fn document(source: &str, text: &[u8]) -> Result<Option<(Place, ChartDocument)>, Problem> {
     let wrong = |message: String| Problem::new(ProblemKind::Syntax, format!("YAML parse error on {source}: {message}"));
     let value = parse(text).map_err(|message| wrong(format!("error converting YAML to JSON: {message}")))?;
@@ -184,7 +186,8 @@ fn document(source: &str, text: &[u8]) -> Result<Option<(Place, ChartDocument)>,
     Ok(Some((place, ChartDocument { source: source.to_owned(), text: text.to_vec(), values, role })))
 }
 
-/// What Helm reads of a manifest has to be of its type; whether a cluster takes the rest is not its business.
+/// Checks the types of the fields that Helm reads from a manifest: `apiVersion`, `kind`, name and annotations. Helm
+/// validates nothing else.
 fn check_head(manifest: &Json) -> Result<(), String> {
     for (name, field) in [("apiVersion", "SimpleHead.apiVersion"), ("kind", "SimpleHead.kind")] {
         check_text(manifest.get(name), field)?;
@@ -213,7 +216,7 @@ fn check_text(value: Option<&Json>, field: &str) -> Result<(), String> {
     }
 }
 
-/// The first document of a text, of which the later of two equal keys counts.
+/// Parses the first YAML document in `text`. For duplicate keys, the last value wins.
 fn parse(text: &[u8]) -> Result<Json, String> {
     let options = yaml::Options { duplicates: DuplicateKeys::LastWins, ..yaml::Options::default() };
     let documents = yaml::values(text, &options).map_err(|error| error.in_go_words())?;
@@ -224,7 +227,7 @@ fn place(kind: String) -> Place {
     KINDS.iter().position(|known| *known == kind).map_or(Place::Other(kind), Place::Known)
 }
 
-/// The parts between lines that begin with `---`, whatever follows it; those that are blank do not count.
+/// Splits `text` at every line that starts with `---`, whatever follows on that line, and drops blank parts.
 pub(super) fn split(text: &[u8]) -> Vec<&[u8]> {
     let mut parts = Vec::new();
     let text = trimmed(text);
@@ -245,7 +248,7 @@ pub(super) fn split(text: &[u8]) -> Vec<&[u8]> {
     parts.into_iter().map(trimmed).filter(|part| !part.is_empty()).collect()
 }
 
-/// Without the white space in front.
+/// Returns `text` without leading whitespace.
 fn trimmed(text: &[u8]) -> &[u8] {
     match std::str::from_utf8(text) {
         Ok(text) => text.trim_start().as_bytes(),
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_helm_reads_of_a_manifest_has_its_type() {
+    fn fields_that_helm_reads_are_type_checked() {
         let check = |text: &str| document("c/templates/a.yaml", text.as_bytes()).map_err(|problem| problem.message);
         for (text, field) in [
             ("kind: [A]", "array into Go struct field SimpleHead.kind of type string"),

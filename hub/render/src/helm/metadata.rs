@@ -1,4 +1,4 @@
-//! `Chart.yaml`: what a chart says about itself.
+//! Parses and validates a chart's `Chart.yaml`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use windlass_protocol::{
 };
 use windlass_template::go::{Element, Map, Text, Value};
 
-/// `Chart.yaml`, with what `requirements.yaml` adds to it.
+/// The content of `Chart.yaml`, merged with `requirements.yaml`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Metadata {
     pub(super) name: String,
@@ -27,7 +27,7 @@ pub(super) struct Metadata {
     deprecated: bool,
     annotations: Option<BTreeMap<String, String>>,
     pub(super) kube_version: String,
-    /// `None` where the file has no such list: subcharts are taken as they are then.
+    /// The declared dependencies. If the list is absent, subcharts are used without alias, condition or tag processing.
     pub(super) dependencies: Option<Vec<Dependency>>,
     pub(super) kind: String,
 }
@@ -35,7 +35,7 @@ pub(super) struct Metadata {
 /// An entry of `dependencies`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dependency {
-    /// The chart's name; its alias once that was applied.
+    /// The subchart's name, replaced by its alias once aliases have been applied.
     pub(super) name: String,
     pub(super) version: String,
     repository: String,
@@ -46,7 +46,7 @@ pub(super) struct Dependency {
     pub(super) alias: String,
 }
 
-/// An entry of `import-values`: a table of the subchart, and where it goes.
+/// An entry of `import-values`: the path of a map in the subchart's values and its destination in the parent's values.
 #[derive(Clone, Debug)]
 pub(super) struct Import {
     pub(super) child: String,
@@ -54,7 +54,7 @@ pub(super) struct Import {
 }
 
 impl Metadata {
-    /// Takes over what a file says, over what is known already.
+    /// Parses a metadata file and overwrites the fields that it sets.
     pub(super) fn read(&mut self, content: &[u8]) -> Result<(), String> {
         let Some(fields) = fields(content, "chart.Metadata")? else { return Ok(()) };
         let fields = Fields { of: "Metadata", fields: &fields };
@@ -97,7 +97,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// What Helm refuses, in its words.
+    /// Validates the metadata with Helm's rules and error messages.
     pub(super) fn check(&self) -> Result<(), String> {
         let wrong = |message: String| Err(format!("validation: {message}"));
         for (field, value) in [("apiVersion", &self.api_version), ("name", &self.name), ("version", &self.version)] {
@@ -136,7 +136,7 @@ impl Metadata {
         self.kind.eq_ignore_ascii_case("library")
     }
 
-    /// `.Chart`
+    /// Returns the metadata as the `.Chart` template object.
     pub(super) fn to_value(&self, is_root: bool) -> Value {
         let text = |text: &String| Value::from(text.as_str());
         let list = |texts: &[String]| Value::list(texts.iter().map(text).collect());
@@ -237,12 +237,12 @@ impl Dependency {
     }
 }
 
-/// A `map[string]interface {}` of named fields.
+/// Returns a Go `map[string]interface {}` with the given entries.
 pub(super) fn record<const COUNT: usize>(fields: [(&str, Value); COUNT]) -> Value {
     Value::map(fields.into_iter().map(|(name, value)| (Text::from(name), value)).collect())
 }
 
-/// The fields of a YAML file; `None` when it is empty.
+/// Parses a YAML file into its top-level fields. Returns `None` if the file is empty.
 fn fields(content: &[u8], target: &str) -> Result<Option<JsonMap<String, Json>>, String> {
     let options = yaml::Options { duplicates: DuplicateKeys::LastWins, ..yaml::Options::default() };
     let documents = yaml::values(content, &options);
@@ -254,7 +254,7 @@ fn fields(content: &[u8], target: &str) -> Result<Option<JsonMap<String, Json>>,
     }
 }
 
-/// What Go's JSON says of a value of another type.
+/// Returns Go's JSON error message for a value that cannot be decoded into the type `target`.
 pub(super) fn mismatch(value: &Json, target: &str) -> String {
     let given = match value {
         Json::Object(_) => "object",
@@ -266,7 +266,7 @@ pub(super) fn mismatch(value: &Json, target: &str) -> String {
     format!("error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {given} into Go {target}")
 }
 
-/// A scalar where a text is wanted: numbers and truth values become one.
+/// Converts a string, number or boolean to a string. Returns `None` for other values.
 pub(super) fn plain_text(value: &Json) -> Option<String> {
     match value {
         Json::String(text) => Some(text.clone()),
@@ -287,14 +287,14 @@ struct Fields<'f> {
 }
 
 impl Fields<'_> {
-    /// Go's JSON does not care for the case of names where none fits exactly.
+    /// Returns the field `name`, falling back to a case-insensitive match as Go's JSON decoder does.
     fn get(&self, name: &str) -> Option<&Json> {
         self.fields
             .get(name)
             .or_else(|| self.fields.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value))
     }
 
-    /// What stands there and is not `null`.
+    /// Returns the field `name` unless it is absent or `null`.
     fn given(&self, name: &str) -> Option<&Json> {
         self.get(name).filter(|value| !value.is_null())
     }
@@ -303,7 +303,8 @@ impl Fields<'_> {
         mismatch(value, &format!("struct field {}.{name} of type {wanted}", self.of))
     }
 
-    /// The entries of a list.
+    /// Returns the items of the list field `name`. `wanted` is the Go type named in the error if the field is not a
+    /// list.
     fn items(&self, name: &str, wanted: &str) -> Result<Option<&[Json]>, String> {
         match self.given(name) {
             None => Ok(None),
@@ -312,7 +313,7 @@ impl Fields<'_> {
         }
     }
 
-    /// A text inside of a list or a map.
+    /// Converts a list item or map value to a string. `null` becomes the empty string.
     fn item(&self, name: &str, value: &Json) -> Result<String, String> {
         match value {
             Json::Null => Ok(String::new()),

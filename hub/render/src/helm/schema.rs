@@ -1,4 +1,4 @@
-//! `values.schema.json`: whether values are what their chart expects, with Helm's messages.
+//! Validates chart values against `values.schema.json`, with Helm's error messages.
 
 mod plain;
 
@@ -11,7 +11,7 @@ use windlass_template::go::{Map, Value};
 
 use super::{chart::Chart, values};
 
-/// What the schemas of a chart and its subcharts say against these values.
+/// Validates `values` against the schemas of a chart and its subcharts.
 pub(super) fn check(chart: &Chart, values: &Map) -> Result<(), String> {
     let mut complaints = String::new();
     complain(chart, values, &mut complaints);
@@ -57,7 +57,7 @@ fn check_one(schema: &[u8], values: &Json) -> Result<(), String> {
     Err(found.iter().map(|complaint| complaint.text(0)).collect::<Vec<_>>().join("\n"))
 }
 
-/// What a schema refers to on other hosts is not fetched: it allows everything.
+/// A resolver for remote schema references. It fetches nothing and treats each remote schema as accepting any value.
 struct Elsewhere;
 
 impl Retrieve for Elsewhere {
@@ -66,11 +66,11 @@ impl Retrieve for Elsewhere {
     }
 }
 
-/// One line of the message, and those below it.
+/// One schema violation and its nested causes.
 struct Complaint {
     path: String,
     message: String,
-    /// Properties that are missing at one place are told together.
+    /// The required properties that are missing at this path. They are reported in one line.
     missing: Vec<String>,
     causes: Vec<Self>,
 }
@@ -145,7 +145,7 @@ fn message(error: &ValidationError<'_>) -> String {
         ValidationErrorKind::MaxItems { limit } => format!("maxItems: got {}, want {limit}", length()),
         ValidationErrorKind::MinProperties { limit } => format!("minProperties: got {}, want {limit}", length()),
         ValidationErrorKind::MaxProperties { limit } => format!("maxProperties: got {}, want {limit}", length()),
-        // Helm quotes the value, which may be a password.
+        // Unlike Helm, do not quote the value, because it may be a password.
         ValidationErrorKind::Pattern { pattern } => format!("value does not match pattern '{pattern}'"),
         ValidationErrorKind::FalseSchema => "false schema".to_owned(),
         ValidationErrorKind::Not { .. } => "'not' failed".to_owned(),

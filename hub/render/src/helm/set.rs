@@ -1,30 +1,30 @@
-//! The grammar of `--set` and its relatives: `a.b=1,list[2]=x,names={y,z}`.
+//! Parses the arguments of `--set` and related flags, such as `a.b=1,list[2]=x,names={y,z}`.
 
 use windlass_template::go::{Map, Value, Width};
 
 use super::values;
 
-/// The largest index of a list, as in Helm.
+/// The largest allowed list index, as in Helm.
 const INDEX_MAX: i64 = 65_536;
-/// Names inside of names, as in Helm.
+/// The maximum nesting depth of a dotted key, as in Helm.
 const LEVELS_MAX: usize = 30;
 
-/// How the text behind `=` is read.
+/// The way the value after `=` is interpreted, which depends on the flag.
 pub(super) enum Reading<'r> {
-    /// `--set`: numbers, truth values and `null` are what they look like.
+    /// `--set`: integers, booleans and `null` are converted to their types.
     Typed,
-    /// `--set-string`
+    /// `--set-string`: the value is always a string.
     Text,
-    /// `--set-file`: the content of the file of that name.
+    /// `--set-file`: the value is the content of the named file.
     File(&'r dyn Fn(&str) -> Result<Vec<u8>, String>),
-    /// `--set-json`
+    /// `--set-json`: the value is parsed as JSON.
     Json,
-    /// `--set-literal`: everything to the end, as it stands.
+    /// `--set-literal`: the value is the rest of the argument, unchanged.
     Literal,
 }
 
 enum Stop {
-    /// The text is over.
+    /// The end of the argument was reached.
     End,
     Wrong(String),
 }
@@ -35,7 +35,7 @@ impl<M: Into<String>> From<M> for Stop {
     }
 }
 
-/// Puts into `values` what an argument says, over what is there.
+/// Parses one `--set`-style argument and writes its assignments into `values`, overwriting existing ones.
 pub(super) fn set(argument: &str, reading: &Reading<'_>, values: &Map) -> Result<(), String> {
     let text: Vec<char> = argument.chars().collect();
     let mut parser = Parser { text: &text, place: 0, reading };
@@ -61,7 +61,8 @@ impl Parser<'_> {
         next
     }
 
-    /// What stands before the next of these characters, and that one; none at the end of the text.
+    /// Reads up to the next character in `stops`. Returns the text read and that character, or `None` at the end of the
+    /// input.
     fn until(&mut self, stops: &str) -> (String, Option<char>) {
         let mut text = String::new();
         while let Some(next) = self.next() {
@@ -132,7 +133,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The number before `]`.
+    /// Parses a list index up to the closing `]`.
     fn index(&mut self) -> Result<i64, Stop> {
         let (text, last) = self.until("]");
         if last.is_none() {
@@ -142,7 +143,7 @@ impl Parser<'_> {
         number.map_err(|_| format!("error parsing index: strconv.Atoi: parsing {text:?}: invalid syntax").into())
     }
 
-    /// The list with what follows `[index]`.
+    /// Parses the assignment after `[index]` and returns `list` with that item set.
     fn item(&mut self, mut list: Vec<Value>, index: i64, level: usize) -> Result<Vec<Value>, Stop> {
         if index < 0 {
             return Err(format!("negative {index} index not allowed").into());
@@ -186,7 +187,7 @@ impl Parser<'_> {
         Ok(list)
     }
 
-    /// What follows `=`.
+    /// Parses the value after `=`.
     fn value(&mut self) -> Result<Value, Stop> {
         match self.reading {
             Reading::Json => return self.json(),
@@ -224,7 +225,7 @@ impl Parser<'_> {
         }
     }
 
-    /// One JSON value; what follows it up to a comma has to be blank.
+    /// Parses one JSON value and skips the whitespace and comma after it.
     fn json(&mut self) -> Result<Value, Stop> {
         if self.skip_blanks() {
             return Ok(Value::Nil);
@@ -241,7 +242,7 @@ impl Parser<'_> {
         Value::from_json(&value).map_err(|error| error.to_string().into())
     }
 
-    /// Passes over blanks and a comma; whether nothing else stood there.
+    /// Skips whitespace and one comma. Returns `true` if it reached a comma or the end of the input.
     fn skip_blanks(&mut self) -> bool {
         while let Some(next) = self.text.get(self.place) {
             if *next != ',' && !next.is_whitespace() {
@@ -262,7 +263,7 @@ fn typed(text: String) -> Value {
             return value;
         }
     }
-    // A leading zero makes it a text: file modes, telephone numbers.
+    // A number with a leading zero, such as a file mode or phone number, stays a string.
     let number = text.parse::<i64>().ok().filter(|_| text == "0" || !text.starts_with('0'));
     number.map_or_else(|| text.into(), |number| Value::Int(number, Width::Int64))
 }
@@ -272,7 +273,7 @@ fn no_conversion(what: &str, value: &Value, wanted: &str) -> Stop {
     format!("unable to parse {what}: interface conversion: interface {{}} is {given}, not {wanted}").into()
 }
 
-/// The values of a JSON object that stands alone, as `--set-json` takes it too.
+/// Parses a whole JSON object, which `--set-json` accepts instead of `key=value` pairs.
 pub(super) fn json_object(text: &str) -> Option<Map> {
     let value: serde_json::Value = serde_json::from_str(text).ok()?;
     match Value::from_json(&value) {
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn syntax_errors_have_helms_messages() {
         check("justkey", &Reading::Typed, r#"key "justkey" has no value"#);
         check("a,b=1", &Reading::Typed, r#"key "a" has no value (cannot end with ,)"#);
         check("a={x", &Reading::Typed, "list must terminate with '}'");

@@ -1,4 +1,4 @@
-//! `spec.source.helm`: the arguments that Argo CD would give to `helm template`.
+//! Translates `spec.source.helm` into the arguments that Argo CD would pass to `helm template`.
 
 mod value_files;
 
@@ -21,17 +21,17 @@ use crate::{
     secrets::Input,
 };
 
-/// Files by their paths.
+/// File contents by path.
 type Contents = BTreeMap<String, Arc<[u8]>>;
 
-/// The fields of Argo CD 3.
+/// The fields of `spec.source.helm` in Argo CD 3.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Options {
     value_files: Vec<String>,
     ignore_missing_value_files: bool,
     values: String,
-    /// Wins over `values`.
+    /// Inline values as an object. Takes precedence over `values`.
     values_object: Option<Json>,
     parameters: Vec<Parameter>,
     file_parameters: Vec<FileParameter>,
@@ -60,11 +60,11 @@ struct FileParameter {
 }
 
 impl Options {
-    /// A field without a value, such as `value:` of a parameter, is an empty one, as in Go.
+    /// Parses `spec.source.helm`. As in Go, a null field, such as a parameter's bare `value:`, is treated as empty.
     fn read(mut given: Value) -> Result<Self, Problem> {
         if let Some(fields) = given.as_object_mut() {
             fields.retain(|_, value| !value.is_null());
-            // `null` of a value takes a default of the chart away.
+            // Keep nulls in `valuesObject`, where they remove a chart default.
             fields.iter_mut().filter(|(name, _)| *name != "valuesObject").for_each(|(_, value)| drop_nulls(value));
         }
         let entries = given.as_object().into_iter().flatten();
@@ -88,7 +88,7 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
-/// The manifests of a chart at `root`.
+/// Renders the Helm chart in the directory `root` and returns its manifests.
 pub(crate) fn render(
     reader: &mut Reader<'_>,
     root: &str,
@@ -100,7 +100,9 @@ pub(crate) fn render(
         Some(given) => Options::read(given.0.clone())?,
     };
     let (values, contents) = values(reader, root, source, &options, environment)?;
-    let read = |name: &str| contents.get(name).map(|content| content.to_vec()).ok_or_else(|| format!("no file {name}"));
+    let read = |name: &str| {
+        contents.get(name).map(|content| content.to_vec()).ok_or_else(|| format!("file not found: {name}"))
+    };
     let given = together(&values, &read, environment.corrections).map_err(failed)?;
     let named = |own: &str, other: &str| if own.is_empty() { other } else { own }.to_owned();
     let corrections = environment.corrections;
@@ -125,7 +127,7 @@ pub(crate) fn render(
     let chart = Chart::in_directory(reader, root)?;
     let missing = dependencies::missing(&chart);
     if !missing.is_empty() {
-        // Argo CD runs `helm dependency build` then.
+        // Argo CD would run `helm dependency build` here, so ask the caller to fetch the dependencies.
         let problems = wanted(reader, root, &missing)?.into_iter().map(Problem::dependency).collect();
         return Err(RenderError { problems });
     }
@@ -142,7 +144,7 @@ pub(crate) fn render(
     Ok(manifests)
 }
 
-/// Values as options of the command line, and the files that `fileParameters` name, by their paths.
+/// Returns the source's values as Helm arguments, and the contents of the `fileParameters` files by path.
 fn values(
     reader: &mut Reader<'_>,
     root: &str,
@@ -165,7 +167,7 @@ fn values(
         reader.encrypted.record_helm_values(&Input::Inline(field.to_owned()), inline.as_bytes());
         values.files.push(("spec.source.helm.values".to_owned(), inline.into_bytes().into()));
     }
-    // Of two parameters of one name the later one counts, and the order of names that of their effect.
+    // If two parameters have the same name, the later one wins. Parameters are applied in name order.
     let (mut typed, mut texts) = (BTreeMap::new(), BTreeMap::new());
     for parameter in &options.parameters {
         let value = environment.expand(&parameter.value, source);

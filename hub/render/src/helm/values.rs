@@ -1,7 +1,7 @@
-//! Values: read from files, copied, looked up, and handed down from a chart to its subcharts.
+//! Reads, copies and merges chart values, and passes them down to subcharts.
 //!
-//! They are Go's maps, which several holders share, from the beginning on: what a subchart does to a table that it got from
-//! `global` is seen by others in the original, and so here.
+//! Values use shared Go-style maps throughout. As in Helm, if a subchart modifies a map that it received through
+//! `global`, other charts see the change.
 
 use serde_json::Value as Json;
 use windlass_protocol::yaml::{self, DuplicateKeys};
@@ -10,13 +10,13 @@ use windlass_template::go::{Element, Entries, List, Map, Text, Value};
 use super::{chart::Chart, metadata::mismatch};
 use crate::corrections::{Correction, Corrections};
 
-/// The table that all charts see.
+/// The key of the values that are shared with all subcharts.
 const GLOBAL: &[u8] = b"global";
 
-/// Levels of a values file: a few below what templates hold.
+/// The maximum nesting depth of a values file, slightly below the template engine's limit.
 const LEVELS_MAX: usize = 250;
 
-/// Whether `null` takes a default away, or stays for a later step.
+/// The treatment of `null` when merging values: it either removes the default or is kept for a later merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Null {
     Removes,
@@ -27,7 +27,8 @@ pub(super) fn empty() -> Map {
     Map::new(Entries::default(), Element::Any)
 }
 
-/// Reads a values file like [`read`]. Helm reads it line by line, so a block scalar at its end has a line break even if the file has none.
+/// Parses a values file like [`read`], but first adds a missing final newline. Helm does the same, which affects a
+/// block scalar at the end of the file.
 pub(super) fn read_file(content: &[u8], corrections: Corrections) -> Result<Map, String> {
     match yaml::text(content) {
         Ok(text)
@@ -39,7 +40,7 @@ pub(super) fn read_file(content: &[u8], corrections: Corrections) -> Result<Map,
     }
 }
 
-/// A values file: all its documents, later ones over earlier ones.
+/// Parses a values file and merges its documents, with later documents taking precedence.
 pub(super) fn read(content: &[u8]) -> Result<Map, String> {
     let limits = yaml::Limits { depth: LEVELS_MAX, ..yaml::Limits::default() };
     let options = yaml::Options { duplicates: DuplicateKeys::LastWins, limits, ..yaml::Options::default() };
@@ -75,7 +76,7 @@ pub(super) fn read(content: &[u8]) -> Result<Map, String> {
     Ok(values)
 }
 
-/// The short way, which nearly all files can take.
+/// Parses a values file with the fast YAML parser. Returns `None` if the file needs the full parser, which is rare.
 fn read_plain(content: &[u8], options: &yaml::Options) -> Option<Map> {
     let documents: Vec<Value> = yaml::plain_values(&yaml::text(content).ok()?, options)?;
     documents.into_iter().try_fold(empty(), |values, document| match document {
@@ -85,7 +86,7 @@ fn read_plain(content: &[u8], options: &yaml::Options) -> Option<Map> {
     })
 }
 
-/// A new map with what both have; the second one wins, and tables are merged.
+/// Returns a new map that recursively merges `over` into `base`. Values in `over` take precedence.
 pub(super) fn merged(base: &Map, over: &Map) -> Map {
     if base.entries().is_empty() {
         return Map::new(over.entries().clone(), Element::Any);
@@ -101,7 +102,7 @@ pub(super) fn merged(base: &Map, over: &Map) -> Map {
     result
 }
 
-/// A copy that shares nothing.
+/// Returns a deep copy of `map`.
 pub(super) fn copied(map: &Map) -> Map {
     copied_map(map, Null::Stays)
 }
@@ -112,7 +113,7 @@ fn copied_map(map: &Map, null: Null) -> Map {
     Map::new(kept.map(|(key, value)| (key.clone(), copied_value(value, null))).collect(), map.element())
 }
 
-/// Lists keep what they hold: only tables lose what is `null`.
+/// Returns a deep copy of `value`. If `null` is `Removes`, null entries are dropped from maps, but never inside lists.
 fn copied_value(value: &Value, null: Null) -> Value {
     let item = |item: &Value| copied_value(item, Null::Stays);
     match value {
@@ -122,7 +123,7 @@ fn copied_value(value: &Value, null: Null) -> Value {
     }
 }
 
-/// The table at a path with dots.
+/// Returns the map at a dotted path, if there is one.
 pub(super) fn table(map: &Map, path: &str) -> Option<Map> {
     path.split('.').try_fold(map.clone(), |map, key| match map.get(key.as_bytes()) {
         Some(Value::Map(table)) => Some(table),
@@ -130,7 +131,7 @@ pub(super) fn table(map: &Map, path: &str) -> Option<Map> {
     })
 }
 
-/// What stands at a path with dots and is no table.
+/// Returns the value at a dotted path, unless it is a map.
 pub(super) fn leaf(map: &Map, path: &str) -> Option<Value> {
     let (table, key) = match path.rsplit_once('.') {
         Some((above, key)) => (table(map, above)?, key),
@@ -139,7 +140,7 @@ pub(super) fn leaf(map: &Map, path: &str) -> Option<Value> {
     table.get(key.as_bytes()).filter(|value| !matches!(value, Value::Map(_)))
 }
 
-/// The values of a chart and all its subcharts: what is given, and their defaults below.
+/// Returns the final values of a chart and its subcharts: the `given` values merged over the chart defaults.
 pub(super) fn coalesced(chart: &Chart, given: &Map, null: Null) -> Result<Map, String> {
     let values = copied(given);
     coalesce(chart, &values, null)?;
@@ -152,7 +153,7 @@ fn coalesce(chart: &Chart, values: &Map, null: Null) -> Result<(), String> {
         let name = subchart.name();
         let own = match values.get(name.as_bytes()) {
             Some(Value::Map(own)) => own,
-            // The original's message has its slip, too.
+            // Helm's message has the same malformed format verb.
             Some(other) => {
                 return Err(format!("type mismatch on {name}: %!t({}={})", other.type_name(), shown(&other)));
             }
@@ -178,8 +179,8 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// The defaults of a chart where its values say nothing. They are copied only where they are taken: most charts in charts got
-/// theirs from above already.
+/// Fills in the chart's defaults for keys that `values` lacks. Defaults are copied only when used, because most
+/// subcharts already received theirs from the parent.
 fn take_defaults(chart: &Chart, values: &Map, null: Null) {
     for (key, default) in entries(&chart.values) {
         match (values.get(key.bytes()), default) {
@@ -195,7 +196,8 @@ fn take_defaults(chart: &Chart, values: &Map, null: Null) {
     }
 }
 
-/// As [`take_missing`], from defaults that others share. Where `null` removes, it does so there as well.
+/// Like [`take_missing`], but deep-copies the values because `defaults` is shared. If `null` is `Removes`, null
+/// defaults are dropped too.
 fn take_copies(table: &Map, defaults: &Map, null: Null) {
     for (key, default) in entries(defaults) {
         match (table.get(key.bytes()), default) {
@@ -208,7 +210,7 @@ fn take_copies(table: &Map, defaults: &Map, null: Null) {
     }
 }
 
-/// Puts into a table what it lacks of another one.
+/// Recursively adds the entries of `other` that `table` lacks.
 pub(super) fn take_missing(table: &Map, other: &Map, null: Null) {
     for (key, value) in entries(other) {
         match (table.get(key.bytes()), value) {
@@ -220,7 +222,8 @@ pub(super) fn take_missing(table: &Map, other: &Map, null: Null) {
     }
 }
 
-/// `global` of a chart goes over that of its subchart. Only its first two levels are copied: tables below are one and the same.
+/// Merges the parent's `global` values over the subchart's. Only the first two levels are copied, so deeper maps stay
+/// shared.
 fn hand_down_globals(own: &Map, above: &Map) {
     let globals = |values: &Map| match values.get(GLOBAL) {
         None => Some(empty()),
@@ -246,12 +249,12 @@ fn hand_down_globals(own: &Map, above: &Map) {
     own.insert(GLOBAL.into(), Value::Map(own_globals));
 }
 
-/// The entries at this moment: the map may change while they are gone through.
+/// Returns a snapshot of the map's entries, so that the map can be modified during iteration.
 pub(super) fn entries(map: &Map) -> Vec<(Text, Value)> {
     map.entries().iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// As JSON, for a schema. Whole floats are integers there.
+/// Converts values to JSON for schema validation. Floats without a fraction become integers.
 pub(super) fn to_json(value: &Value) -> Json {
     match value {
         Value::Bool(truth) => Json::Bool(*truth),

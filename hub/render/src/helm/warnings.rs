@@ -1,4 +1,5 @@
-//! What Helm warns of: values without the effect that their author may expect. They tell why a subchart is on or off.
+//! Helm's warnings about values that do not have the intended effect. They help explain why a subchart is enabled or
+//! disabled.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,12 +7,12 @@ use windlass_template::go::{Map, Value};
 
 use super::{chart::Chart, metadata::Dependency, values};
 
-/// Takes warnings, each once. They name places and no values, which may be secret.
+/// A collector of deduplicated Helm warnings. Warnings contain key paths but no values, which may be secret.
 #[derive(Clone, Debug, Default)]
 pub struct HelmWarnings(Arc<Mutex<Vec<String>>>);
 
 impl HelmWarnings {
-    /// Those since the last call.
+    /// Returns and clears the collected warnings.
     #[must_use]
     pub fn take(&self) -> Vec<String> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
@@ -24,7 +25,8 @@ impl HelmWarnings {
         }
     }
 
-    /// Tags and conditions that say neither true nor false. `all` are the values of all charts, `path` leads to those of this one.
+    /// Warns about dependency tags and conditions that are not booleans. `all` contains the values of all charts, and
+    /// `path` is this chart's key prefix in them.
     pub(super) fn switches(&self, listed: &[Dependency], all: &Map, path: &str) {
         let is_bool = |value: &Value| matches!(value, Value::Bool(_));
         for dependency in listed {
@@ -45,7 +47,7 @@ impl HelmWarnings {
         }
     }
 
-    /// Tables over something else, and the other way round: the defaults of a chart and its subcharts against the values that they get.
+    /// Warns where a map overrides a non-map default, or the reverse, in a chart and its subcharts.
     pub(super) fn tables(&self, chart: &Chart, given: &Map, above: &str) {
         let name = format!("{above}{}", chart.name());
         for (key, default) in values::entries(&chart.values) {

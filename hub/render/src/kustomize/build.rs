@@ -1,4 +1,5 @@
-//! The recursion through kustomizations: what is read, in which order steps run, and what is done once at the root.
+//! Builds kustomizations recursively: loads their resources, runs the steps in order and finishes the result at the
+//! root.
 
 mod expansion;
 mod loading;
@@ -26,7 +27,7 @@ use crate::{
     reader::Reader,
 };
 
-/// One build: everything that outlives a single kustomization.
+/// The state shared by all kustomizations of one build.
 pub(super) struct Build<'r, 't> {
     pub(super) reader: &'r mut Reader<'t>,
     pub(super) flags: &'r KustomizeFlags,
@@ -35,21 +36,21 @@ pub(super) struct Build<'r, 't> {
     directories: usize,
 }
 
-/// What has been gathered so far on one level.
+/// The resources, transformer configuration and variables collected so far for one kustomization.
 #[derive(Default)]
 pub(super) struct Accumulator {
     pub(super) map: ResourceMap,
-    /// `None` before anything has been merged.
+    /// The merged transformer configuration, or `None` before the first merge.
     pub(super) config: Option<Arc<Config>>,
     pub(super) variables: Variables,
 }
 
-/// A kustomization being built, with the ones above it.
+/// A kustomization being built, linked to the kustomizations that include it.
 pub(super) struct Level<'l> {
     pub(super) root: String,
     pub(super) file: String,
     pub(super) kustomization: Kustomization,
-    /// Kept when `buildMetadata` of the root asks for it.
+    /// The origin of this kustomization. Tracked only if the root sets `buildMetadata`.
     pub(super) origin: Option<Origin>,
     parent: Option<&'l Self>,
 }
@@ -59,7 +60,8 @@ impl Level<'_> {
         1 + self.parent.map_or(0, Self::depth)
     }
 
-    /// The root of this level or of one above that is `candidate` or below it.
+    /// Returns the directory of this kustomization or an ancestor that is in or below `candidate`. A match means an
+    /// include cycle.
     fn visited_within(&self, candidate: &str) -> Option<&str> {
         if path::is_within(&self.root, candidate) {
             return Some(&self.root);
@@ -71,7 +73,7 @@ impl Level<'_> {
         path::base_name(&self.file)
     }
 
-    /// What this level or the nearest one above says.
+    /// Returns this kustomization's `namespace`, or that of the nearest ancestor that sets one.
     fn namespace(&self) -> &str {
         match (self.kustomization.namespace.as_str(), self.parent) {
             ("", Some(parent)) => parent.namespace(),
@@ -85,7 +87,7 @@ impl<'r, 't> Build<'r, 't> {
         Self { reader, flags, schema: Schema::default(), directories: 0 }
     }
 
-    /// Builds the kustomization at `root` and finishes it.
+    /// Builds the root kustomization in `root` and applies the final steps, such as name hashes and references.
     pub(super) fn run(
         &mut self,
         root: &str,
@@ -103,7 +105,7 @@ impl<'r, 't> Build<'r, 't> {
         Ok((map, level.kustomization))
     }
 
-    /// Runs one kustomization; `accumulator` is its parent's for a component, and empty otherwise.
+    /// Builds one kustomization. `accumulator` is the parent's for a component, and empty otherwise.
     fn accumulate(&mut self, level: &Level<'_>, accumulator: Accumulator) -> Result<Accumulator, RenderError> {
         let kustomization = &level.kustomization;
         let here = |problem: Problem| problem.in_file(&level.file);
@@ -148,7 +150,7 @@ impl<'r, 't> Build<'r, 't> {
         Ok(config)
     }
 
-    /// Adds the resources of files and directories.
+    /// Loads the files and builds the directories in `paths`, adding their resources to `accumulator`.
     pub(super) fn resources(
         &mut self,
         level: &Level<'_>,
@@ -233,7 +235,7 @@ impl<'r, 't> Build<'r, 't> {
         let below = Level { root: target.to_owned(), file, kustomization, origin, parent: Some(level) };
         let recursed = |error| within(&format!("recursed accumulation of path '{target}'"), error);
         match wanted {
-            // A component's directives act on what its parent has gathered.
+            // A component transforms the resources that its parent has already collected.
             FileKind::Component => {
                 let accumulator = self.accumulate(&below, accumulator).map_err(recursed)?;
                 let merging = |problem: Problem| problem.in_file(&below.file);
@@ -289,7 +291,8 @@ impl<'r, 't> Build<'r, 't> {
         Ok(())
     }
 
-    /// What is done once, at the root: hashes, references, variables, and dropping of local configuration.
+    /// Runs the steps that apply once at the root: name hashes, name references, variables and removal of local-config
+    /// resources.
     fn finish(&mut self, accumulator: Accumulator) -> Result<ResourceMap, Problem> {
         let Accumulator { mut map, config, variables } = accumulator;
         let config = config.unwrap_or_default();
@@ -314,7 +317,8 @@ fn within(step: &str, mut error: RenderError) -> RenderError {
     error
 }
 
-/// Documents as resources: lists are opened, empty ones dropped, nameless and kindless ones refused.
+/// Converts YAML documents to resources. Lists are expanded, empty documents are dropped, and a missing name or kind is
+/// an error.
 pub(super) fn resources_from(mut nodes: Vec<Node>, schema: &Schema) -> Result<Vec<Resource>, Problem> {
     if let [only] = nodes.as_mut_slice() {
         let kind = only.get("kind").map_or("", Node::text);
@@ -345,7 +349,8 @@ pub(super) fn resources_from(mut nodes: Vec<Node>, schema: &Schema) -> Result<Ve
     Ok(resources)
 }
 
-/// Kustomize opens such a list as values, which have no folded texts any more.
+/// Converts folded scalars to literal style. Kustomize expands nested lists through plain values, which loses the
+/// folded style.
 fn unfold(node: &mut Node) {
     match node {
         Node::Scalar(scalar) if scalar.style == Style::Folded => scalar.style = Style::Literal,

@@ -1,6 +1,6 @@
-//! Annotations in which Kustomize and its plugins keep the state of a build.
+//! The internal annotations in which Kustomize and its plugins keep build state.
 //!
-//! They may come in with a resource (a generator wrote them); they never go out.
+//! Input resources may have them, for example from a generator. They never appear in the output.
 
 use super::resource::{Behavior, Previous, Resource, metadata_map, set_metadata_map};
 
@@ -9,7 +9,7 @@ const DOMAIN: &str = "internal.config.kubernetes.io/";
 pub(super) const ORIGIN: &str = "config.kubernetes.io/origin";
 pub(super) const TRANSFORMATIONS: &str = "alpha.config.kubernetes.io/transformations";
 
-/// Removed from every resource at the end of a build.
+/// The internal annotations that are removed from every resource at the end of a build.
 const BUILD: [&str; 19] = [
     "internal.config.kubernetes.io/previousKinds",
     "internal.config.kubernetes.io/previousNames",
@@ -32,7 +32,7 @@ const BUILD: [&str; 19] = [
     "internal.config.kubernetes.io/helm-generated",
 ];
 
-/// Moves state annotations of a fresh resource into its fields.
+/// Moves the internal build annotations of a newly loaded resource into the fields of `resource`.
 pub(super) fn lift(resource: &mut Resource) {
     let carries = resource.node.get("metadata").and_then(|metadata| metadata.get("annotations"));
     let carries = carries.and_then(|annotations| annotations.entries()).unwrap_or_default();
@@ -60,7 +60,7 @@ pub(super) fn lift(resource: &mut Resource) {
     let _ = set_metadata_map(&mut resource.node, "annotations", &map);
 }
 
-/// Whether an annotation is state of a build, which never leaves it.
+/// Returns whether `name` is an internal build annotation that must not appear in the output.
 pub(super) fn is_build_annotation(name: &str) -> bool {
     BUILD.contains(&name)
 }

@@ -1,6 +1,7 @@
-//! `helmCharts`: what `kustomize build --enable-helm` has the `helm` program do, done by our own engine.
+//! Renders `helmCharts` as `kustomize build --enable-helm` does, using the built-in Helm engine.
 //!
-//! A chart stands in the tree, or is asked for ([`Problem::dependency`]) and then stands where `helm pull` would put it.
+//! A chart that is not in the repository is requested through [`Problem::dependency`]. The caller then adds it where
+//! `helm pull` would put it.
 
 use std::collections::BTreeSet;
 
@@ -21,22 +22,22 @@ use crate::{
     reader,
 };
 
-/// Where charts stand if nothing else is said.
+/// The default `chartHome` directory.
 const HOME: &str = "charts";
-/// What Helm calls a release without a name.
+/// Helm's default release name.
 const RELEASE: &str = "release-name";
-/// Allows versions before a release, too.
+/// The version constraint for `devel: true`, which also matches prereleases.
 const ANY_VERSION: &str = ">0.0.0-0";
 
 impl Build<'_, '_> {
-    /// Asks for all charts of a kustomization that have to be fetched, at once.
+    /// Returns one error that lists all charts of the kustomization that still have to be fetched.
     pub(super) fn need_charts(&mut self, level: &Level<'_>) -> Result<(), RenderError> {
         let (mut problems, mut places) = (Vec::new(), BTreeSet::new());
         for (index, chart) in level.kustomization.charts.iter().enumerate() {
-            // Told when its turn comes.
+            // Other errors are reported when the chart is rendered.
             let Err(problem) = self.find_chart(&level.root, chart) else { continue };
             let Some(wanted) = &problem.dependency else { continue };
-            // What the first one brings, the next one finds.
+            // Entries that share a chart directory need only one fetch.
             if places.insert((wanted.directory.clone(), wanted.name.clone())) {
                 problems.push(problem.in_file(&level.file).in_field(format!("helmCharts[{index}]")));
             }
@@ -44,7 +45,8 @@ impl Build<'_, '_> {
         if problems.is_empty() { Ok(()) } else { Err(RenderError { problems }) }
     }
 
-    /// The resources of a chart. `namespace` is that of the release, unless the chart has one of its own.
+    /// Renders a `helmCharts` entry to resources. `namespace` is the Helm release's namespace unless the entry sets its
+    /// own.
     pub(super) fn inflate(&mut self, root: &str, chart: &HelmChart, namespace: &str) -> Result<Vec<Resource>, Problem> {
         let directory = self.find_chart(root, chart)?;
         let told = self.flags.helm.as_ref().ok_or_else(not_enabled)?;
@@ -57,7 +59,7 @@ impl Build<'_, '_> {
         Ok(resources)
     }
 
-    /// The directory of a chart.
+    /// Returns the directory of a chart, or an error that requests it to be fetched.
     fn find_chart(&mut self, root: &str, chart: &HelmChart) -> Result<String, Problem> {
         if self.flags.helm.is_none() {
             return Err(not_enabled());
@@ -74,13 +76,16 @@ impl Build<'_, '_> {
             return Err(Problem::new(ProblemKind::NotFound, message));
         }
         if chart.name.contains(['/', '\\']) || chart.name.starts_with('.') {
-            return Err(Problem::field(format!("'{}' is a name that no chart can have", chart.name)));
+            return Err(Problem::field(format!(
+                "invalid chart name '{}': it must not contain slashes or start with a dot",
+                chart.name
+            )));
         }
         let problem = Problem::dependency(wanted(chart, &directory));
         Err(Problem { message: format!("{}; {}", problem.message, pulling(chart)), ..problem })
     }
 
-    /// The values files that `helm template` gets, with their names.
+    /// Returns the values files that Kustomize would pass to `helm template`.
     fn values(&mut self, root: &str, chart: &HelmChart) -> Result<NamedFiles, Problem> {
         let file = match chart.values_file.as_str() {
             "" => format!("{}/values.yaml", entry(chart)),
@@ -97,7 +102,7 @@ impl Build<'_, '_> {
         Ok(values)
     }
 
-    /// `valuesInline` together with those of a file, as `valuesMerge` says it.
+    /// Merges `valuesInline` with the values file according to `valuesMerge`, and returns the result as YAML.
     fn merged_values(&mut self, root: &str, chart: &HelmChart, file: &str) -> Result<String, Problem> {
         let inline = Node::from_value(Value::Object(chart.values_inline.clone()));
         let merged = match chart.values_merge.as_str() {
@@ -111,7 +116,7 @@ impl Build<'_, '_> {
         Ok(yaml::to_yaml(&value))
     }
 
-    /// The first document of a values file, without what Kustomize loses of it.
+    /// Parses the first document of a values file, dropping YAML aliases as Kustomize does.
     fn values_of_file(&mut self, root: &str, file: &str) -> Result<Node, Problem> {
         let (name, content) = self.load(root, file)?;
         let empty = || Problem::new(ProblemKind::Syntax, "could not parse values file into rnode: EOF").in_file(&name);
@@ -128,7 +133,8 @@ impl Build<'_, '_> {
     }
 }
 
-/// The path of a chart from its kustomization. A version that is pulled has a directory of its own.
+/// Returns the chart's path relative to its kustomization. A chart with a repository and version has a versioned
+/// directory.
 fn entry(chart: &HelmChart) -> String {
     let HelmChart { name, version, repo, .. } = chart;
     let home = if chart.chart_home.is_empty() { HOME } else { &chart.chart_home };
@@ -138,7 +144,7 @@ fn entry(chart: &HelmChart) -> String {
     }
 }
 
-/// What has to be fetched so that a chart stands in its directory.
+/// Returns the request to fetch `chart` into `directory`.
 fn wanted(chart: &HelmChart, directory: &str) -> ChartDependency {
     let version = if chart.version.is_empty() && chart.devel { ANY_VERSION } else { &chart.version };
     ChartDependency {
@@ -149,18 +155,22 @@ fn wanted(chart: &HelmChart, directory: &str) -> ChartDependency {
     }
 }
 
-/// How somebody fetches a chart who has no hub that does it.
+/// Returns a hint with the `helm pull` command that fetches the chart manually.
 fn pulling(chart: &HelmChart) -> String {
     let (name, repo, entry) = (&chart.name, chart.repo.trim_end_matches('/'), entry(chart));
     let home = entry.strip_suffix(name).unwrap_or_default().trim_end_matches('/');
     let chart_at = if repo.starts_with("oci://") { format!("{repo}/{name}") } else { format!("{name} --repo {repo}") };
     let version = if chart.version.is_empty() { String::new() } else { format!(" --version {:?}", chart.version) };
-    format!("`helm pull {chart_at}{version} --untar --untardir {home}` beside the kustomization brings it")
+    format!(
+        "to fetch it, run `helm pull {chart_at}{version} --untar --untardir {home}` in the kustomization's \
+         directory"
+    )
 }
 
 fn not_enabled() -> Problem {
     Problem::unsupported(
-        "must specify --enable-helm: for Applications it stands in `kustomize.buildOptions` of the ConfigMap argocd-cm, or of the source",
+        "must specify --enable-helm: for an Application, add it to `kustomize.buildOptions` in the argocd-cm \
+         ConfigMap or in the source",
     )
 }
 
@@ -188,7 +198,8 @@ fn options(chart: &HelmChart, told: &KustomizeHelm, namespace: &str) -> Result<H
     })
 }
 
-/// Kustomize loses aliases in maps, and merge keys that are one, when it joins values; the defaults of the chart count then.
+/// Removes map entries that come from YAML aliases or aliased merge keys, with a warning. Kustomize drops them when it
+/// merges values, so the chart's defaults apply.
 fn drop_aliases(node: &mut Node, outline: &Outline, file: &str, warnings: &mut Vec<String>) {
     let Node::Mapping(entries) = node else { return };
     let is_alias = |outline: &Outline| outline.content == OutlineContent::Alias;
@@ -204,7 +215,9 @@ fn drop_aliases(node: &mut Node, outline: &Outline, file: &str, warnings: &mut V
         };
         if is_lost {
             let lost = &key.text;
-            warnings.push(format!("{file}:{line}: `{lost}` is an alias, which Kustomize loses beside valuesInline"));
+            warnings.push(format!(
+                "{file}:{line}: `{lost}` is ignored because Kustomize drops YAML aliases when valuesInline is set"
+            ));
         }
         !is_lost
     });

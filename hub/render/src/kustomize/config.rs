@@ -1,4 +1,5 @@
-//! Where each transformer acts, and which fields refer to which names: Kustomize's transformer configuration.
+//! Kustomize's transformer configuration: the fields that each transformer edits and the fields that refer to other
+//! resources by name.
 
 mod decode;
 mod defaults;
@@ -14,7 +15,7 @@ use crate::error::Problem;
 
 pub(super) use self::decode::{from_bytes, from_crds};
 
-/// The configuration of one kustomization and those below it.
+/// The transformer configuration of a kustomization, merged with that of its bases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Config {
     pub(super) name_prefix: FieldSpecs,
@@ -30,7 +31,7 @@ pub(super) struct Config {
     pub(super) replicas: FieldSpecs,
 }
 
-/// Fields that hold the name of a resource of one kind.
+/// The fields that refer by name to resources of one kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct NameReference {
     pub(super) target: Gvk,
@@ -44,12 +45,12 @@ static DEFAULT: LazyLock<Arc<Config>> = LazyLock::new(|| {
 });
 
 impl Config {
-    /// The configuration every kustomization starts from; one copy for all.
+    /// Returns the default transformer configuration, which all kustomizations share.
     pub(super) fn built_in() -> Arc<Self> {
         Arc::clone(&DEFAULT)
     }
 
-    /// Adds what `other` knows beyond this.
+    /// Adds the field specs of `other` that this configuration does not cover yet.
     pub(super) fn merge(&mut self, other: &Self) -> Result<(), Problem> {
         let name =
             |field: &'static str| move |problem: Problem| problem.while_(format!("failed to merge {field} fieldSpec"));
@@ -70,8 +71,8 @@ impl Config {
         Ok(())
     }
 
-    /// Sorts everything by kind. The order matters: a spec for one kind comes before one for all kinds, and then takes
-    /// its place when the list is merged into an empty one.
+    /// Sorts all field specs by kind. The order matters: a spec for one kind precedes a spec for all kinds, and
+    /// supersedes it when the list is merged into an empty one.
     pub(super) fn sort(&mut self) {
         for specs in [
             &mut self.name_prefix,
@@ -101,7 +102,7 @@ impl Config {
     }
 }
 
-/// Merges `other` into what has been gathered so far, without a copy when nothing but the built-in one is involved.
+/// Merges `other` into `config`. No copy is made if only the default configuration is involved.
 pub(super) fn merge_shared(config: &mut Option<Arc<Config>>, other: &Arc<Config>) -> Result<(), Problem> {
     match config {
         Some(known) if Arc::ptr_eq(known, other) => Ok(()),
@@ -119,7 +120,7 @@ pub(super) fn merge_shared(config: &mut Option<Arc<Config>>, other: &Arc<Config>
     }
 }
 
-/// A field spec of a kind in any group and version.
+/// Returns a field spec that applies to `kind` in any API group and version.
 fn of_kind(kind: &str, path: impl Into<String>, create: bool) -> FieldSpec {
     FieldSpec::new(Gvk { kind: kind.to_owned(), ..Gvk::default() }, path, create)
 }

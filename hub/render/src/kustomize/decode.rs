@@ -1,4 +1,4 @@
-//! Typed reading of nodes that collects every problem instead of stopping at the first.
+//! Decodes YAML nodes into typed values, collecting all errors instead of stopping at the first.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use windlass_protocol::yaml::{Dialect, Node, Tag};
 use super::{fieldspec::FieldSpec, id::Gvk};
 use crate::error::{Problem, ProblemKind, RenderError};
 
-/// What to make of fields nobody asked for, and of numbers where text is wanted.
+/// The treatment of unknown fields, and of numbers where a string is expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Unknown fields and numbers for text are problems, as in a kustomization.
+    /// Unknown fields and numbers in string fields are errors, as in a kustomization.
     Strict,
-    /// Unknown fields are skipped and numbers become text, as in the configuration of a plugin.
+    /// Unknown fields are skipped and numbers are converted to strings, as in a plugin configuration.
     Lenient,
 }
 
-/// Names of fields with capitals, and short ones that people write with one.
+/// The canonical spelling of known field names, used to match keys case-insensitively as Go does.
 const FIELDS: [&str; 116] = [
     "additionalValuesFiles",
     "allowKindChange",
@@ -137,7 +137,7 @@ const FIELDS: [&str; 116] = [
     "version",
 ];
 
-/// Reads the nodes of one file.
+/// A decoder for the YAML nodes of one file, which collects the errors that it finds.
 pub(super) struct Decoder<'f> {
     file: &'f str,
     mode: Mode,
@@ -153,17 +153,17 @@ impl<'f> Decoder<'f> {
         Self { file, mode: Mode::Lenient, problems: Vec::new() }
     }
 
-    /// The first problem, if there was one.
+    /// Returns the first decoding error, if any.
     pub(super) fn finish(self) -> Result<(), Problem> {
         self.problems.into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// All problems, if there was one.
+    /// Returns all decoding errors, if any.
     pub(super) fn finish_all(self) -> Result<(), RenderError> {
         if self.problems.is_empty() { Ok(()) } else { Err(RenderError { problems: self.problems }) }
     }
 
-    /// Calls `take` for every field that is not null; it says whether it knows the field.
+    /// Calls `take` for each field of a mapping. `take` returns whether it recognizes the field.
     pub(super) fn object(
         &mut self,
         node: &Node,
@@ -176,10 +176,10 @@ impl<'f> Decoder<'f> {
         let Some(entries) = node.entries() else { return self.wrong(node, path, "a mapping") };
         for (key, value) in entries {
             let field = if path.is_empty() { key.text.clone() } else { format!("{path}.{}", key.text) };
-            // Known fields are asked for even when null, so that unknown ones are found.
+            // Pass null fields too, so that unknown ones are detected.
             let mut known = take(self, &key.text, value, &field);
             if !known {
-                // Go's JSON finds fields whatever their case.
+                // Go's JSON decoder matches field names case-insensitively.
                 let spelled = FIELDS.iter().find(|name| name.eq_ignore_ascii_case(&key.text) && **name != key.text);
                 known = spelled.is_some_and(|name| take(self, name, value, &field));
             }
@@ -288,7 +288,7 @@ impl<'f> Decoder<'f> {
         FieldSpec::new(gvk, field, create)
     }
 
-    /// Whatever stands there, as JSON.
+    /// Converts any node to a JSON value.
     pub(super) fn value(&mut self, node: &Node, path: &str, dialect: Dialect) -> Value {
         node.clone().into_value(dialect).unwrap_or_else(|error| {
             let problem = Problem::new(ProblemKind::Field, error.kind.to_string());

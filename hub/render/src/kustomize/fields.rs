@@ -1,14 +1,14 @@
-//! Edits of nodes with the exact side effects of kyaml's setters: which style and type a written scalar ends up with.
+//! YAML node setters that reproduce kyaml's side effects on the style and type of scalars.
 
 use windlass_protocol::yaml::{self, Dialect, Node, Resolved, Scalar, Style, resolve};
 
 use super::shared;
 use crate::error::Problem;
 
-/// What to make of a missing field.
+/// The kind of node to create when a field is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Create {
-    /// Leave it missing.
+    /// Do not create the field.
     No,
     /// An empty scalar.
     Scalar,
@@ -40,7 +40,7 @@ pub(super) fn node_kind(node: &Node) -> &'static str {
     }
 }
 
-/// Writes `value` over a scalar; the old scalar's style stays, so a quoted one stays quoted.
+/// Overwrites a scalar with `value` but keeps its style, so a quoted scalar stays quoted.
 pub(super) fn set_scalar(target: &mut Node, mut value: Scalar) -> Result<(), Problem> {
     let Node::Scalar(old) = target else { return Err(wrong_kind("ScalarNode", target)) };
     if value.is_null() {
@@ -53,7 +53,7 @@ pub(super) fn set_scalar(target: &mut Node, mut value: Scalar) -> Result<(), Pro
     Ok(())
 }
 
-/// Sets `map[name]`. A null removes the field; a scalar over a scalar keeps the old style.
+/// Sets `map[name]`. A null value removes the field, and a scalar that replaces a scalar keeps the old style.
 pub(super) fn set_field(map: &mut Node, name: &str, mut value: Node) -> Result<(), Problem> {
     let entries = match map {
         Node::Mapping(entries) => entries,
@@ -70,7 +70,7 @@ pub(super) fn set_field(map: &mut Node, name: &str, mut value: Node) -> Result<(
     match entries.iter_mut().find(|(key, _)| key.text == name) {
         Some((_, existing)) => {
             if let Node::Scalar(scalar) = &mut value {
-                // Only a scalar has a style that matters; a list or map that is overwritten was plain.
+                // Only scalars have a style to keep. An overwritten list or map is treated as plain.
                 scalar.style = existing.scalar().map_or(Style::Plain, |old| old.style);
                 scalar.shared = existing.scalar().map_or(0, |old| shared::edited(old.shared));
             }
@@ -81,7 +81,7 @@ pub(super) fn set_field(map: &mut Node, name: &str, mut value: Node) -> Result<(
     Ok(())
 }
 
-/// Adds a field that is not there yet; a null adds nothing.
+/// Appends a new field to `map`, unless `value` is null.
 pub(super) fn add_field(map: &mut Node, key: Scalar, mut value: Node) {
     if let Node::Scalar(scalar) = &mut value {
         quote_look_alikes(scalar);
@@ -93,21 +93,22 @@ pub(super) fn add_field(map: &mut Node, key: Scalar, mut value: Node) {
     }
 }
 
-/// A string as it is once it has been set as a field.
+/// Returns a string node, quoted if YAML 1.1 would read the text as another type.
 pub(super) fn quoted_string(text: impl Into<String>) -> Node {
     let mut scalar = Scalar::string(text);
     quote_look_alikes(&mut scalar);
     Node::Scalar(scalar)
 }
 
-/// A string that YAML 1.1 would read as something else gets quotes when it is set as a field.
+/// Quotes a plain string if YAML 1.1 would read it as another type, as kyaml does when it sets a field.
 pub(super) fn quote_look_alikes(scalar: &mut Scalar) {
     if scalar.is_string() && scalar.style == Style::Plain && reads_as_other_type(&scalar.text) {
         scalar.style = Style::DoubleQuoted;
     }
 }
 
-/// Whether a text on one line is YAML 1.1 for anything but a string: a number or word, a list, a map, or nothing.
+/// Returns whether YAML 1.1 would parse the single-line `text` as a number, boolean, null, list or map instead of a
+/// string.
 fn reads_as_other_type(text: &str) -> bool {
     if text.is_empty() || text.contains('\n') {
         return false;
@@ -117,7 +118,8 @@ fn reads_as_other_type(text: &str) -> bool {
         Resolved::Timestamp => return false,
         _ => return true,
     }
-    // What begins with a letter or digit is one plain scalar, unless something in it ends that.
+    // Fast path: text that starts with a letter or digit is a plain scalar unless it contains YAML syntax that ends
+    // one.
     let begins = text.starts_with(|first: char| first.is_ascii_alphanumeric() || matches!(first, '_' | '.' | '/'));
     let goes_on = !text.contains(": ") && !text.contains(" #") && !text.ends_with([':', ' ']);
     if begins && goes_on && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
@@ -135,13 +137,13 @@ pub(super) fn clear_field(map: &mut Node, name: &str) {
     }
 }
 
-/// The map under `name`, made if it is missing.
+/// Returns the map under `name`, creating it if it is missing.
 pub(super) fn child_mapping<'n>(node: &'n mut Node, name: &str) -> Result<&'n mut Node, Problem> {
     lookup_or_create(node, name, Create::Mapping)?
-        .ok_or_else(|| Problem::object(format!("the field `{name}` cannot be made")))
+        .ok_or_else(|| Problem::object(format!("cannot create the field `{name}` because its parent is null")))
 }
 
-/// The node under `name`; made if it is missing and `create` says so. A null has no fields.
+/// Returns the field `name`, creating it as `create` specifies if it is missing. Returns `None` if `node` is null.
 pub(super) fn lookup_or_create<'n>(
     node: &'n mut Node,
     name: &str,
@@ -163,7 +165,7 @@ pub(super) fn lookup_or_create<'n>(
     Ok(entries.get_mut(index).map(|(_, value)| value))
 }
 
-/// Splits at `delimiter`, except after a backslash; one leading delimiter is dropped.
+/// Splits `path` at each `delimiter` that is not escaped by a backslash. One leading delimiter is ignored.
 pub(super) fn split_path(path: &str, delimiter: char) -> Vec<String> {
     let mut result: Vec<String> = Vec::new();
     let body = path.strip_prefix(delimiter).unwrap_or(path);

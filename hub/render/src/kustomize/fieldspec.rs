@@ -10,13 +10,14 @@ use super::{
 };
 use crate::error::Problem;
 
-/// Where a transformer acts: kinds, a path, and whether missing fields are made.
+/// A Kustomize field spec: the kinds and the field path that a transformer edits, and whether missing fields are
+/// created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FieldSpec {
     pub(super) gvk: Gvk,
     pub(super) path: String,
     pub(super) create: bool,
-    /// `path`, split once.
+    /// The segments of `path`, cached to avoid splitting it repeatedly.
     parts: Vec<String>,
 }
 
@@ -30,8 +31,8 @@ impl FieldSpec {
         Self::new(Gvk::default(), path, create)
     }
 
-    /// Runs `set` on every node the path leads to, in a resource of identity `id`. `made` is what the last missing
-    /// field becomes.
+    /// Calls `set` on every node at the spec's path if the spec applies to the resource `id`. `made` is the kind of
+    /// node to create for a missing final field.
     pub(super) fn apply(
         &self,
         node: &mut Node,
@@ -42,7 +43,7 @@ impl FieldSpec {
         if id.gvk.is_selected(&self.gvk) { self.apply_anywhere(node, id, made, set) } else { Ok(()) }
     }
 
-    /// The same, whatever the kind.
+    /// Like [`Self::apply`], but regardless of the resource's kind.
     pub(super) fn apply_anywhere(
         &self,
         node: &mut Node,
@@ -92,7 +93,7 @@ impl Walk<'_> {
             (true, false) => Create::Mapping,
         };
         let Some(child) = lookup_or_create(node, field, create)? else { return Ok(()) };
-        // A null that the path needs becomes what the path needs.
+        // Replace a null on the path with an empty node of the required kind.
         let wanted = if is_sequence { Create::Sequence } else { create };
         if child.is_null() && wanted != Create::No {
             *child = wanted.node();
@@ -101,12 +102,12 @@ impl Walk<'_> {
     }
 }
 
-/// A list of field specs without doubles; copies share it.
+/// A list of field specs without duplicates. Clones share the list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FieldSpecs(pub(super) Arc<Vec<FieldSpec>>);
 
 impl FieldSpecs {
-    /// Adds what is not covered yet.
+    /// Adds the specs of `incoming` that this list does not cover yet.
     ///
     /// # Errors
     /// A spec for the same field disagrees about `create`.
@@ -128,7 +129,7 @@ impl FieldSpecs {
         }
     }
 
-    /// Runs `set` at every field of every spec.
+    /// Calls `set` on every field that any of the specs matches.
     pub(super) fn apply(
         &self,
         node: &mut Node,

@@ -1,4 +1,4 @@
-//! A kustomization file as typed fields; every problem in it is reported at once, with its line.
+//! Parses a kustomization file into typed fields. All errors in the file are reported together, with line numbers.
 
 mod charts;
 mod parts;
@@ -24,7 +24,7 @@ pub(crate) const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.y
 const KUSTOMIZATION_VERSION: &str = "kustomize.config.k8s.io/v1beta1";
 const COMPONENT_VERSION: &str = "kustomize.config.k8s.io/v1alpha1";
 
-/// Which sort of kustomization a file is.
+/// The `kind` of a kustomization file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum FileKind {
     /// `kind: Kustomization`, or none.
@@ -43,7 +43,7 @@ impl FileKind {
     }
 }
 
-/// The fields of a kustomization file, deprecated ones folded into their successors.
+/// A parsed kustomization file. The deprecated `bases` and `imageTags` are merged into `resources` and `images`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Kustomization {
     pub(crate) kind: FileKind,
@@ -76,7 +76,7 @@ pub(crate) struct Kustomization {
     pub(crate) charts: Vec<HelmChart>,
 }
 
-/// Fields that are taken over and their warnings, in the order in which Kustomize prints them.
+/// The deprecated fields and their replacements, in the order in which Kustomize warns about them.
 const DEPRECATED: [(&str, &str); 6] = [
     ("bases", "resources"),
     ("commonLabels", "labels"),
@@ -87,7 +87,7 @@ const DEPRECATED: [(&str, &str); 6] = [
 ];
 
 impl Kustomization {
-    /// Reads the file `file`; warnings about deprecated fields go to `warnings`.
+    /// Parses a kustomization file and appends warnings about deprecated fields to `warnings`.
     pub(super) fn parse(file: &str, content: &[u8], warnings: &mut Vec<String>) -> Result<Self, RenderError> {
         let options = yaml::Options {
             dialect: Dialect::Sigs,
@@ -114,7 +114,7 @@ impl Kustomization {
     }
 }
 
-/// Fields as read, before the deprecated ones are folded in.
+/// A kustomization as written, before deprecated fields are merged into their replacements.
 #[derive(Default)]
 struct Raw {
     made: Kustomization,
@@ -189,7 +189,7 @@ impl Raw {
         let mut made = self.made;
         made.resources.extend(self.bases);
         made.images.extend(self.image_tags);
-        // The last home that an old field names is that of all charts.
+        // Without `helmGlobals`, the last `chartHome` of a deprecated chart entry applies to all charts.
         let mut homes = self.old_charts.iter().map(|chart| &chart.chart_home).filter(|home| !home.is_empty());
         let home = self.chart_home.or_else(|| homes.next_back().cloned()).unwrap_or_default();
         made.charts.extend(self.old_charts);

@@ -1,4 +1,4 @@
-//! `kustomize build --output DIRECTORY`: one file for each manifest.
+//! Implements `kustomize build --output DIRECTORY`, which writes one file per manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use super::{
 };
 
 impl Built {
-    /// The files that `kustomize build` writes when its output is a directory, by name. Namespaces are part of the
-    /// names once there are several. Where two manifests get one name, the last one stays, as there.
+    /// Returns the files, by name, that `kustomize build --output DIRECTORY` writes. Names include the namespace if
+    /// there are several. As in Kustomize, the last manifest wins if two get the same name.
     #[must_use]
     pub fn to_files(&self) -> BTreeMap<String, String> {
         let schema = Schema::default();

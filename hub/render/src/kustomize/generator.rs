@@ -1,4 +1,4 @@
-//! `configMapGenerator` and `secretGenerator`: literals, files and env files become data.
+//! Implements `configMapGenerator` and `secretGenerator`, which build resources from literals, files and env files.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,14 @@ use crate::{
     secrets::Input,
 };
 
-/// What is generated.
+/// The kind of resource that a generator creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     ConfigMap,
     Secret,
 }
 
-/// The options of a generator with those of its kustomization laid under.
+/// Merges a generator's own options over the kustomization's `generatorOptions`.
 pub(super) fn merged_options(local: Option<&GeneratorOptions>, global: Option<&GeneratorOptions>) -> GeneratorOptions {
     let mut options = local.cloned().unwrap_or_default();
     let Some(global) = global else { return options };
@@ -87,12 +87,12 @@ pub(super) fn generate(
     Ok(resource)
 }
 
-/// The value of a key of `data`: a string, as a block when it has several lines.
+/// Returns the YAML node for a value in a generated resource's `data`.
 pub(super) fn data_value(text: &str) -> Node {
     quoted_string(text)
 }
 
-/// A key of `data`.
+/// Returns the YAML node for a key in a generated resource's `data`.
 pub(super) fn data_key(key: &str) -> Scalar {
     Scalar::untyped(key)
 }
@@ -133,7 +133,7 @@ fn set_metadata_map_if(node: &mut Node, field: &str, map: &BTreeMap<String, Stri
     if map.is_empty() { Ok(()) } else { set_metadata_map(node, field, map) }
 }
 
-/// Base64 in lines of 70 characters once it is longer than one line, as go-yaml breaks it.
+/// Encodes `content` as base64, wrapping long output at 70 characters as go-yaml does.
 fn encode(content: &[u8]) -> String {
     const LINE: usize = 70;
     let text = STANDARD.encode(content);
@@ -173,7 +173,7 @@ fn load_data(
         }
     }
     for (literal, number) in generator.literals.iter().zip(1..) {
-        // It may be the value of a Secret, and whoever sees the Application reads this.
+        // Do not quote the literal: it may be a Secret value, and anyone who can view the Application sees this error.
         let refusal = || format!("invalid literal source: literal {number} of {} is not key=value", generator.name);
         let (key, value) = literal_pair(literal).ok_or_else(|| Problem::field(refusal()))?;
         let input = Input::Inline(format!("literals of the generator '{}'", generator.name));

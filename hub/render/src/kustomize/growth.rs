@@ -1,14 +1,15 @@
-//! What transformers add to resources counts against the limits of the rendering: a copy of a copy doubles with each line.
+//! Charges the data that transformers add to the rendering limits. Repeated copies could otherwise grow a resource
+//! exponentially.
 
 use serde_json::Value;
 use windlass_protocol::yaml::{self, Node};
 
 use crate::{error::Problem, reader::Reader};
 
-/// What a node takes in memory beside its text.
+/// The estimated memory use of a YAML node in bytes, excluding its text.
 const NODE_BYTES: usize = 64;
 
-/// How large a tree is, and how deep.
+/// The estimated memory size and nesting depth of a YAML or JSON value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extent {
     bytes: usize,
@@ -48,7 +49,8 @@ impl Extent {
         })
     }
 
-    /// Counts one copy, put so many levels below the top of a resource.
+    /// Checks the depth limit and charges the memory limit for one copy of the value, inserted `levels` deep in a
+    /// resource.
     pub(super) fn place(self, levels: usize, reader: &mut Reader<'_>) -> Result<(), Problem> {
         let limit = yaml::Limits::default().depth;
         if self.depth.saturating_add(levels) > limit {

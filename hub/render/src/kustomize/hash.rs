@@ -1,4 +1,5 @@
-//! The suffix of generated names: ten letters of a SHA-256 over the content as Go's JSON prints it.
+//! Computes the name suffix of generated resources: ten characters of the SHA-256 of their content in Go's JSON
+//! encoding.
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -6,9 +7,9 @@ use windlass_protocol::yaml::{Dialect, Node, json_float};
 
 use crate::error::Problem;
 
-/// The suffix for a ConfigMap, Secret or any other resource.
+/// Returns the name suffix for a ConfigMap or Secret. Other kinds are an error.
 ///
-/// The name counts as empty: the real tool looks it up in a field that no resource has.
+/// The name is hashed as empty, because Kustomize looks it up in a field that no resource has.
 pub(super) fn suffix(node: &Node) -> Result<String, Problem> {
     let mut text = String::from("{");
     match node.get("kind").map_or("", Node::text) {
@@ -40,7 +41,7 @@ pub(super) fn suffix(node: &Node) -> Result<String, Problem> {
     Ok(digest.chars().take(10).map(readable).collect())
 }
 
-/// Letters that cannot be taken for digits or make words.
+/// Replaces vowels and vowel-like digits as Kustomize does, so that the hash cannot spell a word.
 fn readable(digit: char) -> char {
     match digit {
         '0' => 'g',
@@ -80,7 +81,7 @@ fn member(text: &mut String, name: &str, node: &Node) -> Result<(), Problem> {
     Ok(())
 }
 
-/// A value as Go's JSON prints it after it went through floats.
+/// Appends `content` in Go's JSON encoding, with all numbers treated as `float64`.
 pub(super) fn value(text: &mut String, content: &Value) {
     match content {
         Value::Null => text.push_str("null"),
@@ -112,7 +113,7 @@ pub(super) fn value(text: &mut String, content: &Value) {
     }
 }
 
-/// A string with Go's escapes: HTML characters and line separators too.
+/// Appends a JSON string with Go's escaping, which includes HTML characters and Unicode line separators.
 fn string(text: &mut String, content: &str) {
     text.push('"');
     for character in content.chars() {

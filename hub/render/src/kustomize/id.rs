@@ -1,11 +1,11 @@
-//! Identities of resources, with Kustomize's notion of when two are the same.
+//! Resource identities and Kustomize's rules for comparing them.
 
 use std::fmt;
 
-/// Stands for "cannot have a namespace" among effective namespaces.
+/// The placeholder that Kustomize uses as the effective namespace of cluster-scoped resources.
 pub(super) const NOT_A_NAMESPACE: &str = "_non_namespaceable_";
 
-/// Group, version and kind; empty parts of a selector match anything.
+/// An API group, version and kind. In a selector, an empty part matches anything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Gvk {
     pub(crate) group: String,
@@ -23,7 +23,7 @@ impl Gvk {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
     }
 
-    /// Whether every part that `selector` names is equal.
+    /// Returns whether every non-empty part of `selector` equals the corresponding part of `self`.
     pub(super) fn is_selected(&self, selector: &Self) -> bool {
         fits(&selector.kind, &self.kind) && fits(&selector.group, &self.group) && fits(&selector.version, &self.version)
     }
@@ -52,7 +52,7 @@ pub(crate) struct ResourceId {
 }
 
 impl ResourceId {
-    /// The namespace that counts: none for cluster-scoped kinds, `default` for an empty one.
+    /// Returns the namespace used in comparisons: a placeholder for cluster-scoped kinds, and `default` if none is set.
     pub(super) fn effective_namespace(&self) -> &str {
         if self.cluster_scoped {
             NOT_A_NAMESPACE
@@ -71,7 +71,7 @@ impl ResourceId {
         self.effective_namespace() == other.effective_namespace()
     }
 
-    /// Whether every part that `selector` names is equal.
+    /// Returns whether this identity matches every non-empty part of `selector`.
     pub(super) fn is_selected_by(&self, selector: &Self) -> bool {
         fits(&selector.name, &self.name)
             && (selector.namespace.is_empty() || selector.same_namespace(self))
@@ -91,7 +91,7 @@ impl fmt::Display for ResourceId {
     }
 }
 
-/// `group/version` or `version`.
+/// Splits an `apiVersion` into group and version. The group is empty if there is no slash.
 pub(super) fn split_api_version(api_version: &str) -> (&str, &str) {
     api_version.split_once('/').unwrap_or(("", api_version))
 }

@@ -1,5 +1,5 @@
-//! RFC 6902 as the library that Kustomize uses applies it: negative indices count from the end, `replace` of a
-//! missing key adds it, and a missing value is null.
+//! JSON Patch (RFC 6902) with the deviations of the library that Kustomize uses: negative indices count from the end,
+//! `replace` adds a missing key, and a missing value is null.
 
 use serde_json::Value;
 use windlass_protocol::yaml::{self, DuplicateKeys};
@@ -24,12 +24,12 @@ struct Operation {
 }
 
 impl JsonPatch {
-    /// Decodes JSON (when it starts with `[`) or YAML.
+    /// Parses a patch as JSON if it starts with `[`, and as YAML otherwise.
     pub(super) fn parse(text: &str) -> Result<Self, Problem> {
         let value = if text.starts_with('[') {
             serde_json::from_str(text).map_err(|error| Problem::new(ProblemKind::Syntax, error.to_string()))?
         } else {
-            // Further documents are not looked at, as in the real tool.
+            // As in Kustomize, only the first document is used.
             let options = yaml::Options { duplicates: DuplicateKeys::LastWins, ..yaml::Options::default() };
             yaml::values(text.as_bytes(), &options)
                 .map_err(|error| Problem::new(ProblemKind::Syntax, error.to_string()).at_line(error.line))?
@@ -185,7 +185,7 @@ impl Operation {
         }
     }
 
-    /// The container that the last part of `path` is in, and that part.
+    /// Returns the object or array that contains the target of `path`, and the last segment of `path`.
     fn parent<'d>(&self, document: &'d mut Value, path: &str) -> Result<(&'d mut Value, String), Problem> {
         let mut parts: Vec<String> = path.split('/').skip(1).map(unescape).collect();
         let Some(last) = parts.pop() else { return Err(self.no_path(path)) };
@@ -204,7 +204,7 @@ impl Operation {
         Ok((here, last))
     }
 
-    /// An index below `length`; negative ones count from the end.
+    /// Parses `key` as an array index below `length`. Negative indices count from the end.
     fn index(&self, key: &str, length: usize, path: &str) -> Result<usize, Problem> {
         let number: i64 = key.parse().map_err(|_| {
             Problem::patch(format!(

@@ -1,6 +1,6 @@
 //! Indents JSON as Go's `MarshalIndent` does.
 
-/// Compact JSON with two blanks per level; empty lists and objects stay on one line.
+/// Indents compact JSON by two spaces per level. Empty arrays and objects stay on one line.
 pub(super) fn indent(compact: &str) -> String {
     let mut out = String::with_capacity(compact.len() * 2);
     let mut depth = 0_usize;

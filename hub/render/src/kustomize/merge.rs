@@ -1,8 +1,8 @@
-//! Strategic merge, step for step as kyaml's `merge2` walks it: new list items come first, `$patch` directives act,
-//! lists without merge keys are replaced.
+//! Strategic merge, following kyaml's `merge2` step by step. New list items come first, `$patch` directives are
+//! honored, and lists without merge keys are replaced.
 //!
-//! Where kyaml hands the patch's own node over as the new destination, it goes on to merge that node with itself;
-//! [`Source::Same`] stands for that.
+//! When kyaml uses a patch node as the new destination, it then merges that node with itself. [`Source::Same`]
+//! represents this case.
 
 mod list;
 
@@ -15,48 +15,48 @@ use super::{
 };
 use crate::error::Problem;
 
-/// Applies `patch` to `target`; `None` when the patch deletes it.
+/// Applies the strategic merge `patch` to `target`. Returns `None` if the patch deletes the resource.
 pub(super) fn strategic_merge(target: Node, patch: Node, schema: &Schema) -> Result<Option<Node>, Problem> {
     if patch.get(DIRECTIVE).is_some_and(|directive| directive.text() == "replace") {
-        // Kustomize merges in place, and drops what would stand in the target's place.
+        // Kustomize merges in place and discards the replacement, so a top-level `$patch: replace` has no effect.
         return Ok(Some(target));
     }
     merge(target, patch, schema)
 }
 
-/// Lays one tree over another one; `None` when that leaves nothing.
+/// Merges `over` into `target`. Returns `None` if the merge deletes `target`.
 pub(super) fn merge(target: Node, over: Node, schema: &Schema) -> Result<Option<Node>, Problem> {
     let merge = Merge { schema };
     merge.walk(Some(target), Source::Node(over), &Known::Unknown).map(|outcome| outcome.map(|merged| merged.node))
 }
 
-/// The patch's side at one place.
+/// The patch's value at one position of a strategic merge.
 enum Source {
-    /// Nothing is said here.
+    /// The patch has no value at this position.
     Missing,
-    /// This is said.
+    /// The patch has this value.
     Node(Node),
-    /// The destination is itself the patch's node.
+    /// The destination node came from the patch and is merged with itself.
     Same,
 }
 
-/// What is known about the type at one place.
+/// The schema type at one position of a strategic merge.
 #[derive(Clone)]
 enum Known {
-    /// No schema so far: a map with `apiVersion` and `kind` may still tell.
+    /// The type is unknown. It can still be looked up if the node has `apiVersion` and `kind`.
     Unknown,
     /// An object of this type.
     Object(TypeRef),
-    /// A field of this shape.
+    /// A field with this type.
     Field(FieldType),
 }
 
-/// What stands at a place afterwards.
+/// The result of merging at one position.
 struct Merged {
     node: Node,
-    /// A null that stays although nulls mean removal.
+    /// Whether a null result is kept. Normally a null removes the field.
     keep_null: bool,
-    /// It is the node that stood there before, not the patch's.
+    /// Whether the node comes from the destination rather than the patch.
     own: bool,
 }
 
@@ -150,7 +150,7 @@ impl Merge<'_> {
                 }
                 None => {
                     if let Some(merged) = self.walk(None, theirs, &below)?.filter(|merged| !merged.keep_null) {
-                        // Quotes stay: without them a number would be no text.
+                        // Keep the key's quotes, or a numeric key would stop being a string.
                         add_field(&mut dest.node, Scalar { style, ..Scalar::untyped(name) }, merged.node);
                     }
                 }
@@ -159,7 +159,7 @@ impl Merge<'_> {
         Ok(Some(dest))
     }
 
-    /// Walks the fields of a map that the patch says nothing more about: no field is added.
+    /// Walks the fields of a map for which the patch has no separate values. No field is added.
     fn walk_own(&self, node: &mut Node, same: bool, known: &Known) -> Result<(), Problem> {
         let Node::Mapping(entries) = node else { return Ok(()) };
         let mut outcome = Ok(());
@@ -179,7 +179,8 @@ impl Merge<'_> {
         outcome
     }
 
-    /// Merges into a field that exists; says whether it stays. A scalar keeps its style and number.
+    /// Merges into an existing field and returns whether the field is kept. A scalar keeps its style and its
+    /// shared-scalar ID.
     fn walk_field(&self, place: &mut Node, source: Source, known: &Known) -> Result<bool, Problem> {
         let old = place.scalar().map(|scalar| (scalar.style, scalar.shared));
         let ours = std::mem::replace(place, Node::Sequence(Vec::new()));
@@ -191,8 +192,8 @@ impl Merge<'_> {
         *place = merged.node;
         if let Node::Scalar(scalar) = place {
             if merged.own {
-                // Setting a field to itself gives quotes to strings that YAML 1.1 would read as something else, and a
-                // later patch inherits them.
+                // kyaml sets the field to itself, which quotes strings that YAML 1.1 would read as another type. Later
+                // patches inherit the quotes.
                 quote_look_alikes(scalar);
             } else if let Some((style, number)) = old {
                 scalar.style = style;
@@ -215,7 +216,8 @@ impl Merge<'_> {
     }
 }
 
-/// What kyaml's visitor makes of a map's two sides; `None` removes it.
+/// Selects the destination and patch nodes for merging a map, as kyaml's visitor does. Returns `None` if the map is
+/// deleted.
 fn visit(dest: Option<Node>, source: Source) -> Result<Option<(Merged, Source)>, Problem> {
     let Some(mut ours) = dest.filter(|node| !matches!(&source, Source::Same) || !node.is_null()) else {
         return Ok(take_over(None, source));
@@ -238,18 +240,18 @@ fn visit(dest: Option<Node>, source: Source) -> Result<Option<(Merged, Source)>,
     }
 }
 
-/// The destination is missing or null: the patch's node becomes the destination.
+/// Handles a missing or null destination, in which case the patch's node becomes the destination.
 fn take_over(null: Option<Node>, source: Source) -> Option<(Merged, Source)> {
     match source {
         Source::Node(mut theirs) => {
-            // An unknown directive is not looked at here.
+            // kyaml ignores an unknown directive here.
             if directive(&mut theirs).unwrap_or(Directive::Merge) == Directive::Delete {
                 return None;
             }
             Some((Merged::theirs(theirs), Source::Same))
         }
         Source::Missing => {
-            // A written null stays; an empty value goes.
+            // An explicit `null` is kept, but an empty value is removed.
             let node = null.filter(|node| node.scalar().is_some_and(|scalar| !scalar.text.is_empty()))?;
             Some((Merged { node, keep_null: true, own: true }, Source::Missing))
         }
@@ -276,7 +278,7 @@ fn parse_directive(text: &str, line: u32) -> Result<Directive, Problem> {
     }
 }
 
-/// The patch's side if there is one, else ours.
+/// Returns the patch's node if there is one, and the destination otherwise.
 fn later(dest: Option<Node>, source: Source) -> Option<Merged> {
     match source {
         Source::Node(node) => Some(Merged::theirs(node)),
@@ -300,7 +302,7 @@ fn check_kinds(told: &Node, dest: &Option<Node>, source: &Source) -> Result<(), 
     Ok(())
 }
 
-/// A map cannot be merged below a key without a text, such as a template leaves it.
+/// Rejects an empty map key, which an unexpanded template can leave behind. kyaml cannot merge below such a key.
 fn check_key(name: &str, line: u32) -> Result<(), Problem> {
     if !name.is_empty() {
         return Ok(());

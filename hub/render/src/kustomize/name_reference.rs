@@ -1,7 +1,6 @@
-//! Rewrites fields that hold names of resources whose names have changed.
+//! Updates the fields that refer to resources that the build has renamed.
 //!
-//! Names are settled before this runs, so what it looks up is taken once from all resources, and resources are then
-//! rewritten one by one.
+//! All names are final at this point, so the lookup index is built once before the resources are rewritten.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use super::{
 };
 use crate::error::Problem;
 
-/// Rewrites every reference in `map`.
+/// Updates every name reference in `map` to the final name of its target.
 pub(super) fn fix(map: &mut ResourceMap, config: &Config, schema: &Schema) -> Result<(), Problem> {
     let candidates = Candidates::of(map, schema);
     if candidates.by_previous_name.is_empty() {
@@ -33,7 +32,7 @@ pub(super) fn fix(map: &mut ResourceMap, config: &Config, schema: &Schema) -> Re
                     continue;
                 }
                 let lookup = Lookup { candidates: &candidates, referrer: &referrer, target: &reference.target, spec };
-                // The spec has selected by the first identity; the field is looked up whatever the kind is now.
+                // The spec matched the resource's original kind, so apply it even if the kind has changed.
                 spec.apply_anywhere(&mut resource.node, &referrer.id, Create::No, &mut |node| lookup.set(node))
                     .map_err(|problem| {
                         problem.while_(format!("updating name reference in '{}' field of '{}'", spec.path, referrer.id))
@@ -44,7 +43,7 @@ pub(super) fn fix(map: &mut ResourceMap, config: &Config, schema: &Schema) -> Re
     Ok(())
 }
 
-/// A resource that may be referred to.
+/// A resource that a name reference may point to.
 struct Candidate {
     id: ResourceId,
     original_namespace: String,
@@ -54,7 +53,7 @@ struct Candidate {
 
 struct Candidates {
     all: Vec<Candidate>,
-    /// Positions of the resources that ever had a name.
+    /// Indices into `all`, by each name that the resource had earlier in the build.
     by_previous_name: BTreeMap<String, Vec<usize>>,
 }
 
@@ -82,11 +81,11 @@ impl Candidates {
     }
 }
 
-/// The resource whose fields are rewritten.
+/// The resource whose name references are being updated.
 struct Referrer {
     id: ResourceId,
     history: History,
-    /// Namespaces of the service accounts a RoleBinding binds.
+    /// For a RoleBinding, the namespaces of its ServiceAccount subjects.
     bound_namespaces: Vec<String>,
     role: Option<Gvk>,
 }
@@ -108,7 +107,7 @@ impl Referrer {
         })
     }
 
-    /// Whether the kinds and namespaces of the two allow a reference at all.
+    /// Returns whether scope and namespaces allow this resource to refer to `candidate`.
     fn could_refer_to(&self, candidate: &Candidate) -> bool {
         self.id.cluster_scoped
             || candidate.id.cluster_scoped
@@ -139,7 +138,7 @@ fn bound_namespaces(resource: &Resource) -> Result<Vec<String>, Problem> {
     Ok(namespaces)
 }
 
-/// One field of one referrer.
+/// The context for resolving one name reference field of one resource.
 struct Lookup<'a> {
     candidates: &'a Candidates,
     referrer: &'a Referrer,
@@ -170,7 +169,7 @@ impl Lookup<'_> {
         }
     }
 
-    /// A map with a name and maybe a namespace, such as a subject.
+    /// Updates a reference that is a map with `name` and optionally `namespace`, such as a RoleBinding subject.
     fn set_mapping(&self, node: &mut Node) -> Result<(), Problem> {
         let Some(name) = node.get("name") else {
             return Err(Problem::object("path config error; no 'name' field in node").at_line(node.line()));
@@ -205,7 +204,7 @@ impl Lookup<'_> {
         self.candidates.all.iter().filter(|candidate| self.referrer.could_refer_to(candidate))
     }
 
-    /// The resource that an old name means, if it is clear which.
+    /// Returns the resource that the name `old` refers to, or `None` if there is none. An ambiguous name is an error.
     fn select(
         &self,
         old: &str,
@@ -251,7 +250,8 @@ enum Strictness {
     Exact,
 }
 
-/// Whether two resources went through the same prefixes and suffixes, as far as both did.
+/// Returns whether two resources received the same name prefixes and suffixes, comparing the outermost ones that both
+/// have.
 fn same_affixes(left: &History, right: &History, strictness: Strictness) -> bool {
     let same = |left: &[String], right: &[String]| {
         (strictness == Strictness::AllowEmpty && (left.is_empty() || right.is_empty())) || same_ending(left, right)

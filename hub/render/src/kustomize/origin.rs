@@ -1,22 +1,22 @@
-//! Where a resource came from, and what changed it, for `buildMetadata`.
+//! Tracks the origin of each resource and the transformers applied to it, for `buildMetadata`.
 
 use serde_json::Value;
 use windlass_protocol::yaml;
 
 use crate::remote::GitDirectory;
 
-/// A file, or a generator or transformer configured in one.
+/// The origin of a resource or transformation: a file, or a generator or transformer configured in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Origin {
     pub(super) path: String,
-    /// The repository and its reference, for what comes from elsewhere; the path then starts at its root.
+    /// The URL of the remote repository, if any. `path` is then relative to that repository's root.
     pub(super) repository: String,
     pub(super) reference: String,
     pub(super) configured_in: String,
     pub(super) configured_by: Option<ConfiguredBy>,
 }
 
-/// The generator or transformer.
+/// The identity of the generator or transformer named in an origin annotation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ConfiguredBy {
     pub(super) api_version: String,
@@ -26,7 +26,7 @@ pub(super) struct ConfiguredBy {
 }
 
 impl Origin {
-    /// The origin of something below `path`.
+    /// Returns the origin of the entry `path` of the kustomization at this origin.
     pub(super) fn append(&self, path: &str) -> Self {
         match GitDirectory::parse(path) {
             Some(GitDirectory { repository, path, reference, .. }) => {
@@ -41,7 +41,8 @@ impl Origin {
         }
     }
 
-    /// A built-in transformer or generator of the kustomization file `file` in this directory.
+    /// Returns the origin of the built-in generator or transformer `kind`, configured by the kustomization `file` in
+    /// this directory.
     pub(super) fn built_in(&self, file: &str, kind: &str) -> Self {
         Self {
             path: String::new(),
@@ -56,7 +57,7 @@ impl Origin {
         }
     }
 
-    /// The text of the origin annotation.
+    /// Returns the value of the `config.kubernetes.io/origin` annotation.
     pub(super) fn to_yaml(&self) -> String {
         self.lines().iter().map(|line| format!("{line}\n")).collect()
     }
@@ -85,7 +86,7 @@ fn push_field(lines: &mut Vec<String>, indent: &str, name: &str, value: &str) {
     }
 }
 
-/// The text of the transformations annotation.
+/// Returns the value of the `alpha.config.kubernetes.io/transformations` annotation.
 pub(super) fn transformations_yaml(all: &[Origin]) -> String {
     let mut text = String::new();
     for origin in all {
@@ -98,7 +99,7 @@ pub(super) fn transformations_yaml(all: &[Origin]) -> String {
     text
 }
 
-/// Joins two paths and cleans them; leading `..` stay.
+/// Joins and normalizes two paths, keeping leading `..` segments.
 fn clean_join(base: &str, path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in base.split('/').chain(path.split('/')) {

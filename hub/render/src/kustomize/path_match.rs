@@ -1,4 +1,4 @@
-//! Field paths of replacements and variables: names, indices, `[key=value]` and `*`.
+//! Evaluates the field paths of replacements and variables, which consist of names, indices, `[key=value]` and `*`.
 
 use regex::Regex;
 use windlass_protocol::yaml::{Dialect, DuplicateKeys, Limits, Node, Options, Scalar, parse_documents};
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::error::Problem;
 
-/// The node at `path`, without wildcards; `None` when something on the way is missing.
+/// Returns the node at `path`, or `None` if the path does not exist. Wildcards are an error.
 pub(super) fn lookup<'n>(node: &'n mut Node, path: &[String]) -> Result<Option<&'n mut Node>, Problem> {
     let mut here = node;
     for part in path.iter().map(|part| part.trim()).filter(|part| !part.is_empty()) {
@@ -43,11 +43,11 @@ pub(super) fn lookup<'n>(node: &'n mut Node, path: &[String]) -> Result<Option<&
 enum Step<'p> {
     Field(&'p str),
     Index(usize),
-    /// `-`
+    /// `-`: the last list item.
     Last,
-    /// `*`
+    /// `*`: every list item.
     Every,
-    /// `[name=value]`
+    /// `[name=value]`: the list item whose field `name` matches `value`.
     Match(&'p str, &'p str),
 }
 
@@ -81,7 +81,7 @@ fn raw(node: &Node) -> &str {
     node.scalar().map_or("", |scalar| scalar.text.as_str())
 }
 
-/// Visits every node that a path leads to and counts them; makes missing ones when `create` is not `No`.
+/// A visitor for all nodes that match a field path. It creates missing nodes unless `create` is `No`.
 pub(super) struct Visitor<'v> {
     pub(super) create: Create,
     pub(super) visit: &'v mut dyn FnMut(&mut Node) -> Result<(), Problem>,
@@ -124,7 +124,7 @@ impl Visitor<'_> {
         }
     }
 
-    /// YAML or JSON inside of a scalar: it is found, but what is written there goes nowhere.
+    /// Counts the matches of `rest` in YAML or JSON embedded in a string. Changes to the embedded nodes are discarded.
     fn inside_text(&mut self, text: &str, rest: &[String]) -> Result<usize, Problem> {
         let Some(mut inner) = parse_text(text)? else { return Ok(0) };
         let mut nothing = |_: &mut Node| Ok(());
@@ -187,7 +187,7 @@ impl Visitor<'_> {
                 continue;
             }
             if name.is_empty() {
-                // A list of scalars ends the path, whatever follows.
+                // A matching scalar item ends the walk, even if the path continues.
                 (self.visit)(item)?;
                 found += 1;
             } else {
@@ -197,7 +197,7 @@ impl Visitor<'_> {
         Ok(found)
     }
 
-    /// What a missing node becomes so that `rest` can go on from it.
+    /// Returns the kind of node to create so that the remaining path `rest` can descend into it.
     fn part(&self, rest: &[String]) -> Create {
         match rest.first() {
             None => self.create,
@@ -209,7 +209,7 @@ impl Visitor<'_> {
     }
 }
 
-/// The text a regular expression sees: with quotes where the scalar was quoted.
+/// Returns the text that a `[name=value]` pattern is matched against, including the scalar's quotes.
 fn printed(node: &Node) -> String {
     use windlass_protocol::yaml::Style;
 
@@ -227,7 +227,7 @@ fn no_item(index: usize, count: usize) -> Problem {
     Problem::patch(format!("index {index} specified but only {count} elements found"))
 }
 
-/// Parses YAML or JSON text inside of a scalar.
+/// Parses YAML or JSON that is embedded in a string value.
 pub(super) fn parse_text(text: &str) -> Result<Option<Node>, Problem> {
     let options = Options { dialect: Dialect::Kyaml, duplicates: DuplicateKeys::Error, limits: Limits::default() };
     let documents = parse_documents(text, &options).map_err(|error| Problem::patch(error.to_string()))?;

@@ -1,10 +1,11 @@
-//! Regular expressions as Go reads them: a brace or bracket that begins nothing is a character, `&&` in a class is two of them.
+//! Compiles regular expressions with Go's syntax, in which stray braces and brackets, and `&&` in a character class,
+//! are literals.
 
 use regex::Regex;
 
 use crate::error::Problem;
 
-/// Compiles `expression`; a problem names `written`, the part that somebody wrote.
+/// Compiles the Go regular expression `expression`. Errors quote `written`, the part that the user wrote.
 pub(super) fn compile(expression: &str, written: &str) -> Result<Regex, Problem> {
     Regex::new(&translate(expression))
         .map_err(|error| Problem::field(format!("'{written}' is not a regular expression: {error}")))
@@ -13,7 +14,7 @@ pub(super) fn compile(expression: &str, written: &str) -> Result<Regex, Problem>
 fn translate(expression: &str) -> String {
     let mut out = String::with_capacity(expression.len() + 8);
     let mut rest = expression;
-    // Within a class, what is before the next character: a class ends with `]`, but not at its beginning.
+    // Inside a character class, this is the previous character. Outside one, it is `None`.
     let mut class: Option<char> = None;
     while let Some(next) = rest.chars().next() {
         let length = match (next, class) {
@@ -25,7 +26,7 @@ fn translate(expression: &str) -> String {
                 let length = if rest.starts_with("[^") { 2 } else { 1 };
                 let (open, after) = rest.split_at_checked(length).unwrap_or((rest, ""));
                 out.push_str(open);
-                // The first one is a character.
+                // A `]` at the start of a class is a literal.
                 rest = after.strip_prefix(']').inspect(|_| out.push_str(r"\]")).unwrap_or(after);
                 continue;
             }
@@ -53,7 +54,7 @@ fn escape_length(text: &str) -> usize {
     text.chars().take(2).map(char::len_utf8).sum()
 }
 
-/// Of `{2}`, `{2,}` and `{2,3}`.
+/// Returns the length of a repetition such as `{2}`, `{2,}` or `{2,3}` at the start of `text`.
 fn repetition_length(text: &str) -> Option<usize> {
     let (inside, _) = text.strip_prefix('{')?.split_once('}')?;
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn characters_that_begin_nothing_are_themselves() {
+    fn stray_braces_and_brackets_are_literals() {
         for (expression, fits, not) in [
             ("^(?:${APP})$", "", "APP"),
             ("^a{2}$", "aa", "a{2}"),

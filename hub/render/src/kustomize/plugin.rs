@@ -1,6 +1,6 @@
-//! `generators`, `transformers` and `validators`: configurations of Kustomize's built-in plugins.
+//! Runs the built-in Kustomize plugins configured in `generators`, `transformers` and `validators`.
 //!
-//! Programs and containers are never run; they are refused by name.
+//! Exec and container plugins are never run. They are rejected with an error that names them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,7 +21,7 @@ use crate::{
     path,
 };
 
-/// The resources that the generators of a kustomization make.
+/// Runs the plugins in a kustomization's `generators` and returns the generated resources.
 pub(super) fn generators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result<Vec<Resource>, RenderError> {
     let mut made = Vec::new();
     for config in configurations(build, level, &level.kustomization.generators, "generators")? {
@@ -67,7 +67,7 @@ pub(super) fn generators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result
     Ok(made)
 }
 
-/// What a chart makes that a generator's own file describes.
+/// Renders the chart that a `HelmChartInflationGenerator` configuration describes.
 fn inflated(build: &mut Build<'_, '_>, level: &Level<'_>, config: &Resource) -> Result<Vec<Resource>, Problem> {
     let value = config.node.clone().into_value(Dialect::Kyaml);
     let value = value.map_err(|error| Problem::from_yaml(&level.file, &error))?;
@@ -77,7 +77,7 @@ fn inflated(build: &mut Build<'_, '_>, level: &Level<'_>, config: &Resource) -> 
     build.inflate(&level.root, &chart, "")
 }
 
-/// What an `IAMPolicyGenerator` makes: a service account bound to one of Google Cloud, as YAML.
+/// Returns the YAML output of an `IAMPolicyGenerator`: a ServiceAccount bound to a Google Cloud service account.
 fn service_account(config: &Node) -> Result<String, Problem> {
     let text =
         |parent: &str, field: &str| config.get(parent).and_then(|parent| parent.get(field)).map_or("", Node::text);
@@ -97,12 +97,12 @@ fn service_account(config: &Node) -> Result<String, Problem> {
     Ok(made)
 }
 
-/// The external transformers of a kustomization.
+/// Loads the plugins in a kustomization's `transformers`.
 pub(super) fn transformers(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result<Vec<Configured>, RenderError> {
     configured(build, level, &level.kustomization.transformers, "transformers")
 }
 
-/// The validators of a kustomization: transformers that must not change anything.
+/// Loads the plugins in a kustomization's `validators`, which are transformers that must not change any resource.
 pub(super) fn validators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result<Vec<Configured>, RenderError> {
     configured(build, level, &level.kustomization.validators, "validators")
 }
@@ -127,7 +127,7 @@ fn configured(
     Ok(steps)
 }
 
-/// Resources that configure plugins, given inline or by path.
+/// Loads plugin configuration resources. Each entry is inline YAML or a path.
 fn configurations(
     build: &mut Build<'_, '_>,
     level: &Level<'_>,
@@ -165,7 +165,8 @@ fn check_built_in(config: &Resource) -> Result<(), Problem> {
         return Ok(());
     }
     let message = format!(
-        "external plugins disabled; '{}' would run a program or container, which Windlass never does: commit its output instead",
+        "external plugins disabled; '{}' would run an executable or container, which Windlass does not support: \
+         commit its output instead",
         gvk.kind
     );
     Err(Problem::unsupported(message))
@@ -272,7 +273,7 @@ fn value_add(build: &mut Build<'_, '_>, level: &Level<'_>, fields: Fields) -> Re
     Ok(Transformer::ValueAdd { value: value.to_owned(), targets })
 }
 
-/// Every field that some built-in transformer reads.
+/// The union of the configuration fields of all built-in transformer plugins.
 #[derive(Default)]
 struct Fields {
     annotations: BTreeMap<String, String>,

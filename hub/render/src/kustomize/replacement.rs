@@ -1,4 +1,4 @@
-//! `replacements`: a value from one resource, or a given one, written into fields of others.
+//! Implements `replacements`, which copy a literal or a resource's field into fields of other resources.
 
 use windlass_protocol::yaml::{Dialect, Node, Scalar};
 
@@ -66,7 +66,7 @@ fn source_value(map: &mut ResourceMap, schema: &Schema, replacement: &Replacemen
 
 fn select_source<'m>(map: &'m mut ResourceMap, schema: &Schema, source: &Source) -> Result<&'m mut Resource, Problem> {
     let fits = |resource: &Resource| {
-        // A namespace counts as it is written here, also where a kind has none.
+        // Compare the namespace as written, even for cluster-scoped kinds.
         let as_written = |id: ResourceId| ResourceId { cluster_scoped: false, ..id };
         resource.all_ids(schema).into_iter().map(as_written).any(|id| id.is_selected_by(&source.id))
     };
@@ -79,7 +79,8 @@ fn select_source<'m>(map: &'m mut ResourceMap, schema: &Schema, source: &Source)
     Ok(first)
 }
 
-/// One part of a value that is cut at a delimiter. An error does not quote the value of a Secret.
+/// Returns the part of the source value that `options.delimiter` and `options.index` select. Errors do not quote Secret
+/// values.
 fn refined(node: &Node, options: Option<&FieldOptions>, is_secret: bool) -> Result<Node, Problem> {
     let Some(options) = options.filter(|options| !options.delimiter.is_empty()) else { return Ok(node.clone()) };
     let Node::Scalar(scalar) = node else {
@@ -142,7 +143,7 @@ fn write_field(
     let parts = split_path_with_brackets(path, '.');
     let extent = Extent::of_node(value);
     let mut count = || extent.place(parts.len(), reader);
-    // Before the walk, which makes the levels that are missing.
+    // Check the limits before the walk, which creates missing parent fields.
     count()?;
     if write_inside_text(node, value, &parts, create, &mut count) {
         return Ok(());
@@ -190,7 +191,7 @@ fn set_value(place: &mut Node, value: &Node, options: Option<&FieldOptions>) -> 
     Ok(())
 }
 
-/// A scalar keeps its type and takes the text; anything else is replaced.
+/// Writes `value` to `place`. A scalar keeps its type and takes only the text. Any other node is replaced.
 fn overwrite(place: &mut Node, value: Node) {
     match (place, value) {
         (Node::Scalar(scalar), Node::Scalar(value)) => {
@@ -202,7 +203,7 @@ fn overwrite(place: &mut Node, value: Node) {
     }
 }
 
-/// Writes into YAML or JSON that stands in a scalar on the way; says whether it could.
+/// Writes `value` into YAML or JSON that is embedded in a string along the path. Returns whether it wrote anything.
 fn write_inside_text(
     node: &mut Node,
     value: &Node,
@@ -231,7 +232,7 @@ fn write_inside_text(
     false
 }
 
-/// Prints changed structured text in the form it had: JSON, compact or not, or YAML.
+/// Serializes modified embedded data in the same format as `old`: compact JSON, indented JSON or YAML.
 fn print_text(inner: &Node, old: &str) -> Option<String> {
     if old.trim_start().starts_with(['{', '[']) {
         let value = inner.clone().into_value(Dialect::Kyaml).ok()?;

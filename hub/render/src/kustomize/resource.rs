@@ -1,7 +1,7 @@
-//! One resource on its way through the build: its tree, and what Kustomize must remember about it.
+//! A resource during a Kustomize build: its YAML tree and its build state.
 //!
-//! Kustomize keeps that memory in annotations of the resource itself; here they are fields, and annotations of that
-//! name that come in from outside are lifted into them once.
+//! Kustomize keeps the build state in annotations. Here it is stored in fields, and any such annotations on input
+//! resources are moved into them.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +16,19 @@ use super::{
 };
 use crate::error::Problem;
 
-/// What a generated resource does to one of the same identity.
+/// The `behavior` of a generated resource towards an existing resource with the same identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Behavior {
-    /// It was read, not generated.
+    /// The resource was read from a file, not generated.
     #[default]
     Read,
-    /// Nothing said.
+    /// The generator sets no `behavior`.
     Unspecified,
-    /// It must be new.
+    /// The resource must not exist yet.
     Create,
-    /// Its data replaces the old.
+    /// The generated data replaces the existing data.
     Replace,
-    /// Its data is laid over the old.
+    /// The generated data is merged into the existing data.
     Merge,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct Previous {
     pub(super) kind: String,
 }
 
-/// Name changes so far, outermost last.
+/// The earlier identities, name prefixes and name suffixes of a resource, with the outermost overlay last.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
     pub(super) previous: Vec<Previous>,
@@ -71,20 +71,21 @@ pub(super) struct History {
 #[derive(Debug, Clone)]
 pub(super) struct Resource {
     pub(super) node: Node,
-    /// The identity of `node`; kept in step by [`Resource::refresh`].
+    /// The identity of `node`, kept up to date by [`Resource::refresh`].
     pub(super) id: ResourceId,
     pub(super) history: History,
     pub(super) needs_hash: bool,
     pub(super) behavior: Behavior,
     pub(super) allow_name_change: bool,
     pub(super) allow_kind_change: bool,
-    /// A chart made it: its namespace is that of the release, and no transformer sets another one.
+    /// Whether a Helm chart produced the resource. The namespace transformer skips it, so it keeps the Helm release's
+    /// namespace.
     pub(super) of_chart: bool,
-    /// Variables that read from this resource.
+    /// The names of the `vars` that read their value from this resource.
     pub(super) variables: Vec<String>,
     pub(super) origin: Option<Origin>,
     pub(super) transformations: Vec<Origin>,
-    /// How many shared scalars its tree has got so far (see `shared`).
+    /// The number of shared-scalar IDs allocated in this resource. See the `shared` module.
     shared: u16,
 }
 
@@ -109,7 +110,7 @@ impl Resource {
         resource
     }
 
-    /// Brings `id` in step with `node`, after an edit.
+    /// Propagates edits to shared scalars and updates `id`. Call it after editing `node`.
     pub(super) fn refresh(&mut self, schema: &Schema) {
         self.settle();
         if !is_identity(&self.id, &self.node) {
@@ -117,23 +118,23 @@ impl Resource {
         }
     }
 
-    /// Carries an edit of a shared scalar to all its places.
+    /// Copies each edit of a shared scalar to the scalar's other occurrences.
     pub(super) fn settle(&mut self) {
         if self.shared > 0 {
             shared::settle(&mut self.node);
         }
     }
 
-    /// A number for a new shared scalar; once numbers run out, scalars stand alone.
+    /// Allocates an ID for a new shared scalar. Returns 0, meaning not shared, once the IDs are used up.
     pub(super) fn next_shared(&mut self) -> u16 {
         self.shared = (self.shared + 1).min(shared::MOST);
         if self.shared == shared::MOST { 0 } else { self.shared }
     }
 
-    /// Remembers the current identity as a previous one.
+    /// Adds the current identity to the resource's rename history.
     ///
     /// # Errors
-    /// An edit has removed the name or kind, which Kustomize does not survive.
+    /// An edit has removed the name or kind. Kustomize also fails in this case.
     pub(super) fn store_previous(&mut self) -> Result<(), Problem> {
         let namespace = self.id.effective_namespace().to_owned();
         let previous = Previous { name: self.id.name.clone(), namespace, kind: self.id.gvk.kind.clone() };
@@ -146,7 +147,8 @@ impl Resource {
         Ok(())
     }
 
-    /// Makes `metadata.annotations` where Kustomize would have it, since it keeps the state of the build there.
+    /// Creates an empty `metadata.annotations` if Kustomize would have one for its build state, so that patches find
+    /// the field.
     pub(super) fn show_annotations(&mut self) -> Result<(), Problem> {
         let has_state = !self.history.previous.is_empty()
             || self.behavior != Behavior::Read
@@ -160,7 +162,7 @@ impl Resource {
         Ok(())
     }
 
-    /// Every earlier identity, oldest first.
+    /// Returns the resource's earlier identities, oldest first.
     pub(super) fn previous_ids(&self, schema: &Schema) -> Vec<ResourceId> {
         let id = |previous: &Previous| {
             let gvk = Gvk { kind: previous.kind.clone(), ..self.id.gvk.clone() };
@@ -170,7 +172,7 @@ impl Resource {
         self.history.previous.iter().map(id).collect()
     }
 
-    /// The identity it came into the build with.
+    /// Returns the identity that the resource had when it was loaded.
     pub(super) fn original_id(&self, schema: &Schema) -> ResourceId {
         match self.history.previous.first() {
             None => self.id.clone(),
@@ -178,7 +180,7 @@ impl Resource {
         }
     }
 
-    /// Earlier identities, then the current one.
+    /// Returns the resource's earlier identities followed by the current one.
     pub(super) fn all_ids(&self, schema: &Schema) -> Vec<ResourceId> {
         let mut ids = self.previous_ids(schema);
         ids.push(self.id.clone());
@@ -189,12 +191,12 @@ impl Resource {
         self.node.is_empty()
     }
 
-    /// `metadata.annotations` as text; a value that is not a scalar is empty.
+    /// Returns `metadata.annotations` as strings. Non-scalar values become empty.
     pub(super) fn annotations(&self) -> BTreeMap<String, String> {
         metadata_map(&self.node, "annotations")
     }
 
-    /// `metadata.labels` as text.
+    /// Returns `metadata.labels` as strings.
     pub(super) fn labels(&self) -> BTreeMap<String, String> {
         metadata_map(&self.node, "labels")
     }
@@ -206,8 +208,10 @@ impl Resource {
     }
 }
 
+/// Checks that a resource has a kind and a name.
+///
 /// # Errors
-/// A resource needs a kind, and a name unless it is a list.
+/// The kind is missing, or the name is missing and the resource is not a list.
 pub(super) fn check_named(node: &Node) -> Result<(), Problem> {
     let kind = node.get("kind").map_or("", Node::text);
     if kind.is_empty() {
@@ -219,7 +223,7 @@ pub(super) fn check_named(node: &Node) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Text of `metadata.<field>`, empty when absent or null.
+/// Returns the text of `metadata.<field>`, or an empty string if it is absent or null.
 pub(super) fn metadata_text<'n>(node: &'n Node, field: &str) -> &'n str {
     node.get("metadata").and_then(|metadata| metadata.get(field)).map_or("", Node::text)
 }
@@ -251,7 +255,7 @@ pub(super) fn set_metadata_field(node: &mut Node, field: &str, value: Scalar) ->
     set_field(metadata, field, Node::Scalar(value))
 }
 
-/// Whether the node still has the identity, so that most edits need no new one.
+/// Returns whether `node` still has the identity `id`. This avoids recomputing the identity after most edits.
 fn is_identity(id: &ResourceId, node: &Node) -> bool {
     let text = |field: &str| node.get(field).and_then(Node::scalar).map_or("", |scalar| scalar.text.as_str());
     text("kind") == id.gvk.kind

@@ -1,4 +1,4 @@
-//! Resources in the order in which they were added, unique by identity.
+//! An ordered collection of resources with unique identities.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,15 @@ use super::{
 };
 use crate::error::Problem;
 
-/// The resources of one accumulation.
+/// The resources collected for one kustomization, in insertion order.
 #[derive(Debug, Default)]
 pub(super) struct ResourceMap {
     pub(super) list: Vec<Resource>,
-    /// Identities of `list`, for appending; empty when they may have changed.
+    /// A cache of the identities in `list`, for detecting duplicates. It is cleared when they may have changed.
     known: BTreeSet<Identity>,
 }
 
-/// Name, effective namespace and kind.
+/// The name, effective namespace and group/version/kind that make a resource unique.
 type Identity = (String, String, Gvk);
 
 fn identity(id: &ResourceId) -> Identity {
@@ -29,12 +29,12 @@ fn identity(id: &ResourceId) -> Identity {
 }
 
 impl ResourceMap {
-    /// Resources that are unique already.
+    /// Creates a map from resources that are already known to be unique.
     pub(super) fn of(list: Vec<Resource>) -> Self {
         Self { list, known: BTreeSet::new() }
     }
 
-    /// To be called after edits that may have changed identities.
+    /// Clears the identity cache. Call it after edits that may have renamed resources.
     pub(super) fn forget_identities(&mut self) {
         self.known.clear();
     }
@@ -55,7 +55,8 @@ impl ResourceMap {
         resources.into_iter().try_for_each(|resource| self.append(resource))
     }
 
-    /// Adds a generated resource by its behavior: new, over an old one, or in its place.
+    /// Adds a generated resource. Depending on its `behavior`, it is appended, merged into an existing resource, or
+    /// replaces one.
     pub(super) fn absorb(&mut self, mut resource: Resource, schema: &Schema) -> Result<(), Problem> {
         let matches: Vec<usize> = self.positions_by_any_id(schema, |id| id.same(&resource.id));
         let id = resource.id.clone();
@@ -90,7 +91,7 @@ impl ResourceMap {
         }
     }
 
-    /// Positions of resources one of whose identities, earlier or current, fits.
+    /// Returns the indices of the resources whose current or earlier identity satisfies `fits`.
     pub(super) fn positions_by_any_id(&self, schema: &Schema, fits: impl Fn(&ResourceId) -> bool) -> Vec<usize> {
         let any = |resource: &Resource| {
             !resource.is_empty() && (fits(&resource.id) || resource.previous_ids(schema).iter().any(&fits))
@@ -98,7 +99,8 @@ impl ResourceMap {
         self.list.iter().enumerate().filter(|(_, resource)| any(resource)).map(|(index, _)| index).collect()
     }
 
-    /// The one resource that has or had the identity.
+    /// Returns the index of the only resource that has or had the identity `id`. No match or several matches are an
+    /// error.
     pub(super) fn position_by_id(&self, id: &ResourceId, schema: &Schema) -> Result<usize, Problem> {
         let found = self.positions_by_any_id(schema, |known| known.same(id));
         let what = match found.as_slice() {
@@ -109,7 +111,7 @@ impl ResourceMap {
         Err(Problem::patch(format!("{what} matches for Id {id}; failed to find unique target for patch {id}")))
     }
 
-    /// Positions of the resources that a selector selects.
+    /// Returns the indices of the resources that match `selector`.
     pub(super) fn select(&self, selector: &Selector, schema: &Schema) -> Result<Vec<usize>, Problem> {
         let compiled = Compiled::new(selector)?;
         let selected = self.list.iter().enumerate().filter(|(_, resource)| compiled.selects(resource, schema));
@@ -120,8 +122,10 @@ impl ResourceMap {
         self.list.retain(|resource| !resource.is_empty());
     }
 
+    /// Checks that all resource identities are unique.
+    ///
     /// # Errors
-    /// Two resources have the same identity.
+    /// Two resources have the same identity. The message starts with `what`.
     pub(super) fn check_unique(&self, what: &str) -> Result<(), Problem> {
         let mut seen: BTreeMap<(&str, &str, &Gvk), ()> = BTreeMap::new();
         for resource in &self.list {
@@ -134,7 +138,7 @@ impl ResourceMap {
     }
 }
 
-/// Takes labels, annotations, name, namespace and history of the resource that is merged or replaced.
+/// Copies labels, annotations, name, namespace and history from the `old` resource that is being merged or replaced.
 fn take_metadata(resource: &mut Resource, old: &Resource, schema: &Schema) -> Result<(), Problem> {
     for field in ["labels", "annotations"] {
         let mut map = super::resource::metadata_map(&old.node, field);
@@ -166,7 +170,7 @@ pub(super) fn set_namespace(node: &mut Node, namespace: &str) -> Result<(), Prob
     super::resource::set_metadata_field(node, "namespace", windlass_protocol::yaml::Scalar::untyped(namespace))
 }
 
-/// Lays our data over the old data.
+/// Merges the map `field` of `old` into that of `node`. The keys of `node` take precedence.
 fn merge_data(node: &mut Node, old: &Node, field: &str) {
     let mut merged: BTreeMap<String, Node> = BTreeMap::new();
     for source in [old.get(field), node.get(field)].into_iter().flatten() {

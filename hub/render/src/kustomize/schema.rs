@@ -1,7 +1,7 @@
-//! What a strategic merge must know about types: which lists merge, and by which keys.
+//! The type information for strategic merge: which lists are merged, and by which keys.
 //!
-//! The built-in table is that of the schema Kustomize 5.8 carries (Kubernetes 1.21); a kustomization may bring its
-//! own with `openapi.path`, which replaces the table or stands beside it: see [`BuiltIn`].
+//! The built-in table comes from the Kubernetes 1.21 schema that Kustomize 5.8 embeds. A kustomization can supply its
+//! own with `openapi.path`, which replaces or extends the built-in one. See [`BuiltIn`].
 
 mod custom;
 mod generated;
@@ -12,65 +12,66 @@ use std::{cell::Cell, collections::BTreeMap};
 use super::id::Gvk;
 use crate::{error::Problem, reader};
 
-/// A type by its index in its table.
+/// A reference to a type, as an index into the built-in or the custom schema table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TypeRef {
     BuiltIn(usize),
     Custom(usize),
 }
 
-/// What a field of a type holds.
+/// The schema type of a field, as far as strategic merge needs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FieldType {
     /// An object of a known type.
     Object(TypeRef),
-    /// A list; `None` when its items' type holds nothing of interest.
+    /// A list that a patch replaces. The item type is `None` if the items contain no mergeable lists.
     List(Option<TypeRef>),
-    /// A list that merges by these keys; without keys, a list of scalars that merges as a set.
+    /// A list that is merged by key. If `keys` is empty, it is a list of scalars that is merged as a set.
     MergeList {
         /// The keys that identify an item.
         keys: Vec<String>,
         items: Option<TypeRef>,
     },
-    /// Known, but without anything of interest below.
+    /// A field that contains no mergeable lists.
     Leaf,
 }
 
-/// The tables in force.
+/// The merge schemas in use for a build: the built-in table and an optional custom one.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     custom: Option<Custom>,
     built_in: Cell<BuiltIn>,
-    /// A kustomization has named a schema or a version: later ones have no say.
+    /// Whether a kustomization has already set `openapi`. Later settings are ignored.
     decided: bool,
 }
 
-/// What the built-in table was good for before there was a custom one: Kustomize reads it when it needs it, and what it has read
-/// stays in force beside a custom one.
+/// How the built-in schema was used before a custom schema was set. Kustomize loads it lazily, and once loaded it stays
+/// in effect next to the custom one.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum BuiltIn {
-    /// Nothing: a custom table replaces it.
+    /// The built-in schema was not used, so a custom schema replaces it.
     #[default]
     Unread,
-    /// A kind was looked for that is not in the short list of known ones. It is read after a custom one then, and wins over it.
+    /// The scope of an uncommon kind was looked up. The built-in schema is then loaded after the custom one and takes
+    /// precedence.
     Wanted,
-    /// Something was merged: a custom one wins over it.
+    /// A merge has already loaded the built-in schema, so a custom schema takes precedence.
     Read,
 }
 
-/// A table read from a kustomization's `openapi.path`.
+/// A merge schema parsed from a kustomization's `openapi.path`.
 #[derive(Debug, Default)]
 struct Custom {
     types: Vec<CustomType>,
     kinds: BTreeMap<(String, String), TypeRef>,
-    /// Whether a kind is namespaced, where the paths of the schema tell.
+    /// Whether each (apiVersion, kind) is namespaced, as derived from the schema's API paths.
     namespaced: BTreeMap<(String, String), bool>,
 }
 
 #[derive(Debug, Default)]
 struct CustomType {
     fields: BTreeMap<String, FieldType>,
-    /// Type of fields that are not named.
+    /// The type of fields not listed in `fields`, from `additionalProperties`.
     other: Option<FieldType>,
 }
 
@@ -79,19 +80,19 @@ impl Schema {
         self.decided
     }
 
-    /// Says that the built-in table stays the only one.
+    /// Selects the built-in schema for the whole build, so that later `openapi` settings are ignored.
     pub(super) fn keep_built_in(&mut self) {
         self.decided = true;
     }
 
-    /// Puts an OpenAPI document in force.
+    /// Parses an OpenAPI document and uses it as the build's custom schema.
     pub(super) fn set_custom(&mut self, file: &str, content: &[u8]) -> Result<(), Problem> {
         self.custom = Some(custom::parse(&reader::text(file, content)?)?);
         self.decided = true;
         Ok(())
     }
 
-    /// The type of a kind, for a merge.
+    /// Returns the merge schema type of a kind, or `None` if the kind is unknown.
     pub(super) fn of_kind(&self, api_version: &str, kind: &str) -> Option<TypeRef> {
         let built_in = || {
             let place = generated::KINDS
@@ -111,7 +112,7 @@ impl Schema {
         }
     }
 
-    /// The type of a field, `None` when the type does not know it.
+    /// Returns the type of the field `name` in the type `of`, or `None` if the schema does not list it.
     pub(super) fn field(&self, of: TypeRef, name: &str) -> Option<FieldType> {
         match of {
             TypeRef::Custom(index) => {
@@ -125,7 +126,7 @@ impl Schema {
         }
     }
 
-    /// Whether objects of a kind certainly have no namespace.
+    /// Returns whether the kind is known to be cluster-scoped.
     pub(super) fn is_cluster_scoped(&self, gvk: &Gvk) -> bool {
         if table::is_cluster_scoped(&gvk.group, &gvk.version, &gvk.kind) {
             return true;

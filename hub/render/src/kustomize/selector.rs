@@ -1,4 +1,4 @@
-//! Selectors: anchored regular expressions over identities, and label expressions.
+//! Kustomize resource selectors: anchored regular expressions on identities, plus label and annotation selectors.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::error::Problem;
 
-/// One part of a selector.
+/// A matcher for one part of a resource selector, such as the kind or name.
 enum Pattern {
     Any,
     Literal(String),
@@ -41,7 +41,7 @@ impl Pattern {
     }
 }
 
-/// A selector ready for use.
+/// A resource selector with its patterns compiled.
 pub(super) struct Compiled {
     group: Pattern,
     version: Pattern,
@@ -50,9 +50,9 @@ pub(super) struct Compiled {
     namespace: Pattern,
     labels: LabelSelector,
     annotations: LabelSelector,
-    /// The identity is blank, so only the label expressions select.
+    /// Whether the selector sets no group, version, kind, name or namespace.
     pub(super) blank_id: bool,
-    /// There is a label or annotation expression.
+    /// Whether the selector has a label or annotation selector.
     pub(super) by_labels: bool,
 }
 
@@ -72,7 +72,8 @@ impl Compiled {
         })
     }
 
-    /// Whether it selects a resource by its first or current identity, as patches do.
+    /// Returns whether the selector matches the resource's original or current identity. Patches select targets this
+    /// way.
     pub(super) fn selects(&self, resource: &Resource, schema: &Schema) -> bool {
         let original = resource.original_id(schema);
         let current = &resource.id;
@@ -82,7 +83,7 @@ impl Compiled {
             && self.fits_labels(resource)
     }
 
-    /// Whether it selects one identity, as replacements do.
+    /// Returns whether the selector matches the identity `id`, ignoring labels. Replacements select targets this way.
     pub(super) fn selects_id(&self, id: &ResourceId) -> bool {
         self.fits_gvk(&id.gvk) && self.name.fits(&id.name) && self.namespace.fits(&id.namespace)
     }
@@ -97,7 +98,7 @@ impl Compiled {
     }
 }
 
-/// A Kubernetes label selector: requirements that all must hold.
+/// A Kubernetes label selector, which matches if all its requirements are met.
 #[derive(Debug, Default)]
 pub(super) struct LabelSelector {
     requirements: Vec<Requirement>,

@@ -1,24 +1,23 @@
-//! Scalars that stand at several places of a resource at once.
+//! Emulates YAML scalars that Kustomize shares between several fields of a resource.
 //!
-//! Where a label is new, Kustomize puts one and the same node under every path it adds the label to. Whoever edits
-//! the label at one of these places later (an overlay that sets it in `metadata.labels` only, a patch) therefore edits
-//! it at all of them. Here every place has a scalar of its own with a common number; an edit marks its scalar, and
-//! [`settle`] carries it to the others.
+//! When Kustomize adds a new label, it inserts the same node at every path. A later edit at one path, such as a patch
+//! or an overlay that sets only `metadata.labels`, therefore changes all of them. Here each field has its own scalar
+//! with a common ID. An edit flags the scalar, and [`settle`] copies it to the others.
 
 use windlass_protocol::yaml::{Node, Scalar};
 
-/// Marks a scalar that was edited since the last [`settle`].
+/// The bit in a shared-scalar ID that flags an edit since the last [`settle`].
 const EDITED: u16 = 1 << 15;
 
-/// Numbers are below this.
+/// The exclusive upper bound of shared-scalar IDs.
 pub(super) const MOST: u16 = EDITED - 1;
 
-/// The number an edited scalar gets, from the one that stood there.
+/// Returns the shared-scalar ID `number` flagged as edited. ID 0 means not shared and is returned unchanged.
 pub(super) fn edited(number: u16) -> u16 {
     if number == 0 { 0 } else { number | EDITED }
 }
 
-/// Carries every edit to the other places of its scalar.
+/// Copies each edited shared scalar to all other scalars in `node` that have the same ID.
 pub(super) fn settle(node: &mut Node) {
     let mut edits = Vec::new();
     collect(node, &mut edits);

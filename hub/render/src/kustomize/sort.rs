@@ -1,4 +1,4 @@
-//! The order of the output: as read, or Kustomize's "legacy" order by kind.
+//! Sorts the build output, either in input order or in Kustomize's "legacy" order by kind.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -36,7 +36,7 @@ const FIRST: [&str; 22] = [
 
 const LAST: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
 
-/// Sorts as `sortOptions` says.
+/// Sorts the resources as the kustomization's `sortOptions` specify.
 pub(super) fn by_options(map: &mut ResourceMap, options: &SortOptions) -> Result<(), Problem> {
     let refuse = |message: String| Err(Problem::field(message).in_field("sortOptions"));
     match (options.order.as_str(), &options.legacy) {
@@ -59,12 +59,12 @@ pub(super) fn by_options(map: &mut ResourceMap, options: &SortOptions) -> Result
     }
 }
 
-/// The order of `kustomize build` when nothing is said.
+/// Sorts the resources in Kustomize's default "legacy" order.
 pub(super) fn legacy(map: &mut ResourceMap) {
     sort(map, &FIRST, &LAST);
 }
 
-/// The order of field specs in a configuration.
+/// Compares two kinds in legacy order, for sorting the field specs of a transformer configuration.
 pub(super) fn by_kind(left: &Gvk, right: &Gvk) -> Ordering {
     let rank = |gvk: &Gvk| {
         let first = FIRST.iter().position(|kind| *kind == gvk.kind);

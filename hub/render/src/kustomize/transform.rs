@@ -1,4 +1,4 @@
-//! The transformers, each a value that is configured once and then applied to all resources of a kustomization.
+//! The Kustomize transformers. Each is configured once and then applied to all resources of a kustomization.
 
 mod images;
 mod metadata;
@@ -23,7 +23,7 @@ use crate::{error::Problem, reader::Reader};
 
 pub(super) use self::{images::split as split_image, namespace::Subjects, patches::PatchSet};
 
-/// One transformer of any kind.
+/// A built-in Kustomize transformer with its settings.
 pub(super) enum Transformer {
     Patches(PatchSet),
     Namespace { namespace: String, specs: FieldSpecs, subjects: Subjects, unset_only: bool },
@@ -44,25 +44,26 @@ pub(super) struct ValueTarget {
     pub(super) position: usize,
 }
 
-/// A transformer and who configured it.
+/// A transformer and the origin of its configuration, for `buildMetadata`.
 pub(super) struct Configured {
     pub(super) transformer: Transformer,
     pub(super) origin: Option<Arc<Origin>>,
 }
 
 impl Configured {
-    /// Applies it, drops what it emptied, and notes it in every resource when origins are kept.
+    /// Applies the transformer and drops deleted resources. If origins are tracked, the transformation is recorded in
+    /// every resource.
     pub(super) fn apply(&self, map: &mut ResourceMap, schema: &Schema, reader: &mut Reader<'_>) -> Result<(), Problem> {
         map.forget_identities();
         self.transformer.apply(map, schema, reader)?;
         if let Some(origin) = &self.origin {
-            // What a patch deleted is still there, and nothing can be noted in it.
+            // Resources that a patch deleted are still in the list as nulls and cannot be annotated.
             for resource in map.list.iter_mut().filter(|resource| !resource.node.is_null()) {
                 match resource.origin {
                     None => resource.origin = Some(Origin::clone(origin)),
                     Some(_) => resource.transformations.push(Origin::clone(origin)),
                 }
-                // Kustomize notes it in the annotations, which turns all of them into strings.
+                // Kustomize records this in an annotation, which converts all annotation values to strings.
                 let annotations = resource.annotations();
                 super::resource::set_metadata_map(&mut resource.node, "annotations", &annotations)?;
             }
@@ -73,7 +74,7 @@ impl Configured {
 }
 
 impl Configured {
-    /// How often it looks at a resource.
+    /// Returns the transformer's cost for the step limit: the number of resource visits that it makes on `map`.
     pub(super) fn steps(&self, map: &ResourceMap) -> usize {
         let each = match &self.transformer {
             Transformer::Patches(patches) => patches.len(),
@@ -93,10 +94,10 @@ impl Configured {
         each.saturating_mul(map.list.len())
     }
 
-    /// Runs it as a validator.
+    /// Runs the transformer as a validator, on a copy of the resources.
     ///
     /// # Errors
-    /// It fails, or it changes something.
+    /// The transformer fails or changes a resource.
     pub(super) fn check(&self, map: &ResourceMap, schema: &Schema, reader: &mut Reader<'_>) -> Result<(), Problem> {
         let mut copy = ResourceMap::of(map.list.clone());
         self.transformer.apply(&mut copy, schema, reader)?;
@@ -110,7 +111,8 @@ impl Configured {
 }
 
 impl Transformer {
-    /// The text that it may write into every resource. Patches and replacements count their own.
+    /// Returns the number of bytes that the transformer may add to each resource. Patches and replacements track their
+    /// own growth.
     fn text_bytes(&self) -> usize {
         match self {
             Self::Namespace { namespace: text, .. }
@@ -144,7 +146,7 @@ impl Transformer {
     }
 }
 
-/// Appends the hash of its content to the name of every resource that asks for it.
+/// Appends a content hash to the name of every generated resource that needs one.
 pub(super) fn add_hashes(map: &mut ResourceMap, schema: &Schema) -> Result<(), Problem> {
     for resource in map.list.iter_mut().filter(|resource| resource.needs_hash) {
         let suffix = hash::suffix(&resource.node)?;
@@ -216,7 +218,7 @@ fn set_path(node: &mut Node, target: &ValueTarget, value: &str) -> Result<(), Pr
     set_scalar(here, Scalar::untyped(text))
 }
 
-/// Puts a part into a path; a position beyond its end appends.
+/// Inserts the segment `part` into `path` at `position`. A position past the end appends it.
 fn insert_part(path: &str, position: usize, part: &str) -> String {
     let absolute = path.starts_with('/');
     let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();

@@ -1,4 +1,4 @@
-//! `vars`: `$(NAME)` in known fields becomes a value of another resource.
+//! Implements `vars`, which replace `$(NAME)` in certain fields with a value from another resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,8 @@ pub(super) fn declare(
     schema: &Schema,
 ) -> Result<(), Problem> {
     for variable in incoming {
-        // Kustomize never takes a reference for one to a cluster-scoped kind: a namespace then fits nothing.
+        // Kustomize never treats the reference as cluster-scoped, so with a namespace it matches no cluster-scoped
+        // resource.
         let wanted = &variable.object;
         let fits = |id: &ResourceId| {
             if wanted.namespace.is_empty() { id.name == wanted.name && id.gvk == wanted.gvk } else { id.same(wanted) }
@@ -50,7 +51,7 @@ pub(super) fn declare(
     incoming.iter().try_for_each(|variable| add(known, variable.clone()))
 }
 
-/// Adds the variables of a kustomization below.
+/// Adds the variables of a base kustomization. A duplicate name is an error.
 pub(super) fn merge(known: &mut Variables, other: Variables) -> Result<(), Problem> {
     other.into_values().try_for_each(|variable| add(known, variable))
 }
@@ -63,17 +64,17 @@ fn add(known: &mut Variables, variable: Variable) -> Result<(), Problem> {
     Ok(())
 }
 
-/// What a variable stands for.
+/// The resolved value of a Kustomize variable.
 enum Value {
     Text(String),
     Int(i64),
     Float(f64),
     Bool(bool),
-    /// A list or a map: it cannot be put into text.
+    /// A list or a map, which cannot be substituted into a string.
     Unusable,
 }
 
-/// Replaces every use; names of variables that are never used go to `warnings`.
+/// Replaces every `$(NAME)` reference in `map`, and adds a warning that lists unused variables.
 pub(super) fn resolve(
     map: &mut ResourceMap,
     variables: &Variables,
@@ -117,7 +118,8 @@ fn value_of(map: &mut ResourceMap, variable: &Variable) -> Result<Value, Problem
     })
 }
 
-/// The value by its tag; numbers must be written as Go's plain parsers read them.
+/// Converts a scalar to a variable value according to its YAML tag. Returns `None` for number formats that Go's basic
+/// parsers reject.
 fn typed(scalar: &Scalar) -> Option<Value> {
     let text = scalar.text.as_str();
     match scalar.tag {
@@ -132,7 +134,7 @@ fn typed(scalar: &Scalar) -> Option<Value> {
     }
 }
 
-/// `a[0]` becomes `a`, `0`.
+/// Splits index suffixes into separate path segments, so that `a[0]` becomes `a`, `0`.
 fn slice_indices(path: Vec<String>) -> Vec<String> {
     let mut parts = Vec::new();
     for part in path {
@@ -186,7 +188,8 @@ fn replace_scalar(scalar: &mut Scalar, values: &BTreeMap<&str, Value>, used: &mu
     *scalar = Scalar { line: scalar.line, shared: shared::edited(scalar.shared), ..expanded };
 }
 
-/// Replaces `$(NAME)`; `$$` is a dollar. A text that is nothing but one reference takes the value's type.
+/// Replaces each `$(NAME)` in `text`, and `$$` with `$`. If `text` is exactly one reference, the result has the
+/// variable's type.
 fn expand(text: &str, values: &BTreeMap<&str, Value>, used: &mut BTreeSet<String>) -> Scalar {
     let mut result = String::new();
     let mut rest = text;
@@ -223,7 +226,7 @@ fn expand(text: &str, values: &BTreeMap<&str, Value>, used: &mut BTreeSet<String
     Scalar::typed(result, Tag::Str)
 }
 
-/// The value as the whole of a field: numbers and booleans stay what they are.
+/// Converts a variable to a scalar that replaces a whole field, keeping number and boolean types.
 fn whole(value: &Value) -> Scalar {
     let (text, tag) = match value {
         Value::Int(number) => (number.to_string(), Tag::Int),
@@ -235,7 +238,7 @@ fn whole(value: &Value) -> Scalar {
     Scalar::typed(text, tag)
 }
 
-/// The value inside of a longer text, as Go's `%v` prints it.
+/// Formats a variable for use inside a longer string, as Go's `%v` does.
 fn inner_text(value: &Value) -> String {
     match value {
         Value::Int(number) => number.to_string(),

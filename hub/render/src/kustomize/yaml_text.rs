@@ -1,11 +1,11 @@
-//! Prints a node with its own order and styles, for YAML that stands inside of a string.
+//! Serializes YAML that is embedded in a string, keeping key order and scalar styles.
 //!
-//! Comments are not kept; they are not part of the tree.
+//! Comments are lost, because the parsed tree does not contain them.
 
 use serde_json::Value;
 use windlass_protocol::yaml::{Dialect, Node, Scalar, Style, Tag, resolve, to_yaml};
 
-/// The node as YAML, ending in a line feed.
+/// Serializes `node` as YAML with a trailing newline.
 pub(super) fn print(node: &Node) -> String {
     let mut out = String::new();
     block(&mut out, node, 0);
@@ -69,7 +69,7 @@ fn text(scalar: &Scalar, indent: usize) -> String {
         Tag::Bool => "!!bool ",
         _ => "",
     };
-    // A text that no longer shows its type is written with it, even if it cannot be read back so.
+    // If the text no longer matches its type, write an explicit tag, even though the result may not parse.
     if !tag.is_empty() && Tag::from(&resolve(&scalar.text, Dialect::Kyaml)) != scalar.tag {
         return format!("{tag}{}", scalar.text);
     }

@@ -5,9 +5,11 @@ use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 const CIPHERTEXT_START: &str = "ENC[AES256_GCM,data:";
 const PLACEHOLDER_START: &str = "<path:";
 
-/// Layers of base64 that are decoded: a Secret's `data`, a Docker configuration's `auth` inside it, and one `b64enc` too many.
+/// The maximum number of nested base64 layers to decode: a Secret's `data`, a Docker config's `auth` inside it, and one
+/// accidental extra `b64enc`.
 const BASE64_LAYERS_MAX: usize = 3;
-/// Base64 inside a longer string is decoded from this length: that of the shortest `<path:a#b>`.
+/// The minimum length of a base64 run that is decoded. It is the encoded length of the shortest placeholder,
+/// `<path:a#b>`.
 const BASE64_RUN_MIN: usize = 14;
 
 /// Calls `visit` with a string and with every text that is base64-encoded in it.

@@ -1,19 +1,20 @@
-//! The short way for schemas that say little more than types, as most charts have them: whether values fit, without a validator.
+//! A fast path that validates values against simple schemas without compiling a validator.
 //!
-//! To compile one takes longer than to render a small chart, and nearly always nothing is wrong. So this answers only where
-//! every word of the schema is one of a few, used as all drafts use it. For anything else, a malformed schema included, the
-//! answer is `None`, and the complete validator decides; it also has the words for what does not fit.
+//! Compiling a validator takes longer than rendering a small chart, and values are almost always valid. The fast path
+//! handles only a few keywords, in uses that mean the same in all JSON Schema drafts. For anything else, including a
+//! malformed schema, it returns `None` and the full validator decides. The full validator also produces the error
+//! messages.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value as Json};
 
-/// Deeper schemas and values, and references that lead in circles, are left to the validator.
+/// The maximum nesting depth of the fast path. Deeper schemas and circular references are left to the full validator.
 const LEVELS: usize = 64;
 
 const SEVEN: &str = "http://json-schema.org/draft-07/schema#";
 
-/// The last one is no draft, but common.
+/// The `$schema` values that the fast path accepts. The last one is not a real draft but is common.
 const DRAFTS: [&str; 4] = [
     SEVEN,
     "https://json-schema.org/draft/2019-09/schema",
@@ -21,7 +22,7 @@ const DRAFTS: [&str; 4] = [
     "http://json-schema.org/schema#",
 ];
 
-/// What has a meaning in any draft, and none here.
+/// Keywords that some JSON Schema draft defines but the fast path does not implement.
 const OTHERS: [&str; 45] = [
     "$anchor",
     "$dynamicAnchor",
@@ -70,7 +71,7 @@ const OTHERS: [&str; 45] = [
     "writeOnly",
 ];
 
-/// Whether values fit their schema.
+/// Returns whether `values` satisfy `schema`, or `None` if the full validator is needed.
 pub(super) fn fits(schema: &Json, values: &Json) -> Option<bool> {
     let root = schema.as_object()?;
     let draft = match root.get("$schema") {
@@ -78,7 +79,7 @@ pub(super) fn fits(schema: &Json, values: &Json) -> Option<bool> {
         Some(named) => named.as_str().filter(|named| DRAFTS.contains(named))?,
     };
     let schemas = Schemas { root, draft };
-    // Also what no value reaches has to be well formed.
+    // The whole schema must be well formed, including the parts that no value reaches.
     if schemas.are_plain(schema, 0) { schemas.fit(schema, values, 0) } else { None }
 }
 
@@ -88,11 +89,11 @@ struct Schemas<'s> {
 }
 
 impl<'s> Schemas<'s> {
-    /// Whether a schema and all in it can be judged here.
+    /// Returns whether the fast path supports `schema` and all its subschemas.
     fn are_plain(&self, schema: &Json, level: usize) -> bool {
         match schema {
             Json::Bool(_) => true,
-            // What stands beside a reference counts in some drafts only.
+            // Only some drafts apply the keywords next to a `$ref`.
             Json::Object(fields) if level < LEVELS => fields.iter().all(|(word, value)| {
                 self.is_plain(word, value, level + 1) && (is_note(word) || !fields.contains_key("$ref"))
             }),
@@ -125,7 +126,8 @@ impl<'s> Schemas<'s> {
         }
     }
 
-    /// What a reference leads to: a definition at the top, which is looked at there.
+    /// Resolves a `$ref` to an entry of the top-level `$defs` or `definitions`. The entry itself is checked with the
+    /// root schema.
     fn target(&self, reference: &Json) -> Option<&'s Json> {
         let (table, name) = reference.as_str()?.strip_prefix("#/")?.split_once('/')?;
         let is_plain = matches!(table, "$defs" | "definitions") && !name.contains(['/', '~', '%']);
@@ -187,13 +189,14 @@ impl<'s> Schemas<'s> {
     }
 }
 
-/// Words that may stand beside a reference, and the reference itself: the others say nothing about values.
+/// Returns whether a keyword may appear next to `$ref`: either `$ref` itself or a keyword that does not constrain
+/// values.
 fn is_note(word: &str) -> bool {
     let is_table = matches!(word, "$schema" | "$defs" | "definitions");
     is_table || matches!(word, "$ref" | "title" | "description" | "$comment" | "default")
 }
 
-/// Texts of a list, unless it is empty, holds anything else or one of them twice.
+/// Returns the strings of a list, or `None` if it is empty or contains a duplicate or a non-string.
 fn distinct(list: &Json) -> Option<BTreeSet<&str>> {
     let items = list.as_array().filter(|items| !items.is_empty())?;
     let texts: BTreeSet<&str> = items.iter().map(Json::as_str).collect::<Option<_>>()?;
@@ -219,7 +222,7 @@ fn has_type(value: &Json, wanted: &Json) -> Option<bool> {
     Some(wanted.as_array().map_or_else(|| is(wanted), |names| names.iter().any(is)))
 }
 
-/// Whether a value beside the schema holds nothing that could belong to it, such as a reference.
+/// Returns whether the value of an unknown keyword has no key that starts with `$`, such as `$ref`, at any depth.
 fn is_inert(value: &Json) -> bool {
     match value {
         Json::Array(items) => items.iter().all(is_inert),
@@ -237,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_schemas_are_judged() {
+    fn simple_schemas_use_the_fast_path() {
         let schema = json!({
             "$schema": SEVEN, "title": "t", "form": {"a": 1}, "type": "object", "required": ["a"],
             "additionalProperties": false, "$defs": {"name": {"type": ["string", "null"]}},
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_left_to_the_validator() {
+    fn other_schemas_are_left_to_the_validator() {
         for schema in [
             json!({"type": "text"}),
             json!({"properties": {"a": {"pattern": "x"}}}),
@@ -283,9 +286,9 @@ mod tests {
         }
     }
 
-    /// Schemas and values of charts beside the checkout take part where they are.
+    /// Uses the charts of the conformance corpus next to the checkout, if it exists.
     #[test]
-    fn both_ways_agree_on_charts() {
+    fn fast_path_agrees_with_the_validator_on_real_charts() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/helm");
         for chart in fs::read_dir(root).into_iter().flatten() {
             let chart = chart.unwrap().path().join("chart");

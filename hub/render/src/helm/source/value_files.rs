@@ -25,7 +25,7 @@ const WILD: [char; 4] = ['*', '?', '[', '{'];
 /// Characters that make Argo CD treat a name as a pattern: braces alone do not.
 const PATTERN_MARKS: [char; 3] = ['*', '?', '['];
 
-/// The source that file names are resolved for.
+/// A resolver for the Helm file names in one Application source.
 pub(super) struct FileResolver<'a> {
     pub(super) root: &'a str,
     pub(super) source: &'a ApplicationSource,
@@ -44,8 +44,8 @@ impl FileResolver<'_> {
         }
         let first = written.split('/').next().unwrap_or_default();
         if first.starts_with('$') && !first.contains("ARGOCD_") && environment.expand(first, source).is_empty() {
-            // With `ignoreMissingValueFiles` the chart's defaults would be deployed.
-            let message = format!("{written}: no source has this `ref`; it is written $NAME/PATH");
+            // Fail here, because `ignoreMissingValueFiles` would otherwise silently deploy the chart's defaults.
+            let message = format!("{written}: no source has this `ref`; the expected form is $NAME/PATH");
             return Err(Problem::new(ProblemKind::Syntax, message).in_field("spec.source.helm"));
         }
         let name = environment.expand(written, source);
@@ -55,14 +55,14 @@ impl FileResolver<'_> {
         }
     }
 
-    /// Returns the URL scheme of a name that is not a path. `a:b.yaml` is a path if that file exists.
+    /// Returns the URL scheme of a file name, or `None` if it is a path. `a:b.yaml` is a path if that file exists.
     pub(super) fn url_scheme(&self, reader: &mut Reader<'_>, written: &str) -> Result<Option<String>, Problem> {
         let name = self.environment.expand(written, self.source);
         let is_scheme = |text: &&str| {
             text.starts_with(|first: char| first.is_ascii_alphabetic())
                 && text.chars().all(|next| next.is_ascii_alphanumeric() || matches!(next, '+' | '-' | '.'))
         };
-        // Also after a prefix, as in `$values/secrets://a.yaml`.
+        // The scheme can also follow a prefix, as in `$values/secrets://a.yaml`.
         if let Some(scheme) = name.split_once("://").and_then(|(start, _)| start.rsplit(['/', ' ']).next()) {
             return Ok(Some(scheme).filter(is_scheme).map(str::to_owned));
         }
@@ -140,12 +140,13 @@ impl FileResolver<'_> {
 
 /// An entry of `valueFiles`.
 struct ListedFile {
-    /// From the root of the tree.
+    /// The path or pattern, relative to the repository root.
     path: String,
     is_pattern: bool,
 }
 
-/// Returns the refusal of a file that a Helm plugin would download or decrypt. The URL is not quoted, since it may contain a key.
+/// Returns the error for a file that a Helm plugin would download or decrypt. The URL is not quoted, because it may
+/// contain a key.
 pub(super) fn unsupported_scheme(scheme: &str, can_be_skipped: bool) -> Problem {
     let mut message = format!(
         "the URL scheme '{scheme}' is not allowed: Windlass runs no Helm plugins, such as helm-secrets, and cannot read {scheme}:// \

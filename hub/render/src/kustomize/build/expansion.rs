@@ -13,7 +13,8 @@ use crate::{
     path,
 };
 
-/// The paths are counted once this many directories were built, so that an ordinary build reads no file twice.
+/// The number of built directories after which the total is estimated. The delay keeps ordinary builds from reading
+/// files twice.
 const DIRECTORIES_BEFORE_COUNT: usize = 500;
 
 impl Build<'_, '_> {
@@ -43,8 +44,8 @@ impl Build<'_, '_> {
         Err(Problem::new(ProblemKind::Limit, message).in_file(&top.file).into())
     }
 
-    /// Returns how many kustomizations are built for the one in `root`, itself included. This is a lower bound: an entry that is remote,
-    /// broken, too deep or part of a cycle counts as zero, and the build reports it in its turn.
+    /// Returns a lower bound on the number of kustomizations built for the one in `root`, including itself. Entries
+    /// that are remote, broken, too deep or cyclic count as zero, and the build reports them later.
     fn count_builds(
         &mut self,
         root: &str,

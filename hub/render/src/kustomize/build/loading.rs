@@ -1,4 +1,4 @@
-//! What a kustomization names: where that is, and whether it may be read from there.
+//! Resolves and loads the files that a kustomization refers to, enforcing load restrictions.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Build<'_, '_> {
         let mut found = Vec::new();
         for name in FILE_NAMES {
             let path = path::join(root, name)?;
-            // One that a link brings from elsewhere counts as absent.
+            // A kustomization file that is a link to outside the directory is treated as absent.
             if let Some(content) = self.reader.file(&path)?
                 && !(self.is_restricted(root) && self.leaves(root, &path)?)
             {
@@ -44,7 +44,8 @@ impl Build<'_, '_> {
         }
     }
 
-    /// The first kustomization that names a schema or a version decides for all.
+    /// Applies the kustomization's `openapi` field. The first kustomization that sets a schema or version determines it
+    /// for the whole build.
     pub(super) fn set_schema(&mut self, root: &str, kustomization: &Kustomization) -> Result<(), RenderError> {
         let (path, version) = (kustomization.openapi.get("path"), kustomization.openapi.get("version"));
         let custom = path.map(|path| self.load(root, path)).transpose()?;
@@ -66,7 +67,8 @@ impl Build<'_, '_> {
         }
     }
 
-    /// Reports everything that a list names and that has to be fetched, at once.
+    /// Returns one error that lists all `entries` that still have to be fetched, so that the caller can fetch them
+    /// together.
     pub(super) fn need(&mut self, level: &Level<'_>, field: &str, entries: &[String]) -> Result<(), RenderError> {
         let mut problems = Vec::new();
         for entry in entries {
@@ -74,14 +76,15 @@ impl Build<'_, '_> {
             match self.locate(&level.root, entry) {
                 Err(problem) if problem.remote.is_some() => problems.push(here(problem)),
                 Err(problem) if problem.kind == ProblemKind::Limit => return Err(here(problem).into()),
-                // Told when its turn comes.
+                // Other errors are reported when the entry is loaded.
                 Ok(_) | Err(_) => {}
             }
         }
         if problems.is_empty() { Ok(()) } else { Err(RenderError { problems }) }
     }
 
-    /// Where an entry of the kustomization in `root` leads: a file here, else a repository elsewhere, else a directory here.
+    /// Resolves an entry of the kustomization in `root` to a path. It tries a local file, then a remote repository,
+    /// then a local directory.
     pub(super) fn locate(&mut self, root: &str, entry: &str) -> Result<String, Problem> {
         let is_web = is_web_address(entry);
         if is_web || GitDirectory::parse(entry).is_some() {
@@ -94,7 +97,7 @@ impl Build<'_, '_> {
         self.within_repository(root, entry)
     }
 
-    /// A path from `root`; one of a repository that was fetched does not lead out of it.
+    /// Joins `entry` to `root`. Inside a fetched repository, the result must stay within that repository.
     pub(in crate::kustomize) fn within_repository(&self, root: &str, entry: &str) -> Result<String, Problem> {
         let target = path::join(root, entry)?;
         match self.reader.remote_root(root) {
@@ -108,7 +111,8 @@ impl Build<'_, '_> {
         }
     }
 
-    /// A file that the kustomization in `root` names: it must be there, and in or below `root` unless flags allow more.
+    /// Reads a file that the kustomization in `root` refers to. The file must be in or below `root` unless load
+    /// restrictions are lifted.
     pub(in crate::kustomize) fn load(&mut self, root: &str, entry: &str) -> Result<(String, Arc<[u8]>), Problem> {
         let is_remote = is_web_address(entry);
         let target = if is_remote { self.reader.remote(entry)? } else { path::join(root, entry)? };
@@ -134,17 +138,18 @@ impl Build<'_, '_> {
         }
     }
 
-    /// What was fetched never reads files beside it, whatever the flags allow this repository.
+    /// Returns whether the kustomization in `root` may read only files below it. Fetched repositories are always
+    /// restricted, regardless of the flags.
     fn is_restricted(&self, root: &str) -> bool {
         self.flags.load_restrictions == LoadRestrictions::RootOnly || self.reader.remote_root(root).is_some()
     }
 
-    /// Whether symbolic links lead a path out of `root`.
+    /// Returns whether `path` resolves to a location outside `root` through symbolic links.
     fn leaves(&mut self, root: &str, path: &str) -> Result<bool, Problem> {
         Ok(self.reader.without_links(path)?.is_some_and(|real| !path::is_within(&real, root)))
     }
 
-    /// Resources or patches in a text; `name` is what problems call it.
+    /// Parses resources or patches from `text`. `name` identifies the text in error messages.
     pub(in crate::kustomize) fn parse(&mut self, name: &str, text: &[u8]) -> Result<Vec<Resource>, Problem> {
         let nodes = reader::parse(name, text, &mut self.reader.warnings)?;
         resources_from(nodes, &self.schema)

@@ -73,7 +73,7 @@ impl Build<'_, '_> {
         Ok(())
     }
 
-    /// Patches given inline or by file.
+    /// Loads strategic merge patches. Each entry is either an inline patch or a file path.
     pub(in crate::kustomize) fn strategic_patches(
         &mut self,
         root: &str,
@@ -84,7 +84,7 @@ impl Build<'_, '_> {
         }
         let mut patches = Vec::new();
         for entry in entries {
-            // A text with a colon or a line break may be a patch; a file's name is a scalar, and no patch.
+            // Only an entry with a colon or a newline can be an inline patch. Anything else is a file name.
             let inline =
                 if entry.contains([':', '\n']) { self.parse("inline patch", entry.as_bytes()).ok() } else { None };
             match inline {
@@ -101,7 +101,7 @@ impl Build<'_, '_> {
         Ok(patches)
     }
 
-    /// A `patches` entry: strategic or JSON, which its content tells.
+    /// Loads a `patches` entry, detecting from its content whether it is a strategic merge patch or a JSON patch.
     pub(in crate::kustomize) fn patch(&mut self, root: &str, patch: &Patch) -> Result<PatchSet, Problem> {
         let inline = patch.patch.trim();
         let (text, source, name) = match (inline.is_empty(), patch.path.is_empty()) {
@@ -117,7 +117,7 @@ impl Build<'_, '_> {
                 (content.to_vec(), format!("[path: {:?}]", patch.path), file)
             }
         };
-        // No text is both: one is objects, the other a list.
+        // The formats cannot be confused: a strategic merge patch is a mapping, and a JSON patch is a list.
         let strategic = match self.parse(&name, &text) {
             Ok(patches) => return strategic_set(patches, patch.target.clone(), patch.options, source),
             Err(problem) => problem,
@@ -141,7 +141,7 @@ impl Build<'_, '_> {
         })
     }
 
-    /// A `patchesJson6902` entry.
+    /// Loads a `patchesJson6902` entry.
     pub(in crate::kustomize) fn json_patch(&mut self, root: &str, patch: &Patch) -> Result<PatchSet, Problem> {
         if patch.target.as_ref().is_none_or(|target| target.id.name.is_empty()) {
             return Err(Problem::patch("must specify the target name"));
@@ -166,7 +166,7 @@ impl Build<'_, '_> {
         Ok(PatchSet::Json { patch: json, target: patch.target.clone(), source, remember: false })
     }
 
-    /// Replacements given inline or by file.
+    /// Loads `replacements` entries, each of which is inline or refers to a file.
     pub(in crate::kustomize) fn replacements(
         &mut self,
         root: &str,
@@ -200,7 +200,8 @@ fn strategic_set(
         patch.allow_name_change |= options.allow_name_change;
         patch.allow_kind_change |= options.allow_kind_change;
         if patch.allow_name_change || patch.allow_kind_change {
-            // Kustomize notes it in the patch's annotations, which turns all of them into strings, nulls too.
+            // Kustomize records these options in the patch's annotations, which converts all of them to strings,
+            // including nulls.
             let annotations = patch.annotations();
             set_metadata_map(&mut patch.node, "annotations", &annotations)?;
         }

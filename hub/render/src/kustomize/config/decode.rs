@@ -1,4 +1,4 @@
-//! Configurations from files: `configurations` and `crds` of a kustomization.
+//! Parses the transformer configuration files listed in a kustomization's `configurations` and `crds`.
 
 use serde_json::{Map, Value};
 use windlass_protocol::yaml::{self, Dialect, DuplicateKeys, Node};
@@ -37,7 +37,8 @@ pub(in crate::kustomize) fn from_bytes(file: &str, content: &[u8]) -> Result<Con
             "varReference" => &mut config.var_reference,
             "images" => &mut config.images,
             "replicas" => &mut config.replicas,
-            // Known to later releases only, whose defaults people copy; templates and claims are labelled alike here.
+            // Only later Kustomize versions have this key, but users copy their defaults. Here volume claim templates
+            // get the same labels as pod templates.
             "volumeClaimTemplateLabels" => {
                 decoder.list(value, path, Decoder::field_spec);
                 return true;
@@ -71,7 +72,7 @@ fn name_reference(decoder: &mut Decoder<'_>, node: &Node, path: &str) -> NameRef
     reference
 }
 
-/// Reads a file of `crds`: OpenAPI definitions whose extensions say which fields hold labels, annotations and names.
+/// Parses a `crds` file. Its OpenAPI extensions mark the fields that contain labels, annotations and resource names.
 pub(in crate::kustomize) fn from_crds(file: &str, content: &[u8]) -> Result<Config, Problem> {
     let text = reader::text(file, content)?;
     let document = yaml::value(&text).map_err(|error| Problem::from_yaml(file, &error))?;
@@ -92,7 +93,7 @@ pub(in crate::kustomize) fn from_crds(file: &str, content: &[u8]) -> Result<Conf
     Ok(config)
 }
 
-/// References inside one another are followed to this depth; a type may hold itself.
+/// The maximum depth to which nested `$ref`s are followed, because a type can be recursive.
 const DEPTH: usize = 16;
 
 struct Crd<'d> {

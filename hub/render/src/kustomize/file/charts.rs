@@ -1,14 +1,14 @@
-//! `helmCharts` and `helmGlobals`, and the older `helmChartInflationGenerator`, which is brought to their form.
+//! Parses `helmCharts` and `helmGlobals`, and converts the deprecated `helmChartInflationGenerator` to the same form.
 
 use serde_json::{Map, Value};
 use windlass_protocol::yaml::{Dialect, Node};
 
 use crate::kustomize::decode::Decoder;
 
-/// `helmCharts[]`, or the configuration of a `HelmChartInflationGenerator`.
+/// An entry of `helmCharts`, or the configuration of a `HelmChartInflationGenerator` plugin.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct HelmChart {
-    /// `helmGlobals.chartHome`; of the chart itself in a generator's own file.
+    /// The directory that contains the chart, from `helmGlobals.chartHome` or from the plugin configuration.
     pub(crate) chart_home: String,
     pub(crate) name: String,
     pub(crate) version: String,
@@ -23,11 +23,11 @@ pub(crate) struct HelmChart {
     pub(crate) kube_version: String,
     pub(crate) api_versions: Vec<String>,
     pub(crate) output: ChartOutput,
-    /// Versions before a release count, too, where none is named.
+    /// Whether prerelease versions are considered when `version` is empty.
     pub(crate) devel: bool,
 }
 
-/// What of a chart is taken.
+/// The options that select which parts of a chart are included in the output.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ChartOutput {
     pub(crate) include_crds: bool,
@@ -42,7 +42,8 @@ impl HelmChart {
         made
     }
 
-    /// With the fields of `helmGlobals` beside those of the chart.
+    /// Parses a `HelmChartInflationGenerator` configuration, which combines the chart's fields with those of
+    /// `helmGlobals`.
     pub(in crate::kustomize) fn read_generator(decoder: &mut Decoder<'_>, node: &Node) -> Self {
         let mut made = Self::default();
         decoder.object(node, "", |decoder, name, value, path| {
@@ -51,7 +52,8 @@ impl HelmChart {
         made
     }
 
-    /// `helmChartInflationGenerator[]`; of its fields, Kustomize takes over only some.
+    /// Parses an entry of the deprecated `helmChartInflationGenerator`. As in Kustomize, some of its fields are
+    /// ignored.
     pub(super) fn read_old(decoder: &mut Decoder<'_>, node: &Node, path: &str) -> Self {
         let mut made = Self::default();
         decoder.object(node, path, |decoder, name, value, path| {
@@ -101,7 +103,7 @@ impl HelmChart {
             "skipHooks" => self.output.skip_hooks = decoder.boolean(value, path),
             "skipTests" => self.output.skip_tests = decoder.boolean(value, path),
             "devel" => self.devel = decoder.boolean(value, path),
-            // It only makes the `helm` program talk.
+            // This only makes the `helm` binary verbose.
             "debug" => {
                 decoder.boolean(value, path);
             }
@@ -111,7 +113,7 @@ impl HelmChart {
     }
 }
 
-/// `helmGlobals`: where charts stand.
+/// Parses `helmGlobals` and returns its `chartHome`.
 pub(super) fn read_globals(decoder: &mut Decoder<'_>, node: &Node, path: &str) -> String {
     let mut home = String::new();
     decoder.object(node, path, |decoder, name, value, path| global_field(&mut home, decoder, name, value, path));
@@ -121,7 +123,7 @@ pub(super) fn read_globals(decoder: &mut Decoder<'_>, node: &Node, path: &str) -
 fn global_field(home: &mut String, decoder: &mut Decoder<'_>, name: &str, value: &Node, path: &str) -> bool {
     match name {
         "chartHome" => *home = decoder.string(value, path),
-        // The settings of a `helm` program, which is not run.
+        // This configures the `helm` binary, which is never run.
         "configHome" => drop(decoder.string(value, path)),
         _ => return false,
     }

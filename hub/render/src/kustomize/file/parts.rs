@@ -10,7 +10,7 @@ use crate::kustomize::{
     id::{Gvk, ResourceId},
 };
 
-/// `labels[]`.
+/// An entry of a kustomization's `labels`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Label {
     pub(crate) pairs: BTreeMap<String, String>,
@@ -36,7 +36,8 @@ impl Label {
     }
 }
 
-/// Which resources something is for; every part is an anchored regular expression, empty for any.
+/// A Kustomize resource selector. Each part of `id` is an anchored regular expression, and an empty part matches
+/// anything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Selector {
     pub(crate) id: ResourceId,
@@ -72,7 +73,7 @@ fn id_field(id: &mut ResourceId, decoder: &mut Decoder<'_>, name: &str, value: &
     true
 }
 
-/// `patches[]` and `patchesJson6902[]`.
+/// An entry of a kustomization's `patches` or `patchesJson6902`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Patch {
     pub(crate) path: String,
@@ -81,7 +82,7 @@ pub(crate) struct Patch {
     pub(crate) options: PatchOptions,
 }
 
-/// `patches[].options`.
+/// The `options` of a `patches` entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct PatchOptions {
     pub(crate) allow_name_change: bool,
@@ -121,7 +122,7 @@ impl PatchOptions {
     }
 }
 
-/// `images[]`.
+/// An entry of a kustomization's `images`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Image {
     pub(crate) name: String,
@@ -150,7 +151,7 @@ impl Image {
     }
 }
 
-/// `replicas[]`.
+/// An entry of a kustomization's `replicas`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Replica {
     pub(crate) name: String,
@@ -172,7 +173,7 @@ impl Replica {
     }
 }
 
-/// `sortOptions`; without lists, the legacy order is the built-in one.
+/// A kustomization's `sortOptions`. If `legacy` is `None`, legacy sorting uses the built-in kind order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SortOptions {
     pub(crate) order: String,
@@ -206,7 +207,7 @@ impl SortOptions {
     }
 }
 
-/// `generatorOptions` and `options` of a generator.
+/// A kustomization's `generatorOptions`, or the `options` of one generator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GeneratorOptions {
     pub(crate) labels: BTreeMap<String, String>,
@@ -232,7 +233,7 @@ impl GeneratorOptions {
     }
 }
 
-/// `configMapGenerator[]` and `secretGenerator[]`.
+/// An entry of `configMapGenerator` or `secretGenerator`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Generator {
     pub(crate) namespace: String,
@@ -290,23 +291,23 @@ impl Generator {
     }
 }
 
-/// `replacements[]`: inline, or a file of some.
+/// An entry of `replacements`: an inline replacement or the path of a file of replacements.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ReplacementField {
     pub(crate) path: String,
     pub(crate) replacement: Replacement,
 }
 
-/// A value from one resource that is written into others.
+/// A Kustomize replacement, which copies a value from one resource into fields of other resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Replacement {
     pub(crate) source: Option<Source>,
     pub(crate) source_value: Option<String>,
-    /// `None` when the field is missing.
+    /// The fields to write to, or `None` if `targets` is absent.
     pub(crate) targets: Option<Vec<Target>>,
 }
 
-/// Where a replacement's value comes from.
+/// The resource and field that a replacement reads its value from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Source {
     pub(crate) id: ResourceId,
@@ -314,7 +315,7 @@ pub(crate) struct Source {
     pub(crate) options: Option<FieldOptions>,
 }
 
-/// Where a replacement's value goes.
+/// The resources and fields that a replacement writes its value to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) select: Option<Selector>,
@@ -323,7 +324,7 @@ pub(crate) struct Target {
     pub(crate) options: Option<FieldOptions>,
 }
 
-/// Options of a source or target field.
+/// The `options` of a replacement's source or target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FieldOptions {
     pub(crate) delimiter: String,
@@ -416,7 +417,7 @@ impl FieldOptions {
     }
 }
 
-/// `vars[]`.
+/// An entry of a kustomization's `vars`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Variable {
     pub(crate) name: String,
@@ -456,7 +457,7 @@ impl Variable {
     }
 }
 
-/// `metadata` is allowed and without effect; only its types are checked.
+/// Checks the field types of a kustomization's `metadata`, which is otherwise ignored.
 pub(super) fn metadata(decoder: &mut Decoder<'_>, node: &Node, path: &str) {
     decoder.object(node, path, |decoder, name, value, path| {
         match name {

@@ -1,4 +1,4 @@
-//! Lists that merge by keys, with every turn kyaml takes on items that lack a key or share one.
+//! Merges lists by merge key, reproducing kyaml's behavior for items with missing or duplicate keys.
 
 use windlass_protocol::yaml::{Node, Scalar};
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::error::Problem;
 
-/// The values of the keys of one item; empty where the item lacks one.
+/// The merge key values of one list item. A missing key has an empty value.
 type Values = Vec<String>;
 
 impl Merge<'_> {
@@ -93,10 +93,11 @@ impl Merge<'_> {
     }
 }
 
-/// The destination, and the patch's items unless the destination is the patch's own node.
+/// The destination list and the patch's items. The items are `None` if the destination itself came from the patch.
 type Sides = (Node, Option<Vec<Node>>);
 
-/// What kyaml's visitor makes of a merging list's two sides; no second list means "the same node".
+/// Selects the destination and patch items for merging a list, as kyaml's visitor does. Returns `None` if the list is
+/// deleted.
 fn visit_list(dest: Option<Node>, source: Source) -> Result<Option<Sides>, Problem> {
     let ours = dest.filter(|node| !node.is_null());
     Ok(match (ours, source) {
@@ -119,7 +120,7 @@ fn visit_list(dest: Option<Node>, source: Source) -> Result<Option<Sides>, Probl
     })
 }
 
-/// Reads and removes an item that is nothing but a `$patch` directive.
+/// Removes and returns a list item that consists only of a `$patch` directive.
 fn list_directive(list: &mut Node) -> Result<Directive, Problem> {
     let Node::Sequence(items) = list else { return Ok(Directive::Merge) };
     let Some(item) = items.iter().find(|item| item.get(DIRECTIVE).is_some()) else { return Ok(Directive::Merge) };
@@ -157,7 +158,8 @@ fn item_values(theirs: &[Node], ours: &[Node], keys: &[String]) -> Vec<Values> {
     values
 }
 
-/// Items that agree in one key, and differ only where one of them lacks a key, count as one.
+/// Unifies the key values of items that match in at least one key and differ only in missing keys, so that they merge
+/// as one item.
 fn unite(values: &mut [Values]) {
     for left in 0..values.len() {
         for right in 0..values.len() {
@@ -189,7 +191,7 @@ fn united(left: &[String], right: &[String]) -> Option<Values> {
     common.then_some(both)
 }
 
-/// Leaves out keys that no item of `all` has.
+/// Returns `keys` and `values` without the keys that no item in `all` has.
 fn valid(all: &[Values], values: &[String], keys: &[String]) -> (Vec<String>, Values) {
     let used: Vec<bool> = (0..keys.len())
         .map(|index| all.iter().any(|values| values.get(index).is_some_and(|value| !value.is_empty())))
@@ -203,7 +205,7 @@ fn valid(all: &[Values], values: &[String], keys: &[String]) -> (Vec<String>, Va
     (keys.iter().enumerate().filter_map(keep_key).collect(), values.iter().enumerate().filter_map(keep_value).collect())
 }
 
-/// The first item with these values.
+/// Returns the index of the first item whose merge keys have the given values.
 fn find(items: &[Node], keys: &[String], values: &[String]) -> Option<usize> {
     if keys.first().is_none_or(String::is_empty) {
         let wanted = values.first().map_or("", String::as_str);
@@ -218,7 +220,7 @@ fn find(items: &[Node], keys: &[String], values: &[String]) -> Option<usize> {
     items.iter().position(|item| matches!(item, Node::Mapping(_)) && fits(item))
 }
 
-/// Fills in key fields that an item lacks.
+/// Adds any missing merge key fields to `item`.
 fn complete(item: &mut Node, keys: &[String], values: &[String]) -> Result<(), Problem> {
     for (key, value) in keys.iter().zip(values) {
         if value.is_empty() || item.get(key).is_some() {
@@ -233,8 +235,10 @@ fn complete(item: &mut Node, keys: &[String], values: &[String]) -> Result<(), P
     Ok(())
 }
 
-/// kyaml's `ElementSetter`: replaces every item with these values, removes them (`None`), or appends. Nulls and
-/// empty maps are dropped on the way, and an empty value stands for any.
+/// Replaces every item that has the given key values with `element`, or appends it if none matches. `None` removes the
+/// matching items.
+///
+/// Like kyaml's `ElementSetter`, it also drops nulls and empty maps, and an empty value matches anything.
 fn set_element(
     items: &mut Vec<Node>,
     mut element: Option<Node>,
@@ -259,7 +263,7 @@ fn set_element(
             }
             continue;
         }
-        // The first place takes the element, others a copy.
+        // The first match receives the element, and later matches receive copies.
         if let Some(element) = element.take() {
             place = Some(kept.len());
             kept.push(element);
@@ -290,11 +294,11 @@ fn matches(item: &Node, keys: &[String], values: &[String]) -> Result<bool, Prob
             return Ok(false);
         }
     }
-    // Without values nothing is found, and the caller then keeps nothing.
+    // With no values nothing matches, and the caller then drops every item.
     Ok(!keys.is_empty() && !values.is_empty())
 }
 
-/// Lays our items over the added ones: what both have keeps the added place.
+/// Appends the destination's items to `added`. An item that is in both lists keeps its position in `added`.
 fn append_all(added: &mut Vec<Node>, ours: Vec<Node>, keys: &[String]) -> Result<(), Problem> {
     for item in ours {
         if keys.first().is_none_or(String::is_empty) {
@@ -320,7 +324,7 @@ fn append_all(added: &mut Vec<Node>, ours: Vec<Node>, keys: &[String]) -> Result
     Ok(())
 }
 
-/// A scalar's text, null included; empty for lists and maps.
+/// Returns the source text of a scalar, even a null one, or an empty string for lists and maps.
 fn raw_text(node: &Node) -> &str {
     node.scalar().map_or("", |scalar| scalar.text.as_str())
 }

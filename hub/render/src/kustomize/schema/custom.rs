@@ -1,4 +1,4 @@
-//! Reads an OpenAPI document (JSON or YAML) into a table, as far as a strategic merge needs it.
+//! Parses the parts of an OpenAPI document (JSON or YAML) that strategic merge needs.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ pub(super) fn parse(text: &str) -> Result<Custom, Problem> {
     Ok(custom)
 }
 
-/// Inline objects inside one another are followed to this depth.
+/// The maximum nesting depth of inline object definitions that is followed.
 const DEPTH: usize = 64;
 
 struct Builder<'d> {

@@ -1,13 +1,13 @@
-//! The form of the built-in table of lists that merge; its content is in `generated`.
+//! The types of the built-in table of mergeable lists. The data is in `generated`.
 //!
-//! It stems from what the API server of Kubernetes 1.21.2 answered at `/openapi/v2`. That release is not a choice:
-//! Kustomize 5.8 carries that answer and merges by it whatever the clusters run, so any other would give other bytes. A
-//! kustomization that needs another names it in `openapi.path`. `tests/tools/kustomize/mergekeys` makes the table, and
-//! says how; no schema is parsed when something is rendered, but that of `openapi.path`.
+//! It comes from the `/openapi/v2` document of Kubernetes 1.21.2. Kustomize 5.8 embeds that document and uses it for
+//! every cluster version, so a newer one would change the output. A kustomization can select another schema with
+//! `openapi.path`, which is the only schema parsed at render time. `tests/tools/kustomize/mergekeys` generates the
+//! table.
 
 use super::{FieldType, TypeRef};
 
-/// A field of a type.
+/// A field in the built-in merge schema table.
 pub(super) struct Field {
     pub(super) name: &'static str,
     shape: Shape,
@@ -44,7 +44,7 @@ pub(super) const fn merge(name: &'static str, keys: &'static [&'static str], ite
     Field { name, shape: Shape::Merge(keys, items) }
 }
 
-/// Whether a kind is one that certainly has a namespace.
+/// Returns whether the kind is a built-in kind known to be namespaced.
 pub(super) fn is_namespaced(group: &str, version: &str, kind: &str) -> bool {
     let v1_or_beta = matches!(version, "v1" | "v1beta1");
     match (group, kind) {
@@ -85,7 +85,7 @@ pub(super) fn is_namespaced(group: &str, version: &str, kind: &str) -> bool {
     }
 }
 
-/// Whether a kind certainly has no namespace.
+/// Returns whether the kind is a built-in kind known to be cluster-scoped.
 pub(super) fn is_cluster_scoped(group: &str, version: &str, kind: &str) -> bool {
     let v1_or_beta = matches!(version, "v1" | "v1beta1");
     match kind {

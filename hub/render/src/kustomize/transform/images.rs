@@ -1,4 +1,4 @@
-//! The image transformer: names, tags and digests of container images, wherever a list of containers stands.
+//! The image transformer, which sets the name, tag and digest of container images in any list of containers.
 
 use std::borrow::Cow;
 
@@ -92,9 +92,10 @@ impl Update<'_> {
     }
 }
 
-/// The name of an image to look for; it is a regular expression to Kustomize, though it seldom is meant as one.
+/// A matcher for the `name` of an `images` entry. Kustomize treats it as a regular expression, although users rarely
+/// intend that.
 enum Name<'i> {
-    /// No special characters but dots, which stand for any character.
+    /// A name whose only special characters are dots, which match any character.
     Plain(&'i str),
     Regex(Regex),
 }
@@ -123,7 +124,7 @@ impl<'i> Name<'i> {
     }
 }
 
-/// `(:[a-zA-Z0-9_.{}-]*)?(@sha256:[a-zA-Z0-9_.{}-]*)?`
+/// Returns whether `text` matches `(:[a-zA-Z0-9_.{}-]*)?(@sha256:[a-zA-Z0-9_.{}-]*)?`.
 fn is_tag_and_digest(text: &str) -> bool {
     let legal = |text: &str| {
         text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'{' | b'}' | b'-'))
@@ -135,7 +136,7 @@ fn is_tag_and_digest(text: &str) -> bool {
     (tag.is_empty() || tag.strip_prefix(':').is_some_and(legal)) && legal(digest)
 }
 
-/// Name, tag and digest; a colon before the first slash is a port.
+/// Splits an image reference into name, tag and digest. A colon before the first slash belongs to a registry port.
 pub(in crate::kustomize) fn split(image: &str) -> (&str, &str, &str) {
     let slash = image.find('/').unwrap_or(0);
     let tail = image.get(slash..).unwrap_or_default();

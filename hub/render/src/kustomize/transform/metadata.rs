@@ -1,4 +1,4 @@
-//! Name prefixes and suffixes, labels and annotations.
+//! The transformers for name prefixes, name suffixes, labels and annotations.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ pub(super) fn suffix(map: &mut ResourceMap, schema: &Schema, suffix: &str, specs
     )
 }
 
-/// Kinds whose names belong to others.
+/// Returns whether the resource is exempt from name prefixes and suffixes, as CRDs, Namespaces and APIServices are.
 fn keeps_name(id: &ResourceId) -> bool {
     match id.gvk.kind.as_str() {
         "CustomResourceDefinition" | "Namespace" => true,
@@ -76,7 +76,7 @@ fn rename(
     Ok(())
 }
 
-/// Sets every pair in every map that the specs lead to.
+/// Sets the labels or annotations in `pairs` in every map that `specs` match.
 pub(super) fn pairs(
     map: &mut ResourceMap,
     schema: &Schema,
@@ -88,7 +88,7 @@ pub(super) fn pairs(
     }
     for resource in &mut map.list {
         for (key, value) in pairs {
-            // A new entry is one scalar, whatever the number of its places.
+            // As in Kustomize, all occurrences of a new entry share one scalar.
             let text = Scalar { shared: resource.next_shared(), ..Scalar::typed(value.as_str(), Tag::Str) };
             specs.apply(&mut resource.node, &resource.id, Create::Mapping, &mut |node| {
                 set_field(node, key, Node::Scalar(text.clone()))

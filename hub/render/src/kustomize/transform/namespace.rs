@@ -1,4 +1,5 @@
-//! The namespace transformer, with its exceptions: cluster-scoped kinds, role binding subjects, services of webhooks.
+//! The namespace transformer, including its special cases for cluster-scoped kinds, role binding subjects and webhook
+//! services.
 
 use windlass_protocol::yaml::{Node, Scalar, Tag};
 
@@ -13,10 +14,10 @@ use crate::{
     },
 };
 
-/// Which subjects of role bindings get the namespace.
+/// The role binding subjects whose namespace the transformer sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::kustomize) enum Subjects {
-    /// Those named `default`.
+    /// Only subjects named `default`.
     #[default]
     DefaultOnly,
     AllServiceAccounts,

@@ -1,4 +1,4 @@
-//! Patches, strategic and JSON, with or without a target selector.
+//! Applies strategic merge patches and JSON patches, with or without a target selector.
 
 use windlass_protocol::yaml::{Dialect, Node, Scalar};
 
@@ -16,13 +16,14 @@ use crate::{
     reader::Reader,
 };
 
-/// The patches of one field or entry.
+/// The loaded patches of one `patches` or `patchesJson6902` entry, or of all `patchesStrategicMerge` entries.
 pub(in crate::kustomize) enum PatchSet {
-    /// `patchesStrategicMerge`: each finds its target by its own identity.
+    /// `patchesStrategicMerge` patches, each of which targets the resource with the same identity.
     ByIdentity(Vec<Resource>),
-    /// A strategic `patches` entry without target; as above, but it may delete and rename.
+    /// A strategic merge `patches` entry without `target`. It matches like `ByIdentity`, but may also delete and
+    /// rename.
     Direct(Vec<Resource>),
-    /// A strategic `patches` entry with a target.
+    /// A strategic merge `patches` entry with a `target` selector.
     Selected {
         patches: Vec<Resource>,
         target: Selector,
@@ -94,7 +95,8 @@ fn positions_of(map: &ResourceMap, id: &crate::kustomize::id::ResourceId) -> Vec
     map.list.iter().enumerate().filter(|(_, resource)| resource.id == *id).map(|(index, _)| index).collect()
 }
 
-/// Applies a patch to resources of possibly other versions; labels and annotations of the patch become strings.
+/// Applies a patch to the resources at the indices `places`, even if their API version differs. The patch's labels and
+/// annotations are converted to strings.
 fn apply_selected(map: &mut ResourceMap, schema: &Schema, places: &[usize], patch: &Resource) -> Result<(), Problem> {
     for place in places {
         let Some(resource) = map.list.get_mut(*place) else { continue };
@@ -154,7 +156,8 @@ fn apply_json(
         return Err(Problem::patch("the patched object is no longer an object"));
     }
     if resource.origin.is_some() && value.pointer("/metadata/annotations").is_none() {
-        // The origin stood in them; what changes the resource next counts as its generator.
+        // Kustomize stores the origin in the annotations, which the patch removed. The next transformer becomes the
+        // origin.
         resource.origin = None;
         resource.transformations.clear();
     }
