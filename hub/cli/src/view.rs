@@ -1,4 +1,4 @@
-//! Applications as Argo CD's command line shows them.
+//! Formats Applications for the terminal in the same layout as the `argocd` CLI.
 
 mod result;
 
@@ -12,28 +12,28 @@ use windlass_protocol::{application::project_or_default, json, sources, time::Mi
 pub(crate) use self::result::operation_rows;
 use crate::output::{Output, Table, clean};
 
-/// `NAMESPACE/NAME`.
+/// Returns an object's name as `NAMESPACE/NAME`.
 pub(crate) fn qualified(object: &Value) -> String {
     format!("{}/{}", json::text(object, &["metadata", "namespace"]), json::text(object, &["metadata", "name"]))
 }
 
-/// The sources of a spec: the one, or the several.
+/// Returns the sources of a spec, from `sources` or the single `source`.
 pub(crate) fn sources(spec: &Value) -> Vec<&Value> {
     sources::of(spec).iter().collect()
 }
 
-/// The project; an unset one is `default`.
+/// Returns the spec's project, or `default` if it names none.
 pub(crate) fn project(spec: &Value) -> &str {
     project_or_default(json::text(spec, &["project"]))
 }
 
-/// `destination.server`, else `destination.name`.
+/// Returns the spec's `destination.server`, or `destination.name` if no server is set.
 pub(crate) fn destination(spec: &Value) -> &str {
     let server = json::text(spec, &["destination", "server"]);
     if server.is_empty() { json::text(spec, &["destination", "name"]) } else { server }
 }
 
-/// Whether and how a spec syncs by itself.
+/// An Application's sync policy, as the CLI displays it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Policy {
     Manual,
@@ -54,7 +54,7 @@ impl Policy {
         }
     }
 
-    /// In tables.
+    /// Returns the text for the SYNCPOLICY column of tables.
     pub(crate) fn short(self) -> &'static str {
         match self {
             Self::Manual => "Manual",
@@ -63,7 +63,7 @@ impl Policy {
         }
     }
 
-    /// In `app get`.
+    /// Returns the text for the "Sync Policy" line of `app get`.
     pub(crate) fn long(self) -> &'static str {
         match self {
             Self::Manual => "Manual",
@@ -73,7 +73,7 @@ impl Policy {
     }
 }
 
-/// `Type(count),Type`, or `<none>`.
+/// Returns an object's condition types with their counts, such as `ComparisonError,SyncError(2)`, or `<none>`.
 pub(crate) fn conditions_summary(object: &Value) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for condition in items(object, &["status", "conditions"]) {
@@ -89,10 +89,10 @@ pub(crate) fn conditions_summary(object: &Value) -> String {
 /// The columns of `app list`.
 pub(crate) const APP_COLUMNS: &[&str] =
     &["NAME", "CLUSTER", "NAMESPACE", "PROJECT", "STATUS", "HEALTH", "SYNCPOLICY", "CONDITIONS"];
-/// What `-o wide` adds.
+/// The columns that `app list -o wide` adds.
 pub(crate) const APP_COLUMNS_WIDE: &[&str] = &["REPO", "PATH", "TARGET", "REVISION"];
 
-/// One line of `app list`, wide columns included.
+/// Returns an Application's row for `app list`, including the wide columns.
 pub(crate) fn app_row(app: &Value) -> Vec<String> {
     let empty = Value::Null;
     let spec = app.get("spec").unwrap_or(&empty);
@@ -118,11 +118,12 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
     ]
 }
 
-/// Clusters that say nothing: the condition that tells since when, and how many of these Applications are Unknown for it.
+/// Counts the Applications whose health is Unknown because their cluster is disconnected, grouped by the condition
+/// message that reports it.
 pub(crate) fn silences(apps: &[Value]) -> BTreeMap<&str, usize> {
     let mut silences = BTreeMap::new();
     for app in apps.iter().filter(|app| health(app) == "Unknown") {
-        // The health says why it is not known; the condition adds how long that is.
+        // The condition repeats the health message and adds how long the cluster has been disconnected.
         let reason = json::text(app, &["status", "health", "message"]);
         let messages = items(app, &["status", "conditions"]).map(|condition| json::text(condition, &["message"]));
         if let Some(silence) = messages.filter(|_| !reason.is_empty()).find(|message| message.starts_with(reason)) {
@@ -132,12 +133,12 @@ pub(crate) fn silences(apps: &[Value]) -> BTreeMap<&str, usize> {
     silences
 }
 
-/// Sync status; unset is Unknown.
+/// Returns the Application's sync status, or `Unknown` if it has none.
 pub(crate) fn sync_status(app: &Value) -> &str {
     or_unknown(json::text(app, &["status", "sync", "status"]))
 }
 
-/// Health status; unset is Unknown.
+/// Returns the Application's health status, or `Unknown` if it has none.
 pub(crate) fn health(app: &Value) -> &str {
     or_unknown(json::text(app, &["status", "health", "status"]))
 }
@@ -146,7 +147,7 @@ fn or_unknown(text: &str) -> &str {
     if text.is_empty() { "Unknown" } else { text }
 }
 
-/// The key and value lines of `app get`.
+/// Prints the summary at the top of `app get`: name, project, destination, sources, sync policy and status.
 pub(crate) fn summary(output: &mut Output, app: &Value) -> Result<()> {
     let empty = Value::Null;
     let spec = app.get("spec").unwrap_or(&empty);
@@ -162,7 +163,7 @@ pub(crate) fn summary(output: &mut Output, app: &Value) -> Result<()> {
     output.field("Health Status", &if message.is_empty() { health.to_owned() } else { format!("{health} ({message})") })
 }
 
-/// `Source:` and its lines.
+/// Prints the `Source:` or `Sources:` section of a spec.
 pub(crate) fn source_lines(output: &mut Output, spec: &Value) -> Result<()> {
     let sources = sources(spec);
     output.line(if sources.len() > 1 { "Sources:" } else { "Source:" })?;
@@ -189,7 +190,7 @@ pub(crate) fn source_lines(output: &mut Output, spec: &Value) -> Result<()> {
     Ok(())
 }
 
-/// `Synced to main (abcdef1)`.
+/// Returns the sync status with the target and resolved revisions, such as `Synced to main (abcdef1)`.
 fn sync_line(app: &Value) -> String {
     let empty = Value::Null;
     let status = sync_status(app);
@@ -208,21 +209,21 @@ fn sync_line(app: &Value) -> String {
     format!("{status} {word} {}", each.collect::<Vec<_>>().join(", "))
 }
 
-/// The revision of a Rollout for a table: the beginning of each source's.
+/// Shortens a Rollout's revision for tables, to the first 12 characters of each source's revision.
 pub(crate) fn brief(revision: &str) -> String {
     let each = sources::split(revision).into_iter().map(|one| one.trim_start_matches("sha256:"));
     sources::join(each.map(|one| one.get(..12).unwrap_or(one)))
 }
 
-/// The first characters of a commit; a chart's version as a whole.
+/// Shortens a commit hash or digest to 7 characters. Other revisions, such as chart versions, are not shortened.
 pub(crate) fn short(revision: &str) -> &str {
     let revision = revision.trim_start_matches("sha256:");
-    // A version has dots.
+    // Chart versions contain dots, so they are never all hex digits.
     let is_commit = revision.bytes().all(|byte| byte.is_ascii_hexdigit());
     revision.get(..7).filter(|_| is_commit).unwrap_or(revision)
 }
 
-/// What an operation did; nothing when there was none.
+/// Prints the revision, phase, times and message of the last operation, if there is one.
 pub(crate) fn operation(output: &mut Output, app: &Value) -> Result<()> {
     let Some(state) = json::at(app, &["status", "operationState"]).filter(|state| state.is_object()) else {
         return Ok(());
@@ -246,7 +247,7 @@ pub(crate) fn operation(output: &mut Output, app: &Value) -> Result<()> {
     if message.is_empty() { Ok(()) } else { output.field("Message", message) }
 }
 
-/// The table of conditions, when there are any.
+/// Prints the table of an object's conditions, if it has any.
 pub(crate) fn conditions(output: &mut Output, object: &Value) -> Result<()> {
     let mut table = Table::new(&["CONDITION", "MESSAGE", "LAST TRANSITION"]);
     let mut any = false;
@@ -261,11 +262,11 @@ pub(crate) fn conditions(output: &mut Output, object: &Value) -> Result<()> {
     output.table(&table)
 }
 
-/// The columns of resources.
+/// The columns of the resource table.
 pub(crate) const RESOURCE_COLUMNS: &[&str] =
     &["GROUP", "KIND", "NAMESPACE", "NAME", "STATUS", "HEALTH", "HOOK", "MESSAGE"];
 
-/// The table of resources, when there are any.
+/// Prints the resource table, unless `rows` is empty.
 pub(crate) fn resources(output: &mut Output, rows: Vec<ResourceRow>) -> Result<()> {
     if rows.is_empty() {
         return Ok(());
@@ -278,29 +279,30 @@ pub(crate) fn resources(output: &mut Output, rows: Vec<ResourceRow>) -> Result<(
     output.table(&table)
 }
 
-/// A line of the table of resources.
+/// One row of the resource table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ResourceRow {
-    /// Group, kind, namespace, name.
+    /// The resource's group, kind, namespace and name.
     pub(crate) key: [String; 4],
-    /// Sync status, or how the hook or the pruning went.
+    /// The resource's sync status, or the result of the hook or prune task.
     pub(crate) status: String,
     pub(crate) health: String,
-    /// `PreSync` and the like, empty for what is no hook.
+    /// The hook type, such as `PreSync`. It is empty for ordinary resources.
     pub(crate) hook: String,
-    /// What the API server or the health rule said.
+    /// The message from the API server or the health check.
     pub(crate) message: String,
 }
 
 impl ResourceRow {
-    /// In the order of [`RESOURCE_COLUMNS`].
+    /// Returns the row's cells in the order of [`RESOURCE_COLUMNS`].
     pub(crate) fn cells(self) -> Vec<String> {
         let rest = [self.status, self.health, self.hook, self.message];
         self.key.into_iter().chain(rest).collect()
     }
 }
 
-/// The live resources with what the operation said about each, then hooks and pruned resources.
+/// Returns a row for each of the Application's resources, merged with the last operation's results, followed by
+/// finished hooks and pruned resources.
 pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
     let mut results: BTreeMap<[String; 4], ResourceRow> = BTreeMap::new();
     for result in result::results(app) {
@@ -325,7 +327,7 @@ pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
             status = &row.status;
         }
         let is_hook = resource.get("hook") == Some(&Value::Bool(true));
-        // Of a hook that does not start, the reason says more than that it was made.
+        // For a hook, the reason why it cannot start is more useful than "created".
         let messages = if is_hook { [health_message, own] } else { [own, health_message] };
         let message = messages.into_iter().find(|text| !text.is_empty()).map(str::to_owned);
         rows.push(ResourceRow {
@@ -336,19 +338,19 @@ pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
             message: message.or_else(|| result.map(|row| row.message)).unwrap_or_default(),
         });
     }
-    // What a dry run alone speaks of is not there.
+    // Resources that appear only in the results of a dry run do not exist.
     if json::at(app, &["status", "operationState", "operation", "sync", "dryRun"]) != Some(&Value::Bool(true)) {
         rows.extend(results.into_values());
     }
     rows
 }
 
-/// The list at a path, empty where there is none.
+/// Iterates over the JSON array at `path`. Yields nothing if the path is missing or not an array.
 pub(crate) fn items<'a>(value: &'a Value, path: &[&str]) -> impl Iterator<Item = &'a Value> {
     json::at(value, path).and_then(Value::as_array).into_iter().flatten()
 }
 
-/// `1h2m3s`.
+/// Formats seconds as a duration such as `1h2m3s`.
 pub(crate) fn duration(seconds: u64) -> String {
     match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
         (0, 0, rest) => format!("{rest}s"),
@@ -357,7 +359,7 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
-/// `k=v,k=v`, or `<none>`.
+/// Formats a map of labels as `key=value,key=value`, or `<none>` if it is empty.
 pub(crate) fn labels(value: Option<&Value>) -> String {
     let pairs: Vec<String> = value
         .and_then(Value::as_object)
@@ -438,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_clusters_are_named_once_with_their_age() {
+    fn disconnected_clusters_are_reported_once_with_the_duration() {
         let mut silent = app();
         let silence = "no word from the agent of cluster eu-1 since 2026-01-01T00:00:00Z";
         let condition = json!([{"type": "ComparisonError", "message": format!("{silence}, 12 min")}]);
@@ -451,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hook_says_why_it_does_not_start() {
+    fn a_hook_row_shows_why_it_cannot_start() {
         let reason = "Back-off pulling image \"migrat:1\"";
         let hook = json!({"kind": "Pod", "name": "migrate", "hook": true, "status": "Synced", "message": "created",
             "health": {"status": "Degraded", "message": reason}});
@@ -464,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_only_tried_is_not_listed() {
+    fn resources_only_in_a_dry_run_are_not_listed() {
         let result = json!({"kind": "Namespace", "name": "shop", "status": "Synced", "message": "created (dry run)"});
         let state =
             |is_dry: bool| json!({"operation": {"sync": {"dryRun": is_dry}}, "syncResult": {"resources": [result]}});
@@ -481,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_an_application_is_laid_out_as_argo_cds() {
+    fn the_application_summary_matches_the_layout_of_argo_cd() {
         let (mut output, data, _) = captured();
         let app = app();
         summary(&mut output, &app).unwrap();

@@ -1,4 +1,4 @@
-//! `windlass app`: Applications, with the verbs, columns and exit codes of `argocd app`.
+//! `windlass app`: manages Applications with the same subcommands, columns and exit codes as `argocd app`.
 
 mod actions;
 mod begin;
@@ -54,52 +54,61 @@ pub(crate) enum App {
     /// List Applications
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show one Application with its resources
+    /// Show an Application's status and resources
     Get(get::Get),
-    /// Create an Application from options or files
+    /// Create an Application from flags or manifest files
     Create(Box<create::Create>),
-    /// Change parts of an Application
+    /// Change fields of an Application's spec
     Set(Box<set::Set>),
-    /// Take parts of an Application's source away
+    /// Remove settings from an Application's source
     Unset(set::Unset),
-    /// Add a source to an Application with several
+    /// Add a source to a multi-source Application
     AddSource(Box<set::AddSource>),
-    /// Take a source from an Application with several
+    /// Remove a source from a multi-source Application
     RemoveSource(set::RemoveSource),
-    /// Change an Application by a patch
+    /// Update an Application with a JSON patch or merge patch
     Patch(patch::Patch),
-    /// Change an Application in an editor
+    /// Edit an Application's spec in a text editor
+    ///
+    /// Uses the editor in KUBE_EDITOR or EDITOR, or vi if neither is set.
     Edit(patch::Edit),
-    /// Show what a sync would change: exit code 1 where there is a difference, 20 for errors
+    /// Show the differences between an Application's live and desired state
+    ///
+    /// Exits with 0 if there are no differences, 1 if there are differences, and 20 on errors.
     Diff(diff::Diff),
-    /// Sync Applications to their target, and wait for the result
+    /// Sync Applications to their desired state and wait for the result
     Sync(Box<sync::Sync>),
     /// Wait until Applications are synced and healthy
+    ///
+    /// Without a state flag, waits for --sync, --health and --operation. If you give several of --health, --suspended
+    /// and --degraded, any one of those health states ends the wait.
     Wait(wait::Wait),
     /// List the resources of an Application
     Resources(resources::Resources),
-    /// Show resources as they are in the cluster
+    /// Show the live state of an Application's resources
     GetResource(resources::GetResource),
     /// Delete a resource of an Application from its cluster
     DeleteResource(change::DeleteResource),
-    /// Patch a resource of an Application in its cluster
+    /// Patch a live resource of an Application
     PatchResource(change::PatchResource),
-    /// Print the manifests of an Application, as rendered from Git or as in the cluster
+    /// Print an Application's desired or live manifests
     Manifests(manifests::Manifests),
-    /// Show what was deployed
+    /// Show an Application's deployment history
     History(history::History),
-    /// Go back to what was deployed before
+    /// Roll back an Application to an earlier deployment
     Rollback(history::Rollback),
-    /// Print logs of an Application's pods
+    /// Print the logs of an Application's pods
     Logs(logs::Logs),
-    /// What can be done with resources, and doing it
+    /// List and run resource actions, such as restarting a Deployment
     #[command(subcommand)]
     Actions(actions::Actions),
-    /// End the operation that is under way
+    /// Terminate an Application's running sync operation
     TerminateOp(operation::Named),
-    /// Agree to deletions that ask for it (Prune=confirm, Delete=confirm)
+    /// Approve an Application's pending resource deletions
+    ///
+    /// Resources with the sync option Prune=confirm or Delete=confirm are deleted only after this approval.
     ConfirmDeletion(operation::Named),
-    /// Delete Applications and what they deployed
+    /// Delete Applications and their deployed resources
     #[command(visible_alias = "rm")]
     Delete(delete::Delete),
 }
@@ -108,30 +117,30 @@ pub(crate) enum App {
 pub(crate) struct List {
     #[command(flatten)]
     options: ListOptions,
-    /// Only of these projects
+    /// List only Applications in these projects (comma-separated)
     #[arg(short, long, value_name = "PROJECT", value_delimiter = ',')]
     project: Vec<String>,
-    /// Only with this repository URL
+    /// List only Applications with this source repository URL
     #[arg(short, long, value_name = "URL")]
     repo: Option<String>,
-    /// Only with this path in the repository
+    /// List only Applications with this source path
     #[arg(short = 'P', long, value_name = "PATH")]
     path: Option<String>,
-    /// Only for this cluster, name or URL
+    /// List only Applications that deploy to this cluster (name or server URL)
     #[arg(short, long, value_name = "CLUSTER")]
     cluster: Option<String>,
 }
 
-/// Which Applications a command is about: names, or a selection.
+/// The Applications that a command acts on, given by name, label selector or project.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Targets {
-    /// Names, or NAMESPACE/NAME
+    /// Application names, each as NAME or NAMESPACE/NAME
     #[arg(value_name = "NAME", required_unless_present_any = ["selector", "project"])]
     names: Vec<String>,
-    /// All Applications with these labels
+    /// Select all Applications that match this label selector, such as team=shop
     #[arg(short = 'l', long, value_name = "SELECTOR", conflicts_with = "names")]
     selector: Option<String>,
-    /// All Applications of these projects
+    /// Select all Applications in these projects (comma-separated)
     #[arg(long, value_name = "PROJECT", value_delimiter = ',', conflicts_with = "names")]
     project: Vec<String>,
 }
@@ -165,7 +174,7 @@ pub(crate) async fn run(client: &Client, command: App, output: &mut Output) -> R
     }
 }
 
-/// Silent clusters that a list speaks of.
+/// The maximum number of warnings about disconnected clusters that `app list` prints.
 const SILENCES_MAX: usize = 10;
 
 async fn list_apps(client: &Client, options: List, output: &mut Output) -> Result<()> {
@@ -180,13 +189,14 @@ async fn list_apps(client: &Client, options: List, output: &mut Output) -> Resul
     apps.retain(|app| options.picks(app, destinations.as_deref()));
     apps.sort_by_cached_key(view::qualified);
     for (silence, count) in view::silences(&apps).into_iter().take(SILENCES_MAX) {
-        output.say(format!("Warning: {silence}: {count} of these Applications may have changed since"));
+        output.say(format!("Warning: {silence}: the status of {count} listed Application(s) may be out of date"));
     }
     let columns = Columns { narrow: view::APP_COLUMNS, wide: view::APP_COLUMNS_WIDE };
     list::print(output, options.options.output, &columns, apps, view::qualified, view::app_row)
 }
 
-/// A cluster's name and URLs, by any of them; whoever may not read clusters gets the one that was written.
+/// Returns the name and server URLs of the cluster that `wanted` identifies. If the cluster is unknown or the user may
+/// not list clusters, returns only `wanted`.
 async fn names_of(client: &Client, wanted: &str) -> Vec<String> {
     let clusters = client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default();
     let names = |cluster: &Value| {
@@ -198,7 +208,8 @@ async fn names_of(client: &Client, wanted: &str) -> Vec<String> {
 }
 
 impl List {
-    /// `destinations` are the names and URLs of the wanted cluster.
+    /// Returns whether the Application passes the project, repository, path and cluster filters. `destinations`
+    /// contains the name and URLs of the `--cluster` value.
     fn picks(&self, app: &Value, destinations: Option<&[String]>) -> bool {
         let empty = Value::Null;
         let spec = app.get("spec").unwrap_or(&empty);
@@ -219,15 +230,15 @@ impl List {
 }
 
 impl Targets {
-    /// Whether they are chosen by what they have in common: nobody has named a single one.
+    /// Returns whether the Applications are selected by label or project rather than by name.
     const fn is_selection(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// The Applications as they are now.
+    /// Fetches the current state of the named or selected Applications.
     ///
     /// # Errors
-    /// A name that does not exist, or a selection that is empty.
+    /// Fails if a named Application does not exist or the selection matches none.
     async fn fetch(&self, client: &Client) -> Result<Vec<Value>> {
         let mut apps: Vec<Value> = Vec::new();
         if self.names.is_empty() {
@@ -249,7 +260,8 @@ impl Targets {
         Ok(apps)
     }
 
-    /// Namespace and name of each, without asking the hub for what is named.
+    /// Returns the namespace and name of each Application. Explicit names are not checked against the hub, so they need
+    /// not exist yet.
     async fn keys(&self, client: &Client) -> Result<Vec<Key>> {
         if self.names.is_empty() {
             return Ok(self.fetch(client).await?.iter().map(key).collect());
@@ -258,11 +270,11 @@ impl Targets {
     }
 }
 
-/// Changes an Application as it is now; says whether there was anything to change. Somebody else's change in between is
-/// taken into account by changing again.
+/// Reads an Application, applies `change` and writes it back, retrying on write conflicts. Returns whether anything
+/// changed.
 ///
 /// # Errors
-/// `change` refuses, or the hub does.
+/// Fails if `change` returns an error or the hub rejects the request.
 async fn update(client: &Client, key: &Key, change: impl Fn(&mut Value) -> Result<()>) -> Result<bool> {
     let address = app_path(key);
     let mut tries = UPDATES;
@@ -282,15 +294,15 @@ async fn update(client: &Client, key: &Key, change: impl Fn(&mut Value) -> Resul
     }
 }
 
-/// How often a change meets somebody else's before it is given up.
+/// The maximum number of attempts to update an Application when the writes conflict with other changes.
 const UPDATES: u32 = 5;
 
-/// Path of an Application.
+/// Returns the API path of an Application.
 fn app_path(key: &Key) -> String {
     path(Kind::Application, Some(&key.0), Some(&key.1))
 }
 
-/// Namespace and name of an object.
+/// Returns the namespace and name of an Application.
 fn key(app: &Value) -> Key {
     (json::text(app, &["metadata", "namespace"]).to_owned(), json::text(app, &["metadata", "name"]).to_owned())
 }

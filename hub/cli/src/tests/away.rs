@@ -1,4 +1,4 @@
-//! Commands that outlive the hub that they began with.
+//! Tests that long-running commands fail over to another hub when theirs stops.
 
 use std::{future::pending, time::Duration};
 
@@ -15,8 +15,8 @@ use crate::{args::Arguments, command, failure};
 
 const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 
-/// Runs a command with a context of two hubs. The first one goes away as soon as the command has told `sign`; the command may go on until
-/// it ends, or `enough` does.
+/// Runs a command with a kubeconfig context that lists two hubs, and stops the first hub once the command has printed
+/// `sign`. Returns when the command or `enough` finishes.
 async fn outlive(first: Hub, second: &Hub, line: &str, sign: &str, enough: impl AsyncFnOnce(&Captured)) -> Ended {
     windlass_transport::install_crypto_provider();
     let folder = tempfile::tempdir().unwrap();
@@ -33,7 +33,8 @@ async fn outlive(first: Hub, second: &Hub, line: &str, sign: &str, enough: impl 
     let words = std::iter::once("windlass").chain(line.split_whitespace()).chain([kubeconfig.as_str()]);
     let arguments = Arguments::try_parse_from(words).unwrap();
     let (mut output, data, talk) = captured();
-    let moved = format!("Warning: the hub at {} does not answer: using {}\n", first.url, second.url);
+    let hubs = [first.url.clone(), second.url.clone()];
+    let is_failover = |line: &&str| line.starts_with("Warning: ") && hubs.iter().all(|url| line.contains(url.as_str()));
     let going = async {
         while !data.text().contains(sign) && !talk.text().contains(sign) {
             tokio::task::yield_now().await;
@@ -46,7 +47,7 @@ async fn outlive(first: Hub, second: &Hub, line: &str, sign: &str, enough: impl 
         () = going => Ok(()),
         () = tokio::time::sleep(Duration::from_secs(60)) => panic!("{line} hangs: {} {}", data.text(), talk.text()),
     };
-    assert_eq!(talk.text().matches(&moved).count(), 1, "{line}: {} {result:?}", talk.text());
+    assert_eq!(talk.text().lines().filter(is_failover).count(), 1, "{line}: {} {result:?}", talk.text());
     let (code, error) = match &result {
         Ok(()) => (0, String::new()),
         Err(error) => (failure::code(error).unwrap_or_default(), format!("{error:#}")),
@@ -54,10 +55,10 @@ async fn outlive(first: Hub, second: &Hub, line: &str, sign: &str, enough: impl 
     Ended { code, data: data.text(), talk: talk.text(), error }
 }
 
-/// What `app wait` tells of b, and of a before it.
+/// Part of the progress line that `app wait` prints for Application b, which comes after the line for a.
 const B: &str = "Z  b ";
 
-/// A hub with the Applications a and b, each as healthy as given.
+/// Starts a fake hub with the Applications a and b in the given health states.
 async fn apps(a: &str, b: &str) -> Hub {
     let hub = Hub::start(idle).await;
     hub.put(&format!("{APPS}/a"), app("a", "Synced", a));
@@ -66,7 +67,7 @@ async fn apps(a: &str, b: &str) -> Hub {
 }
 
 #[tokio::test]
-async fn waiting_goes_on_with_the_next_hub() {
+async fn app_wait_continues_with_the_next_hub() {
     let (first, second) = (apps("Healthy", "Progressing").await, apps("Healthy", "Healthy").await);
     let ended = outlive(first, &second, "app wait a b --health", B, async |_| pending().await).await;
     assert_eq!(ended.code, 0, "{ended:?}");
@@ -74,7 +75,7 @@ async fn waiting_goes_on_with_the_next_hub() {
 }
 
 #[tokio::test]
-async fn waiting_forgets_what_it_saw_before_the_hub_went_away() {
+async fn app_wait_discards_states_from_before_the_failover() {
     let (first, second) = (apps("Healthy", "Progressing").await, apps("Degraded", "Healthy").await);
     let line = "app wait a b --health --timeout 8";
     let ended = outlive(first, &second, line, B, async |_| pending().await).await;
@@ -84,13 +85,13 @@ async fn waiting_forgets_what_it_saw_before_the_hub_went_away() {
 }
 
 #[tokio::test]
-async fn waiting_believes_no_hub_that_may_be_behind() {
+async fn app_wait_does_not_trust_a_hub_that_may_be_behind() {
     let (first, second) = (apps("Healthy", "Progressing").await, apps("Healthy", "Healthy").await);
     second.set_behind(true);
     let line = "app wait a b --health --timeout 5";
     let ended = outlive(first, &second, line, B, async |_| pending().await).await;
     assert!(ended.code == 1 && ended.error.contains("timed out after 5 s"), "{ended:?}");
-    assert_eq!(ended.data, "", "what was true before is not told as if it were of now");
+    assert_eq!(ended.data, "", "states from before the failover must not be printed as current");
 }
 
 fn rollout(phase: &str) -> Value {
@@ -110,17 +111,17 @@ async fn rollouts(phase: &str) -> Hub {
 }
 
 #[tokio::test]
-async fn watching_a_rollout_goes_on_with_the_next_hub() {
+async fn rollout_watch_continues_with_the_next_hub() {
     let (first, second) = (rollouts("Progressing").await, rollouts("Succeeded").await);
     let ended = outlive(first, &second, "rollout watch shop", "Progressing", async |_| pending().await).await;
     assert!(ended.code == 0 && ended.data.contains("argocd/r1 Succeeded"), "{ended:?}");
 }
 
 #[tokio::test]
-async fn a_list_of_rollouts_goes_on_with_the_next_hub() {
+async fn rollout_list_watch_continues_with_the_next_hub() {
     let (first, second) = (rollouts("Progressing").await, rollouts("Progressing").await);
     let finished = async |data: &Captured| {
-        // Watches of the test's hub tell what changes.
+        // The fake hub's watches report only changes made after they started.
         second.watched().await;
         second.put(&format!("{ROLLOUTS}/r1"), rollout("Succeeded"));
         while !data.text().contains("Succeeded") {

@@ -1,4 +1,4 @@
-//! Operations that somebody asks for: who gets one, and what is told of it.
+//! Tests how commands request sync operations, wait for them and report their results.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -9,7 +9,7 @@ use windlass_protocol::{
 
 use super::commands::{APPS, app, hub, idle, run, succeed};
 
-/// An Application with an operation that was just asked for.
+/// Returns an Application on which another user has just requested an operation.
 fn taken(name: &str) -> Value {
     let mut app = app(name, "OutOfSync", "Healthy");
     json::set(&mut app, &["operation"], json!({"sync": {"revision": "theirs"}}));
@@ -17,7 +17,7 @@ fn taken(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn of_two_operations_at_one_moment_one_is_refused() {
+async fn one_of_two_simultaneous_operations_is_rejected() {
     let entry = |id: u32| json!({"id": id, "revision": "1111111111", "source": {"repoURL": "https://git/x"}});
     let mut deployed = app("a", "OutOfSync", "Healthy");
     json::set(&mut deployed, &["status", "history"], json!([entry(1), entry(2)]));
@@ -26,14 +26,14 @@ async fn of_two_operations_at_one_moment_one_is_refused() {
         hub.put_after_read(&format!("{APPS}/a"), taken("a"));
         let ended = run(&hub, line).await;
         assert_eq!(ended.code, 1, "{line}: {ended:?}");
-        assert!(ended.error.contains("another operation is under way: argocd/a"), "{line}: {}", ended.error);
+        assert!(ended.error.contains("app wait --operation argocd/a"), "{line}: {}", ended.error);
         let operation = hub.object(&format!("{APPS}/a")).unwrap()["operation"].clone();
         assert_eq!(operation, taken("a")["operation"], "{line}");
     }
 }
 
 #[tokio::test]
-async fn changes_of_the_status_do_not_keep_an_operation_from_beginning() {
+async fn status_updates_do_not_prevent_an_operation_from_starting() {
     let hub = hub(idle, &[app("a", "OutOfSync", "Healthy")]).await;
     let place = format!("{APPS}/a");
     for _ in 0..12 {
@@ -45,16 +45,16 @@ async fn changes_of_the_status_do_not_keep_an_operation_from_beginning() {
 }
 
 #[tokio::test]
-async fn what_has_begun_is_told_although_another_is_refused() {
+async fn started_syncs_are_reported_when_another_is_rejected() {
     let hub = hub(idle, &[app("a", "OutOfSync", "Healthy"), app("b", "OutOfSync", "Healthy")]).await;
     hub.put_after_read(&format!("{APPS}/b"), taken("b"));
     let ended = run(&hub, "app sync a b --async").await;
-    assert_eq!((ended.code, ended.talk.as_str()), (1, "argocd/a: sync asked for\n"), "{ended:?}");
-    assert!(ended.error.contains("another operation is under way: argocd/b"), "{}", ended.error);
+    assert_eq!((ended.code, ended.talk.as_str()), (1, "argocd/a: sync requested\n"), "{ended:?}");
+    assert!(ended.error.contains("app wait --operation argocd/b"), "{}", ended.error);
 }
 
 #[tokio::test]
-async fn a_selection_leaves_out_what_is_being_deleted() {
+async fn a_selector_skips_applications_that_are_being_deleted() {
     let leaving = |name: &str, finalizer: &str| {
         let mut app = app(name, "Synced", "Healthy");
         json::set(&mut app, &["metadata", "deletionTimestamp"], json!("2026-01-01T00:00:00Z"));
@@ -67,19 +67,19 @@ async fn a_selection_leaves_out_what_is_being_deleted() {
         let ended = run(&hub, line).await;
         assert_eq!(ended.code, 0, "{line}: {ended:?}");
         let (warning, rest) = ended.talk.split_once('\n').unwrap();
-        assert!(warning.starts_with("Warning: argocd/a is being deleted: it is not synced."), "{line}: {warning}");
-        assert_eq!(rest, "argocd/b: sync asked for\n", "{line}");
+        assert!(warning.starts_with("Warning: ") && warning.contains("app delete argocd/a --cascade=false"), "{line}: {warning}");
+        assert_eq!(rest, "argocd/b: sync requested\n", "{line}");
     }
     hub.put(&format!("{APPS}/b"), leaving("b", HELD_FINALIZER));
     let ended = run(&hub, "app sync -l team=t --async").await;
-    assert!(ended.talk.contains("argocd/b is held for undelete"), "{ended:?}");
+    assert!(ended.talk.lines().any(|line| line.contains("argocd/b") && line.contains("appset undelete")), "{ended:?}");
     assert_eq!(ended.code, 1, "nothing is left to sync");
     let ended = run(&hub, "app sync b --async").await;
-    assert_eq!((ended.code, ended.error.as_str()), (1, "argocd/b is being deleted"), "whoever names it means it");
+    assert_eq!((ended.code, ended.error.as_str()), (1, "argocd/b is being deleted"), "an Application given by name is not skipped");
 }
 
 #[tokio::test]
-async fn waiting_outlasts_an_api_server_that_restarts() {
+async fn app_wait_survives_an_api_server_restart() {
     fn compared(object: &mut Value) {
         json::remove(object, &["metadata", "annotations"]);
     }
@@ -87,15 +87,15 @@ async fn waiting_outlasts_an_api_server_that_restarts() {
     let message = "Deployment: the API server cannot be reached: connection refused";
     json::set(&mut blind, &["status", "conditions"], json!([{"type": "ComparisonError", "message": message}]));
     let hub = hub(compared, &[blind]).await;
-    // The first read of the waiting sees it as it was.
+    // The first read still returns the Application with the error.
     hub.put_after_read(&format!("{APPS}/a"), app("a", "Synced", "Healthy"));
     let ended = run(&hub, "app wait a --sync --health --operation --timeout 60").await;
     assert_eq!(ended.code, 0, "{ended:?}");
 }
 
 #[tokio::test]
-async fn waiting_tells_how_the_last_operation_failed() {
-    /// A hub that has compared.
+async fn app_wait_reports_how_the_last_operation_failed() {
+    /// Completes each refresh immediately.
     fn compared(object: &mut Value) {
         json::remove(object, &["metadata", "annotations"]);
     }
@@ -115,10 +115,10 @@ async fn waiting_tells_how_the_last_operation_failed() {
     for line in ["app wait a --sync", "app wait a --health"] {
         assert_eq!(run(&hub, line).await.code, 0, "{line}");
     }
-    // After a failed PreSync hook nothing is as in Git, and nothing will be.
+    // After a failed PreSync hook the Application stays OutOfSync, so waiting must fail.
     hub.put(&place, failed("OutOfSync", "0123456789abcdef"));
     assert_eq!(run(&hub, "app wait a").await.error, expected);
-    // What failed was the commit before: the sync to the next one begins by itself.
+    // The failure belongs to the previous commit, and an automated sync of the new one is about to start.
     let mut next = failed("OutOfSync", "fedcba9876543210");
     json::set(&mut next, &["spec", "syncPolicy"], json!({"automated": {}}));
     hub.put(&place, next);
@@ -128,21 +128,21 @@ async fn waiting_tells_how_the_last_operation_failed() {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_what_is_left_alone() {
+async fn app_wait_fails_if_reconciliation_is_skipped() {
     let mut alone = app("a", "Synced", "Healthy");
     json::set(&mut alone, &["metadata", "annotations"], json!({SKIP_RECONCILE_ANNOTATION: "true"}));
     let hub = hub(idle, &[alone]).await;
     for line in ["app wait a", "app wait a --sync", "app wait a --health", "app wait a --degraded"] {
         let ended = run(&hub, line).await;
         assert_eq!(ended.code, 1, "{line}");
-        assert!(ended.error.contains("it is left alone (argocd.argoproj.io/skip-reconcile)"), "{}", ended.error);
+        assert!(ended.error.contains(SKIP_RECONCILE_ANNOTATION), "{}", ended.error);
     }
     assert_eq!(run(&hub, "app wait a --operation").await.code, 0);
 }
 
 #[tokio::test]
-async fn a_sync_ends_with_what_it_has_come_to() {
-    /// A hub whose agent sees a moment later that what it pruned is gone.
+async fn app_sync_waits_for_the_sync_status_to_catch_up() {
+    /// Completes the operation but leaves the Application OutOfSync, as when pruned resources are still terminating.
     fn pruned(object: &mut Value) {
         succeed(object);
         json::set(object, &["status", "sync", "status"], json!("OutOfSync"));
@@ -158,7 +158,7 @@ async fn a_sync_ends_with_what_it_has_come_to() {
 }
 
 #[tokio::test]
-async fn a_hook_that_was_just_made_is_said_to_give_way_later() {
+async fn a_sync_replaces_an_operation_only_once_its_hook_is_stuck() {
     let mut waiting = app("a", "OutOfSync", "Healthy");
     let state = |message: String| json!({"phase": "Running", "message": message});
     let awaited = format!("{HOOK_AWAITED} batch/Job/migrate");
@@ -167,7 +167,7 @@ async fn a_hook_that_was_just_made_is_said_to_give_way_later() {
     for line in ["app sync a --async", "app rollback a"] {
         let ended = run(&hub, line).await;
         assert_eq!(ended.code, 1, "{line}: {ended:?}");
-        assert!(ended.error.contains("a new sync takes over as soon as"), "{line}: {}", ended.error);
+        assert!(ended.error.contains("waiting for a hook"), "{line}: {}", ended.error);
         assert!(ended.error.contains("`windlass app terminate-op argocd/a`"), "{line}: {}", ended.error);
     }
     json::set(&mut waiting, &["status", "operationState"], state(format!("{awaited}{HOOK_STUCK}")));
@@ -176,7 +176,7 @@ async fn a_hook_that_was_just_made_is_said_to_give_way_later() {
 }
 
 #[tokio::test]
-async fn a_sync_follows_what_an_agent_began_by_itself() {
+async fn a_manual_sync_may_follow_an_automated_one() {
     let busy = |by: Value| {
         let mut app = app("a", "OutOfSync", "Healthy");
         let state = json!({"phase": "Running", "operation": {"initiatedBy": by}});
@@ -191,8 +191,8 @@ async fn a_sync_follows_what_an_agent_began_by_itself() {
 }
 
 #[tokio::test]
-async fn an_approval_holds_while_the_manifests_are_the_same() {
-    /// A hub that finds a newer commit whenever it compares.
+async fn a_prune_approval_applies_while_the_manifests_are_unchanged() {
+    /// Finds a newer commit on each refresh.
     fn compared(object: &mut Value) {
         if json::remove(object, &["metadata", "annotations"]).is_some() {
             json::set(object, &["status", "sync", "revision"], json!("fedcba9876543210"));
@@ -211,13 +211,13 @@ async fn an_approval_holds_while_the_manifests_are_the_same() {
     hub.put_after_read(&rendered, manifests("2"));
     let ended = run(&hub, "app sync a --approve-prune --async").await;
     assert_eq!(ended.code, 1, "{ended:?}");
-    assert!(ended.error.contains("look at them with `windlass app diff argocd/a`"), "{}", ended.error);
+    assert!(ended.error.contains("`windlass app diff argocd/a`"), "{}", ended.error);
     assert!(hub.object(&place).unwrap().get("operation").is_none());
 }
 
 #[tokio::test]
-async fn a_pipeline_goes_back_by_itself() {
-    /// A hub that has compared, and whose operations succeed at once.
+async fn rollback_on_failure_has_an_exit_code_for_each_outcome() {
+    /// Completes each refresh and each operation immediately.
     fn compared(object: &mut Value) {
         json::remove(object, &["metadata", "annotations"]);
         succeed(object);
@@ -253,8 +253,8 @@ async fn a_pipeline_goes_back_by_itself() {
     for (given, code, words) in [
         (app("a", "Synced", "Healthy"), 0, ""),
         (held, 1, "not deployed again"),
-        (failed(json!([entry(0, "1111111111"), entry(1, "2222222222")])), 1, "it runs 2222222222 again"),
-        (failed(json!([])), 2, "nothing ran before"),
+        (failed(json!([entry(0, "1111111111"), entry(1, "2222222222")])), 1, "rolled back to 2222222222"),
+        (failed(json!([])), 2, "no earlier deployment"),
         (app("a", "OutOfSync", "Healthy"), 3, "timed out after 1 s"),
         (unread, 3, "timed out after 1 s"),
         (unreadable, 4, "a.yaml:1: no"),
@@ -270,7 +270,7 @@ async fn a_pipeline_goes_back_by_itself() {
 }
 
 #[tokio::test]
-async fn a_dry_run_hides_no_failure() {
+async fn a_dry_run_does_not_hide_a_failed_sync() {
     let mut rehearsed = app("a", "Synced", "Healthy");
     let state = json!({"phase": "Succeeded", "operation": {"sync": {"dryRun": true}}});
     json::set(&mut rehearsed, &["status", "operationState"], state);

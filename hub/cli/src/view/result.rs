@@ -1,4 +1,4 @@
-//! What an operation did, object by object.
+//! Builds the resource table for one sync operation from its per-resource results.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,16 @@ use windlass_protocol::{json, status::DRY_RUN};
 
 use super::{ResourceRow, items, key};
 
-/// The lines of the newest operation, in its order: what it did itself, and nothing that an earlier one has left behind.
+/// Returns a row for each task that the latest operation has started, in the operation's order. Resources that it did
+/// not touch are left out.
 pub(crate) fn operation_rows(app: &Value) -> Vec<ResourceRow> {
     let live: BTreeMap<[String; 4], &Value> =
         items(app, &["status", "resources"]).map(|resource| (key(resource), resource)).collect();
     results(app).map(|result| row(result, live.get(&key(result)).copied())).collect()
 }
 
-/// What was begun: a task that is still to come, or never came, has neither a status nor a phase.
+/// Returns the operation's results for tasks that have started. A task that has not started has neither a status nor a
+/// hook phase.
 pub(super) fn results(app: &Value) -> impl Iterator<Item = &Value> {
     items(app, &["status", "operationState", "syncResult", "resources"]).filter(|result| {
         let is_told = ["status", "hookPhase"].into_iter().any(|field| !json::text(result, &[field]).is_empty());
@@ -22,8 +24,10 @@ pub(super) fn results(app: &Value) -> impl Iterator<Item = &Value> {
     })
 }
 
-/// When a hook runs, empty for what is no hook. Agents do not say the type, but only hooks are without a status when they are over, or
-/// belong to another phase than Sync.
+/// Returns the hook type of a result, such as `PreSync`, or `""` for an ordinary resource.
+///
+/// Agents do not report `hookType`, so it is inferred: a result without a status is a hook if it has finished, is
+/// outside the Sync phase, or its live resource is marked as a hook.
 pub(super) fn hook<'a>(result: &'a Value, live: Option<&Value>) -> &'a str {
     let text = |field: &str| json::text(result, &[field]);
     let is_over = matches!(text("hookPhase"), "Succeeded" | "Failed");
@@ -45,11 +49,11 @@ fn row(result: &Value, live: Option<&Value>) -> ResourceRow {
     let hook = hook(result, live);
     let (health, reason) = (seen(&["health", "status"]), seen(&["health", "message"]));
     let (status, health, messages) = match text("status") {
-        // How the object is now says nothing of what would become of it.
+        // The current health says nothing about the result of a dry run.
         _ if is_dry_run(result) => (seen(&["status"]), "", ["", "", text("message")]),
-        // Why it does not start or end, else what was done with it.
+        // Prefer the reason why the hook is stuck over the result message.
         _ if !hook.is_empty() => (text("hookPhase"), "", [reason, "", text("message")]),
-        // However long its end takes, nobody waits for its health.
+        // The health of a pruned resource is irrelevant, however long its deletion takes.
         "Pruned" => ("Pruned", "", ["", "", text("message")]),
         "PruneSkipped" => ("PruneSkipped", health, ["", "", text("message")]),
         status => {
@@ -73,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operation_shows_what_it_did_itself() {
+    fn rows_list_only_the_tasks_that_the_operation_started() {
         let object = |name: &str, rest: Value| {
             let mut object = json!({"kind": "ConfigMap", "namespace": "web", "name": name});
             object.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());

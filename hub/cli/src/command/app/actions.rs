@@ -1,4 +1,4 @@
-//! `app actions`: what can be done with resources of an Application, and doing it.
+//! `app actions`: lists and runs resource actions, such as restarting a Deployment.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -15,53 +15,53 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Actions {
-    /// List what can be done with the resources of an Application
+    /// List the actions available for an Application's resources
     #[command(visible_alias = "ls")]
     List(List),
-    /// Do something with a resource, such as restart a Deployment
+    /// Run an action on a resource, such as restarting a Deployment
     Run(Run),
 }
 
-/// The resources of one Application that an action is for: all options have to fit.
+/// Flags that select resources of one Application. A resource must match all given flags.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct Chosen {
-    /// API group of the resources
+    /// Select resources in this API group
     #[arg(long, value_name = "GROUP")]
     pub(super) group: Option<String>,
-    /// Kind of the resources
+    /// Select resources of this kind, such as Deployment
     #[arg(long, value_name = "KIND")]
     pub(super) kind: Option<String>,
-    /// Name of the resource
+    /// Select the resource with this name
     #[arg(long, value_name = "NAME")]
     pub(super) resource_name: Option<String>,
-    /// Namespace in the cluster
+    /// Select resources in this namespace of the destination cluster
     #[arg(long, value_name = "NAMESPACE")]
     pub(super) resource_namespace: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
     chosen: Chosen,
-    /// Print as
+    /// Print JSON or YAML instead of a table
     #[arg(short, long, visible_alias = "out", value_enum)]
     output: Option<Document>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Run {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// The action, as `app actions list` names it
+    /// Name of the action, as shown by `windlass app actions list`
     action: String,
     #[command(flatten)]
     chosen: Chosen,
-    /// With every resource that matches
+    /// Run the action on every matching resource
     #[arg(long)]
     all: bool,
-    /// Parameter of the action
+    /// Pass a parameter to the action (repeatable)
     #[arg(long = "param", value_name = "KEY=VALUE")]
     parameters: Vec<String>,
 }
@@ -74,7 +74,7 @@ pub(super) async fn run(client: &Client, command: Actions, output: &mut Output) 
 }
 
 impl Chosen {
-    /// Resources of the Application's status that match.
+    /// Returns the entries of the Application's `status.resources` that match the flags. Hooks are excluded.
     pub(super) fn of<'a>(&self, app: &'a Value) -> Vec<&'a Value> {
         let fits = |wanted: &Option<String>, resource: &Value, field: &str| {
             wanted.as_deref().is_none_or(|wanted| json::text(resource, &[field]) == wanted)
@@ -89,7 +89,7 @@ impl Chosen {
     }
 }
 
-/// `group=..&kind=..&namespace=..&NAME=..` of a resource.
+/// Returns the URL query that identifies a resource. `name` is the query parameter that carries the resource's name.
 pub(super) fn query(resource: &Value, name: &str) -> String {
     let text = |field: &str| percent::encode(json::text(resource, &[field]));
     format!("group={}&kind={}&namespace={}&{name}={}", text("group"), text("kind"), text("namespace"), text("name"))
@@ -100,7 +100,7 @@ async fn list(client: &Client, options: List, output: &mut Output) -> Result<()>
     let app = client.get(&address).await?;
     let mut offers: Vec<Value> = Vec::new();
     for resource in options.chosen.of(&app) {
-        // What is not there has nothing to offer.
+        // A resource that does not exist in the cluster has no actions.
         if json::text(resource, &["health", "status"]) == "Missing" {
             continue;
         }
@@ -130,14 +130,14 @@ async fn act(client: &Client, options: Run, output: &mut Output) -> Result<()> {
     let app = client.get(&address).await?;
     let chosen = options.chosen.of(&app);
     if options.chosen.kind.is_none() && !options.all {
-        return Err(Failure::usage("say with which resource: --kind, --resource-name, or --all").into());
+        return Err(Failure::usage("no resource selected: use --kind (optionally with --resource-name), or --all for every resource").into());
     }
     if chosen.is_empty() {
         return Err(Failure::new("No matching resource found").into());
     }
     if chosen.len() > 1 && !options.all {
         let message = format!(
-            "{} resources match: name one with --resource-name and --resource-namespace, or use --all",
+            "{} resources match: select one with --resource-name and --resource-namespace, or use --all",
             chosen.len()
         );
         return Err(Failure::new(message).into());

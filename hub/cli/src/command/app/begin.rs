@@ -1,5 +1,7 @@
-//! Asking for an operation: what is judged is what is written on, so that of two people who ask at one moment only one is told that it
-//! begins.
+//! Starts a sync operation on an Application.
+//!
+//! The request is conditional on the resource version that was checked, so only one of two simultaneous requests
+//! succeeds.
 
 use std::time::Duration;
 
@@ -13,25 +15,26 @@ use crate::{
     view,
 };
 
-/// Why Applications take no operation now.
+/// The reason why a new operation cannot start on an Application.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refused {
     #[error("{0} is being deleted")]
     Deleting(String),
     #[error(
-        "another operation is under way: {names}; wait with `windlass app wait --operation {names}`, or end it with `windlass app \
-         terminate-op {one}`{hint}{others}"
+        "another operation is already in progress on {names}; wait for it with `windlass app wait --operation \
+         {names}`, or stop it with `windlass app terminate-op {one}`{hint}{others}"
     )]
     Busy { names: String, one: String, hint: &'static str, others: &'static str },
 }
 
-/// Whether an Application is on its way out, or gone since it was read.
+/// Returns whether the error means that the Application is being deleted or no longer exists.
 pub(super) fn is_leaving(error: &Error) -> bool {
     matches!(error.downcast_ref(), Some(Refused::Deleting(_)))
         || error.downcast_ref().is_some_and(ApiError::is_not_found)
 }
 
-/// Whether an operation may be asked of all these Applications.
+/// Checks that a new operation can start on all of these Applications: none is being deleted or is running an operation
+/// that blocks it.
 pub(super) fn judge(apps: &[Value], is_dry_run: bool) -> Result<(), Refused> {
     if let Some(app) = apps.iter().find(|app| is_deleting(app)) {
         return Err(Refused::Deleting(view::qualified(app)));
@@ -45,14 +48,16 @@ pub(super) fn judge(apps: &[Value], is_dry_run: bool) -> Result<(), Refused> {
     };
     let awaits_hook = |app: &&Value| json::text(app, &["status", "operationState", "message"]).contains(HOOK_AWAITED);
     let hint = if busy.iter().any(awaits_hook) { HOOK_HINT } else { "" };
-    let others = if apps.len() > busy.len() { ". Nothing was begun on the others" } else { "" };
+    let others = if apps.len() > busy.len() { ". No operation was started on the other Applications" } else { "" };
     Err(Refused::Busy { names: names.join(" "), one, hint, others })
 }
 
-/// Asks for an operation on exactly what was judged, and gives that. Whatever changes in between is read and judged again.
+/// Requests an operation and returns the version of the Application that the request was based on. If the Application
+/// changes between the check and the write, it is read and checked again.
 ///
 /// # Errors
-/// [`Refused`], also by an operation that somebody else began meanwhile; `operation` or the hub refuses.
+/// Returns [`Refused`] if the Application is being deleted or busy, including with an operation that another user has
+/// just started. Also fails if `operation` fails or the hub rejects the request.
 pub(super) async fn begin(
     client: &Client,
     mut app: Value,
@@ -75,12 +80,14 @@ pub(super) async fn begin(
     }
 }
 
-/// A hook that was just made may still start: what its agent says of it comes a little later.
-const HOOK_HINT: &str = ". It waits for a hook: if that cannot start, such as for a misspelt image, a new sync takes over as soon as this \
-                         is known, about 15 s after the hook was made; ended now, it can be synced again at once";
+/// The hint added to the "already in progress" error when the running operation waits for a hook. The agent needs some
+/// time to report that a new hook cannot start.
+const HOOK_HINT: &str = ". The operation is waiting for a hook. If the hook cannot start (for example, because of a misspelt image), \
+     the agent detects this about 15 s after creating it, and a new sync can then replace the operation. If you \
+     terminate the operation, you can sync again immediately";
 
-/// How often something comes between reading and asking before it is given up. Each change of the status counts, and a busy Application
-/// has several a second.
+/// The maximum number of attempts to request an operation when the write conflicts. Every status update causes a
+/// conflict, and a busy Application has several per second.
 const ATTEMPTS_MAX: u32 = 100;
-/// Between two attempts: a hub that lags behind the leader shows the old version for a moment.
+/// The delay between two attempts. A hub that lags behind the leader briefly serves the old resource version.
 const PAUSE: Duration = Duration::from_millis(20);

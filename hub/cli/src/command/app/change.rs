@@ -1,4 +1,5 @@
-//! `app delete-resource` and `app patch-resource`: single objects of a cluster, by hand. An Application that heals itself undoes it.
+//! `app delete-resource` and `app patch-resource`: change individual live resources. If the Application has self-heal
+//! enabled, it reverts these changes.
 
 use anyhow::Result;
 use clap::Args;
@@ -13,34 +14,35 @@ use crate::{client::Client, failure::Failure, output::Output};
 
 #[derive(Args, Debug)]
 pub(crate) struct DeleteResource {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
     chosen: Chosen,
-    /// Every resource that matches
+    /// Delete every matching resource
     #[arg(long)]
     all: bool,
-    /// At once, without its time to end
+    /// Delete the resource immediately, without a grace period
     #[arg(long)]
     force: bool,
-    /// Leave what it owns
+    /// Keep the resource's dependents, such as the Pods of a ReplicaSet
     #[arg(long)]
     orphan: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct PatchResource {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
     chosen: Chosen,
-    /// Every resource that matches
+    /// Patch every matching resource
     #[arg(long)]
     all: bool,
-    /// The patch, as JSON
+    /// Patch to apply to the resource, as JSON
     #[arg(long, value_name = "PATCH")]
     patch: String,
-    /// application/merge-patch+json, application/strategic-merge-patch+json or application/json-patch+json
+    /// Patch format: application/merge-patch+json, application/strategic-merge-patch+json or
+    /// application/json-patch+json
     #[arg(long, value_name = "TYPE", default_value = "application/merge-patch+json")]
     patch_type: String,
 }
@@ -59,7 +61,7 @@ pub(super) async fn delete(client: &Client, options: DeleteResource, output: &mu
 
 pub(super) async fn patch(client: &Client, options: PatchResource, output: &mut Output) -> Result<()> {
     let patch: Value =
-        serde_json::from_str(&options.patch).map_err(|error| Failure::usage(format!("--patch is no JSON: {error}")))?;
+        serde_json::from_str(&options.patch).map_err(|error| Failure::usage(format!("--patch is not valid JSON: {error}")))?;
     let address = app_path(&client.qualified(&options.name));
     let app = client.get(&address).await?;
     for resource in picked(&options.chosen, &app, options.all)? {
@@ -70,10 +72,11 @@ pub(super) async fn patch(client: &Client, options: PatchResource, output: &mut 
     Ok(())
 }
 
-/// The resources that are meant, in argocd's words where they are not clear.
+/// Returns the resources that the flags select. Fails with Argo CD's wording if none matches, or if several match
+/// without `--all`.
 fn picked<'a>(chosen: &Chosen, app: &'a Value, all: bool) -> Result<Vec<&'a Value>> {
     if chosen.kind.is_none() {
-        return Err(Failure::usage("say which resource: --kind, and --resource-name or --all").into());
+        return Err(Failure::usage("--kind is required: select the resource with --kind, and add --resource-name or --all").into());
     }
     let found = chosen.of(app);
     match found.len() {

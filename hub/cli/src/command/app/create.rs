@@ -1,4 +1,4 @@
-//! `app create`: from options, from files, or from both.
+//! `app create`: creates Applications from flags, manifest files or both.
 
 use std::path::PathBuf;
 
@@ -25,25 +25,25 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     #[arg(required_unless_present_any = ["files", "name_option"])]
     name: Option<String>,
-    /// Name, as older scripts write it
+    /// Application name (alternative to the NAME argument, for older scripts)
     #[arg(long = "name", value_name = "NAME", hide = true, conflicts_with = "name")]
     name_option: Option<String>,
-    /// File or directory with Applications, or - for standard input
+    /// Read Applications from this file or directory, or from standard input with - (repeatable)
     #[arg(short, long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Change an Application that exists already
+    /// Update the Application if it already exists with a different spec
     #[arg(long)]
     upsert: bool,
-    /// Label of the Application
+    /// Add a label to the Application (repeatable)
     #[arg(short, long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
-    /// Annotation of the Application
+    /// Add an annotation to the Application (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     annotations: Vec<String>,
-    /// What is deployed goes when the Application is deleted
+    /// Add the resources finalizer, so that deleting the Application also deletes its resources
     #[arg(long)]
     set_finalizer: bool,
     #[command(flatten)]
@@ -77,12 +77,13 @@ pub(super) async fn run(client: &Client, options: Create, output: &mut Output) -
 }
 
 impl Create {
-    /// The Applications of the files.
+    /// Reads the Applications from the `--file` arguments and applies the other flags to each.
     fn read(&self, client: &Client, name: Option<&str>, output: &mut Output) -> Result<Vec<Value>> {
         if let Some(url) = self.files.iter().find(|file| file.to_string_lossy().contains("://")) {
             let url = url.display();
             return Err(Failure::usage(format!(
-                "{url}: files are read from this machine only: `curl -fsSL {url} | windlass app create -f -`"
+                "cannot read {url}: --file accepts only local files; use `curl -fsSL {url} | windlass app create \
+                 -f -`"
             ))
             .into());
         }
@@ -93,7 +94,7 @@ impl Create {
             let kind = json::text(&manifest.object, &["kind"]);
             let own = json::text(&manifest.object, &["metadata", "name"]);
             if kind != "Application" {
-                problems.push(format!("{}: {kind} is no Application: use `windlass apply -f`", manifest.place));
+                problems.push(format!("{}: expected an Application, found {kind}; use `windlass apply -f` for other kinds", manifest.place));
             } else if name.is_some_and(|name| !own.is_empty() && name.rsplit('/').next() != Some(own)) {
                 let name = name.unwrap_or_default();
                 problems.push(format!("{}: app name '{name}' does not match metadata.name '{own}'", manifest.place));
@@ -104,7 +105,7 @@ impl Create {
         if problems.is_empty() { Ok(apps) } else { Err(Failure::new(problems.join("\n")).into()) }
     }
 
-    /// An Application with the options written into it.
+    /// Returns `app` with the name, metadata and spec flags applied and defaults filled in.
     fn object(&self, client: &Client, name: Option<&str>, mut app: Value) -> Result<Value> {
         let info = Kind::Application.info();
         json::set(&mut app, &["apiVersion"], json!(info.api_version()));
@@ -115,14 +116,14 @@ impl Create {
             json::set(&mut app, &["metadata", "namespace"], json!(namespace));
         }
         if json::text(&app, &["metadata", "name"]).is_empty() {
-            return Err(Failure::usage("an Application has no metadata.name: give NAME on the command line").into());
+            return Err(Failure::usage("the Application has no metadata.name: set it in the file or pass NAME on the command line").into());
         }
         if json::text(&app, &["metadata", "namespace"]).is_empty() {
             json::set(&mut app, &["metadata", "namespace"], json!(client.namespace()));
         }
         for (field, pairs) in [("labels", &self.labels), ("annotations", &self.annotations)] {
             for text in pairs {
-                // An annotation may stand without a value, as in Argo CD.
+                // As in Argo CD, the value may be omitted.
                 let (key, value) = if text.contains('=') { pair(text)? } else { (text.clone(), String::new()) };
                 json::set(&mut app, &["metadata", field, &key], json!(value));
             }
@@ -138,7 +139,8 @@ impl Create {
         if spec.get("sources").is_none() {
             self.spec.apply(&mut spec, None)?;
         } else if !self.spec.is_empty() {
-            return Err(Failure::usage("the file has several sources: change them with `windlass app set`").into());
+            return Err(Failure::usage("spec flags cannot be combined with a file that has spec.sources: create the Application first, \
+                 then change it with `windlass app set`").into());
         }
         if json::text(&spec, &["project"]).is_empty() {
             json::set(&mut spec, &["project"], json!("default"));
@@ -148,19 +150,19 @@ impl Create {
     }
 }
 
-/// Has the hub render the Application before it is stored.
+/// Validates an Application without storing it, by having the hub render its manifests.
 pub(super) async fn check(client: &Client, app: &Value) -> Result<()> {
     let refused = match client.create(&format!("{}/manifests", super::app_path(&super::key(app))), app).await {
         Ok(_) => return Ok(()),
         Err(ApiError::Refused { code: 422, message, .. }) => message,
-        // A hub that cannot say it in advance says it as a condition.
+        // A hub that does not support this check reports the problem later, as a condition.
         Err(ApiError::Refused { code: 405, .. }) => return Ok(()),
         Err(error) => return Err(error.into()),
     };
-    Err(Failure::new(format!("application spec is invalid: {refused}. --validate=false stores it all the same")).into())
+    Err(Failure::new(format!("application spec is invalid: {refused}. Use --validate=false to save it anyway")).into())
 }
 
-/// Creates, or changes what is there; says which.
+/// Creates the Application, or updates an existing one if `upsert` is set. Returns "created", "updated" or "unchanged".
 async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static str> {
     let key = super::key(app);
     let collection = path(Kind::Application, Some(&key.0), None);
@@ -171,7 +173,7 @@ async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static s
     };
     let live = client.get(&super::app_path(&key)).await?;
     if super::is_deleting(&live) {
-        let message = format!("{} is being deleted: create it again when it is gone", view::qualified(&live));
+        let message = format!("{} is being deleted: create it again after the deletion has finished", view::qualified(&live));
         return Err(Failure::new(message).into());
     }
     if is_same(app, &live) {
@@ -199,7 +201,7 @@ async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static s
     Ok("updated")
 }
 
-/// The spec is the same, and no label, annotation or finalizer is missing.
+/// Returns whether the live Application already has the spec, labels, annotations and finalizers of `app`.
 fn is_same(app: &Value, live: &Value) -> bool {
     let holds = |field: &str| {
         let wanted = json::at(app, &["metadata", field]).and_then(Value::as_object).into_iter().flatten();

@@ -1,7 +1,7 @@
-//! `app delete`: with what was deployed, or without.
+//! `app delete`: deletes Applications, with or without their deployed resources.
 //!
-//! As in Argo CD the finalizer of the Application decides what happens to the deployed resources; this command sets it to
-//! what was asked for, then deletes.
+//! As in Argo CD, the Application's finalizer decides what happens to the resources. This command sets the finalizer to
+//! match the flags and then deletes the Application.
 
 use anyhow::Result;
 use clap::Args;
@@ -21,41 +21,41 @@ use crate::{client::Client, follow::Key, output::Output, view};
 pub(crate) struct Delete {
     #[command(flatten)]
     targets: Targets,
-    /// Delete what was deployed too, and how: true is foreground, false leaves it
+    /// Delete the deployed resources too: true means foreground deletion, false keeps them in the cluster
     #[arg(
         long, value_enum, default_value = "true", default_missing_value = "true", num_args = 0..=1, require_equals = true,
         value_name = "HOW"
     )]
     cascade: Cascade,
-    /// How what was deployed is deleted
+    /// Propagation policy for deleting the Application's resources
     #[arg(short, long, value_enum, value_name = "HOW")]
     propagation_policy: Option<Propagation>,
-    /// Give up on what was deployed and let the Application go, although its cluster cannot be reached
+    /// Delete the Application even if its cluster is unreachable, and leave its resources in the cluster
     #[arg(long)]
     force_orphan: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
-    /// Wait until it is gone
+    /// Wait until the Application has been deleted
     #[arg(long)]
     wait: bool,
-    /// Seconds to wait; 0 waits forever
+    /// Stop waiting and fail after this many seconds; 0 waits forever
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     timeout: u64,
 }
 
-/// `--cascade`.
+/// The values of `--cascade`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Cascade {
     True,
-    // As kubectl says it.
+    // `orphan` is kubectl's name for this value.
     #[value(alias = "orphan")]
     False,
     Foreground,
     Background,
 }
 
-/// `--propagation-policy`.
+/// The values of `--propagation-policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Propagation {
     Foreground,
@@ -63,7 +63,8 @@ enum Propagation {
 }
 
 impl Delete {
-    /// The finalizer that does what was asked for; `None` leaves what was deployed.
+    /// Returns the resources finalizer that implements the flags, or `None` if the resources are to stay in the
+    /// cluster.
     fn finalizer(&self) -> Option<&'static str> {
         match (self.force_orphan, self.cascade, self.propagation_policy) {
             (true, ..) | (_, Cascade::False, _) => None,
@@ -83,7 +84,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
     for app in &apps {
         let name = view::qualified(app);
         if !options.yes && !output.confirm(&format!("Are you sure you want to delete {name} {what}?"))? {
-            output.say(format!("{name} is kept"));
+            output.say(format!("{name} was not deleted"));
             continue;
         }
         let address = app_path(&key(app));
@@ -93,7 +94,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
         }
         match client.delete(&address, &json!({"kind": "DeleteOptions", "apiVersion": "v1"})).await {
             Ok(_) => {}
-            // Without its finalizer an Application that was being deleted is gone at once.
+            // If the Application was already being deleted, removing its finalizer has just completed the deletion.
             Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error.into()),
         }
@@ -104,7 +105,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
         }
         let silence = json::text(app, &["status", "health", "message"]);
         if options.finalizer().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {
-            output.say(format!("{name}: its resources stay until its cluster answers: {silence}"));
+            output.say(format!("{name}: its resources cannot be deleted until its cluster is reachable again: {silence}"));
         }
         deleted.push(key(app));
     }
@@ -119,7 +120,8 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
     Ok(())
 }
 
-/// The finalizers with Argo's replaced by the wanted one.
+/// Returns the Application's finalizers with Argo CD's resources finalizer replaced by `wanted`, or removed if that is
+/// `None`.
 fn finalizers(app: &Value, wanted: Option<&str>) -> Vec<String> {
     let mut kept = current(app);
     kept.retain(|name| !name.starts_with(RESOURCES_FINALIZER));
@@ -136,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_argos_finalizer_is_exchanged() {
+    fn only_the_resources_finalizer_is_replaced() {
         let app = json!({"metadata": {"finalizers": ["other", RESOURCES_FINALIZER]}});
         assert_eq!(finalizers(&app, Some(RESOURCES_FINALIZER_BACKGROUND)), ["other", RESOURCES_FINALIZER_BACKGROUND]);
         assert_eq!(finalizers(&app, None), ["other"]);

@@ -1,8 +1,8 @@
-//! `app diff`: what a sync would change, resource by resource.
+//! `app diff`: shows what a sync would change in each resource.
 //!
-//! The agent compares, with its knowledge of defaults, ignored fields and other managers; this shows what it found. Only for
-//! `--revision` and `--local` the other side comes from elsewhere: the difference between what is desired now and those
-//! manifests is laid over the live objects, so that fields which only the cluster fills in do not appear.
+//! Normally the agent computes the diff, because it knows the defaults, the ignored fields and the other field
+//! managers. With `--revision` or `--local`, the CLI merges the other manifests into the live objects itself, so that
+//! fields set only by the cluster do not appear as differences.
 
 use std::{collections::BTreeMap, env, fs, process::Command};
 
@@ -22,43 +22,44 @@ use crate::{client::Client, failure::Failure, output::Output, view};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct Diff {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Compare with Git afresh before
+    /// Fetch the latest revision from Git before comparing
     #[arg(long)]
     refresh: bool,
-    /// Compare afresh and render again, without any memo
+    /// Like --refresh, and also render the manifests again instead of using cached ones
     #[arg(long, conflicts_with = "refresh")]
     hard_refresh: bool,
     #[command(flatten)]
     elsewhere: Elsewhere,
-    /// End with --diff-exit-code when there is a difference
+    /// Exit with --diff-exit-code if there are differences; set to false to exit with 0
     #[arg(
         long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true,
         action = clap::ArgAction::Set, value_name = "BOOL"
     )]
     exit_code: bool,
-    /// Exit code of a difference; errors end 20
+    /// Exit code to use if there are differences (errors exit with 20)
     #[arg(long, value_name = "CODE", default_value_t = 1)]
     diff_exit_code: u8,
-    /// Accepted for scripts: the agent always asks the cluster's API server where it matters
+    /// Ignored, accepted for Argo CD compatibility: the agent uses server-side diff whenever it is needed
     #[arg(
         long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, hide = true,
         action = clap::ArgAction::Set
     )]
     server_side_diff: bool,
-    /// Accepted for scripts: both render alike
+    /// Ignored, accepted for Argo CD compatibility: the CLI and the hub use the same renderer
     #[arg(long, hide = true)]
     server_side_generate: bool,
-    /// Accepted for scripts: the agent has a limit of its own
+    /// Ignored, accepted for Argo CD compatibility: the agent has its own limit for jq expressions
     #[arg(long, hide = true, value_name = "DURATION")]
     ignore_normalizer_jq_execution_timeout: Option<String>,
 }
 
-/// Two versions of a resource.
+/// The live and desired versions of a resource that differs. A version is `null` if the resource does not exist on that
+/// side.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Change {
-    /// Group, kind, namespace, name.
+    /// The resource's group, kind, namespace and name.
     key: [String; 4],
     live: Value,
     target: Value,
@@ -66,7 +67,7 @@ pub(super) struct Change {
 
 pub(super) async fn run(client: &Client, options: Diff, output: &mut Output) -> Result<()> {
     match compare(client, &options, output).await {
-        // Argo CD's: 1 says "there is a difference", so that errors need another code.
+        // As in Argo CD, exit code 1 means "differences found", so errors need another code.
         Err(error) => Err(Failure::with_code(ERROR, format!("{error:#}")).into()),
         Ok(changes) => {
             show(&changes, output)?;
@@ -95,7 +96,7 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
         unrendered(&app)?;
         warn_unread(&app, output);
     }
-    // Nobody sees the cluster: an empty answer would say that nothing differs.
+    // The cluster is unreachable, and an empty diff would wrongly suggest that nothing differs.
     let silence = json::text(&app, &["status", "health", "message"]);
     if view::health(&app) == "Unknown" && view::sync_status(&app) == "Unknown" && !silence.is_empty() {
         return Err(Failure::new(silence).into());
@@ -118,14 +119,15 @@ pub(super) fn warn_withheld(found: &Value, output: &mut Output) {
     }
 }
 
-/// Says that Git may hold something newer than what is shown.
+/// Prints the Application's `ComparisonError` conditions as warnings, because Git may have newer manifests than those
+/// shown.
 pub(super) fn warn_unread(app: &Value, output: &mut Output) {
     for problem in messages(app, &[conditions::COMPARISON_ERROR]) {
         output.say(format!("Warning: {problem}"));
     }
 }
 
-/// What cannot be rendered has nothing to show.
+/// Fails with the Application's error conditions if its manifests could not be rendered.
 pub(super) fn unrendered(app: &Value) -> Result<()> {
     let problems = messages(app, &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR]);
     if problems.is_empty() || json::text(app, &["status", "sync", "status"]) != "Unknown" {
@@ -138,7 +140,8 @@ fn messages<'a>(app: &'a Value, types: &'a [&str]) -> Vec<&'a str> {
     problems(app, types).map(|condition| json::text(condition, &["message"])).collect()
 }
 
-/// What stands between an Application and what Git holds, by types of conditions. That its agent is silent does not: it may come back.
+/// Returns the Application's conditions of the given types, except the one that reports a disconnected agent. The agent
+/// may reconnect, so that condition is not a lasting error.
 pub(super) fn problems<'a>(app: &'a Value, types: &'a [&str]) -> impl Iterator<Item = &'a Value> {
     let silence = json::text(app, &["status", "health", "message"]);
     let is_silent = view::health(app) == "Unknown" && !silence.is_empty();
@@ -147,7 +150,8 @@ pub(super) fn problems<'a>(app: &'a Value, types: &'a [&str]) -> impl Iterator<I
         .filter(move |condition| !is_silent || !json::text(condition, &["message"]).starts_with(silence))
 }
 
-/// A resource as the agent compared it; `None` when nothing would change.
+/// Converts an item of the hub's `managedresources` response into a change. Returns `None` for hooks and unchanged
+/// resources.
 pub(super) fn change(item: &Value) -> Option<Change> {
     if item.get("hook") == Some(&Value::Bool(true)) {
         return None;
@@ -159,7 +163,8 @@ pub(super) fn change(item: &Value) -> Option<Change> {
     (!same && live != target).then_some(Change { key, live, target })
 }
 
-/// The live objects with what other manifests would make of them.
+/// Returns the changes that syncing the `wanted` manifests would make to the live resources in `found`. Hooks and
+/// Secrets are not compared.
 pub(super) fn against(found: &Value, wanted: Vec<Value>, output: &mut Output) -> Vec<Change> {
     let mut items: BTreeMap<[String; 4], &Value> = BTreeMap::new();
     for item in view::items(found, &["items"]).filter(|item| item.get("hook") != Some(&Value::Bool(true))) {
@@ -172,7 +177,7 @@ pub(super) fn against(found: &Value, wanted: Vec<Value>, output: &mut Output) ->
         }
         let own = object_key(&object);
         let [group, kind, namespace, name] = &own;
-        // A manifest need not say its namespace.
+        // A manifest may omit its namespace.
         let place = items
             .keys()
             .find(|[g, k, n, m]| g == group && k == kind && m == name && (n == namespace || namespace.is_empty()));
@@ -188,7 +193,7 @@ pub(super) fn against(found: &Value, wanted: Vec<Value>, output: &mut Output) ->
         }
         let live = item.map(|item| unmarked(state(item, "normalizedLiveState"))).unwrap_or_default();
         let last = item.map(|item| unmarked(state(item, "targetState"))).unwrap_or_default();
-        // What a sync to the present target would leave is what the other manifests are laid over.
+        // Merge into the state that a sync to the current target revision would produce.
         let next = item.map(|item| unmarked(state(item, "predictedLiveState"))).unwrap_or_default();
         let base = if next.is_null() { &live } else { &next };
         let mut target = if live.is_null() { object.clone() } else { overlay(&last, &object, base) };
@@ -208,7 +213,8 @@ pub(super) fn against(found: &Value, wanted: Vec<Value>, output: &mut Output) ->
     changes
 }
 
-/// A port of a Service whose manifest names no target leads to its own number, also where that changes.
+/// Sets `targetPort` to `port` for each Service port whose manifest omits `targetPort`. This mirrors the Kubernetes
+/// default, which would otherwise keep the old number when the port changes.
 fn aim_ports(service: &mut Value, manifest: &Value) {
     let wanted: Vec<&Value> = view::items(manifest, &["spec", "ports"]).collect();
     let ports = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
@@ -221,7 +227,8 @@ fn aim_ports(service: &mut Value, manifest: &Value) {
     }
 }
 
-/// Without the marks that the agent puts on each object, which no manifest has.
+/// Removes the tracking annotation and owner label that the agent adds to every resource, because manifests do not
+/// contain them.
 fn unmarked(mut object: Value) -> Value {
     for (field, mark) in [("annotations", TRACKING_ANNOTATION), ("labels", OWNER_LABEL)] {
         drop(json::remove(&mut object, &["metadata", field, mark]));
@@ -232,7 +239,7 @@ fn unmarked(mut object: Value) -> Value {
     object
 }
 
-/// Prints every change, by the program of KUBECTL_EXTERNAL_DIFF where there is one.
+/// Prints each change as a unified diff, or with the command in `KUBECTL_EXTERNAL_DIFF` if that is set.
 pub(super) fn show(changes: &[Change], output: &mut Output) -> Result<()> {
     let program = env::var("KUBECTL_EXTERNAL_DIFF").ok().filter(|text| !text.trim().is_empty());
     for change in changes {
@@ -252,7 +259,7 @@ pub(super) fn show(changes: &[Change], output: &mut Output) -> Result<()> {
     Ok(())
 }
 
-/// YAML without what changes all the time.
+/// Returns the object as YAML, without its status and server-generated metadata.
 fn text(object: &Value) -> String {
     if object.is_null() {
         return String::new();
@@ -266,10 +273,10 @@ fn text(object: &Value) -> String {
 }
 
 fn external(program: &str, name: &str, live: &str, target: &str, output: &mut Output) -> Result<()> {
-    let folder = tempfile::Builder::new().prefix("windlass-diff-").tempdir().context("cannot make a directory")?;
+    let folder = tempfile::Builder::new().prefix("windlass-diff-").tempdir().context("cannot create a temporary directory for KUBECTL_EXTERNAL_DIFF")?;
     let file = |suffix: &str| folder.path().join(format!("{}-{suffix}.yaml", name.replace(['/', ':'], "_")));
     for (suffix, text) in [("live", live), ("target", target)] {
-        fs::write(file(suffix), text).context("cannot write what is compared")?;
+        fs::write(file(suffix), text).context("cannot write the temporary files for KUBECTL_EXTERNAL_DIFF")?;
     }
     let mut words = program.split_whitespace();
     let mut command = Command::new(words.next().unwrap_or("diff"));
@@ -278,7 +285,7 @@ fn external(program: &str, name: &str, live: &str, target: &str, output: &mut Ou
     output.raw(&ended.stdout)?;
     output.say(String::from_utf8_lossy(&ended.stderr).trim_end());
     match ended.status.code() {
-        // 1 is "they differ".
+        // Diff tools exit with 1 when the files differ.
         Some(0 | 1) => Ok(()),
         _ => {
             Err(Failure::with_code(ERROR, format!("`{program}` (KUBECTL_EXTERNAL_DIFF) failed: {}", ended.status))
@@ -302,9 +309,9 @@ fn object_key(object: &Value) -> [String; 4] {
     [group.to_owned(), text(&["kind"]), text(&["metadata", "namespace"]), text(&["metadata", "name"])]
 }
 
-/// Exit code of errors, apart from 1, which says that there are differences.
+/// The exit code of `app diff` for errors. Exit code 1 is reserved for "differences found".
 const ERROR: u8 = 20;
-/// How long a comparison may take.
+/// How long to wait for the hub to refresh an Application before a diff or sync.
 pub(super) const REFRESH: std::time::Duration = std::time::Duration::from_secs(60);
 
 #[cfg(test)]
@@ -352,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn other_manifests_are_laid_over_the_live_objects() {
+    fn other_manifests_are_merged_into_the_live_objects() {
         let mut live = map("a", "1");
         json::set(&mut live, &["metadata", "labels"], json!({"theirs": "x"}));
         let found = json!({"items": [item("a", map("a", "1"), live.clone(), live.clone(), false),
@@ -368,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn hooks_are_no_new_objects() {
+    fn hooks_are_not_shown_as_new_resources() {
         let hook = |annotation: &str, value: &str| {
             let mut object = map("hook", "1");
             json::set(&mut object, &["metadata", "annotations", annotation], json!(value));
@@ -378,7 +385,7 @@ mod tests {
         let hooks = [("helm.sh/hook", "pre-install"), ("helm.sh/hook", "test"), ("argocd.argoproj.io/hook", "Sync")];
         let wanted = hooks.iter().map(|(annotation, value)| hook(annotation, value)).collect();
         assert_eq!(against(&json!({"items": []}), wanted, &mut output), []);
-        // Argo CD takes this one for an ordinary object.
+        // Argo CD treats a `crd-install` hook as an ordinary resource.
         assert_eq!(against(&json!({}), vec![hook("helm.sh/hook", "crd-install")], &mut output).len(), 1);
     }
 }

@@ -1,5 +1,5 @@
-//! What an Application would deploy from elsewhere: from another revision, rendered by the hub, or from a directory of this
-//! machine, rendered here with the same renderer.
+//! Gets an Application's manifests from somewhere other than its target revision: from another revision, rendered by
+//! the hub, or from a local directory, rendered by the CLI with the same renderer.
 
 use std::path::PathBuf;
 
@@ -11,18 +11,18 @@ use windlass_protocol::percent;
 use super::{app_path, local, revisions::Revisions};
 use crate::{client::Client, follow::Key, output::Output, view};
 
-/// Where manifests come from, if not from the revision that the Application follows.
+/// Flags that replace the Application's target revision with another revision or a local directory.
 #[derive(Args, Debug, Default)]
 pub(super) struct Elsewhere {
-    /// Take another branch, tag or commit
+    /// Use the manifests of this branch, tag or commit instead of the target revision
     #[arg(long, value_name = "REVISION")]
     revision: Option<String>,
     #[command(flatten)]
     revisions: Revisions,
-    /// Take a directory of this machine, rendered here
+    /// Render the manifests from this local directory instead of Git
     #[arg(long, value_name = "DIR", conflicts_with_all = ["revision", "revisions"])]
     local: Option<PathBuf>,
-    /// Root of the repository that --local lies in
+    /// Root of the repository that contains the --local directory [default: the enclosing Git checkout]
     #[arg(long, value_name = "DIR", requires = "local")]
     local_repo_root: Option<PathBuf>,
 }
@@ -32,7 +32,7 @@ impl Elsewhere {
         self.revision.is_some() || self.local.is_some() || !self.revisions.is_empty()
     }
 
-    /// `None` when nothing else is asked for.
+    /// Returns the manifests of the requested revision or local directory, or `None` if none of these flags was given.
     pub(super) async fn manifests(
         &self,
         client: &Client,
@@ -53,10 +53,10 @@ impl Elsewhere {
     }
 }
 
-/// The manifests of another revision, rendered by the hub.
+/// Returns the Application's manifests at the given revision, rendered by the hub.
 ///
 /// # Errors
-/// The hub does not know the revision, or cannot render it.
+/// Fails if the hub cannot find or render the revision.
 pub(super) async fn at_revision(client: &Client, key: &Key, revision: &str) -> Result<Vec<Value>> {
     let answer = client.get(&format!("{}/manifests?revision={}", app_path(key), percent::encode(revision))).await?;
     Ok(view::items(&answer, &["items"]).cloned().collect())

@@ -1,4 +1,4 @@
-//! `app get`: one Application, looked at.
+//! `app get`: shows the status, conditions and resources of one Application.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,45 +24,45 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Get {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Compare with Git afresh before printing
+    /// Fetch the latest revision from Git before showing the Application
     #[arg(long)]
     refresh: bool,
-    /// Compare afresh and render again, without any memo
+    /// Like --refresh, and also render the manifests again instead of using cached ones
     #[arg(long, conflicts_with = "refresh")]
     hard_refresh: bool,
-    /// Show the last operation too
+    /// Also show the most recent sync operation
     #[arg(long)]
     show_operation: bool,
-    /// Show the parameters of the source too
+    /// Also show the source's Helm parameters and Kustomize image overrides
     #[arg(long)]
     show_params: bool,
     #[command(flatten)]
     choice: SourceChoice,
-    /// Seconds to wait for the refresh
+    /// Maximum number of seconds to wait for --refresh or --hard-refresh
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     timeout: u64,
-    /// Print the object instead
+    /// Output format
     #[arg(short, long, value_enum)]
     output: Option<GetFormat>,
 }
 
-/// `-o` of `app get`.
+/// The output formats of `app get`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum GetFormat {
-    /// The page, as without -o
+    /// Summary and resource table (default)
     Wide,
-    /// NAMESPACE/NAME
+    /// Only NAMESPACE/NAME
     Name,
-    /// The page with what the resources made
+    /// Summary and resource tree, including child resources such as Pods
     Tree,
-    /// The tree with age and reason
+    /// Like tree, with the age and health reason of each resource
     #[value(name = "tree=detailed")]
     TreeDetailed,
-    /// The object as JSON
+    /// The Application as JSON
     Json,
-    /// The object as YAML
+    /// The Application as YAML
     Yaml,
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
     }
 }
 
-/// `--show-params`: Helm's parameters, and what else a source sets for its tool.
+/// Prints the table for `--show-params`: the Helm parameters and Kustomize images of the selected source.
 fn parameters(app: &Value, choice: &SourceChoice, output: &mut Output) -> Result<()> {
     let empty = Value::Null;
     let spec = app.get("spec").unwrap_or(&empty);
@@ -124,16 +124,17 @@ fn parameters(app: &Value, choice: &SourceChoice, output: &mut Output) -> Result
     output.table(&table)
 }
 
-/// Cuts a message where Argo CD does, after 80 letters.
+/// Truncates text to 80 characters, as Argo CD does.
 fn shortened(text: &str) -> String {
     let text = clean(text);
     if text.chars().count() > 80 { format!("{}...", text.chars().take(77).collect::<String>()) } else { text }
 }
 
-/// Asks for a comparison; the hub takes the annotation away once it is done.
+/// Sets the refresh annotation and returns the Application once the hub has removed it, which marks the refresh as
+/// complete.
 ///
 /// # Errors
-/// There is no such Application, or the hub does not compare within the limit.
+/// Fails if the Application does not exist or the refresh takes longer than `limit`.
 pub(super) async fn refresh(
     client: &Client,
     address: &str,
@@ -144,7 +145,7 @@ pub(super) async fn refresh(
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: kind}}});
     let asked = client.patch(address, &patch).await?;
     if is_deleting(&asked) {
-        output.say(format!("{} is being deleted: this is the last that was known of it", view::qualified(&asked)));
+        output.say(format!("{} is being deleted and was not refreshed; showing its last known state", view::qualified(&asked)));
         return Ok(asked);
     }
     let wanted = key(&asked);
@@ -164,7 +165,8 @@ pub(super) async fn refresh(
     match tokio::time::timeout(limit, done).await {
         Ok(result) => result,
         Err(_) => Err(Failure::new(format!(
-            "the hub did not compare {}/{} within {} s (--timeout); `windlass hub status` shows whether it has a leader",
+            "the hub did not refresh {}/{} within {} s (--timeout); run `windlass hub status` to check that it \
+             has a leader",
             wanted.0,
             wanted.1,
             limit.as_secs()

@@ -1,4 +1,4 @@
-//! `app history`, `app rollback`: what was deployed, and back to it.
+//! `app history` and `app rollback`: list an Application's past deployments and roll back to one of them.
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
@@ -19,19 +19,19 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct History {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Print as
+    /// Output format
     #[arg(short, long, value_enum, default_value = "wide")]
     output: HistoryFormat,
 }
 
-/// `-o` of `app history`.
+/// The output formats of `app history`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum HistoryFormat {
-    /// A table for each repository
+    /// One table per source repository
     Wide,
-    /// Only the ids
+    /// Only the deployment IDs
     Id,
     /// status.history as JSON
     Json,
@@ -41,24 +41,26 @@ enum HistoryFormat {
 
 #[derive(Args, Debug)]
 pub(crate) struct Rollback {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Id of `app history`, or a revision of it; without: what came before the revision of now
+    /// Deployment ID or revision from `windlass app history` [default: the deployment before the current revision]
     #[arg(value_name = "ID|REVISION")]
     to: Option<String>,
-    /// Delete resources that the older revision does not have; automated pruning does that by itself, but for what may hold data
+    /// Delete resources that are not in the older revision
+    ///
+    /// With automated pruning, they are deleted without this flag, except for resources that may contain data.
     #[arg(long)]
     prune: bool,
-    /// Seconds to wait; 0 waits forever
+    /// Stop waiting and fail after this many seconds; 0 waits forever
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     timeout: u64,
-    /// Print the object at the end instead of its page
+    /// Print the Application as JSON or YAML at the end, instead of a summary
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
 
 impl Rollback {
-    /// As `app rollback NAME ID --timeout SECONDS` asks for it.
+    /// Returns the options equivalent to `app rollback NAME ID --timeout SECONDS`.
     pub(super) fn to(name: &str, id: String, timeout: u64, output: Option<Document>) -> Self {
         Self { name: name.to_owned(), to: Some(id), prune: false, timeout, output }
     }
@@ -75,7 +77,7 @@ pub(super) async fn history(client: &Client, options: History, output: &mut Outp
     }
 }
 
-/// One table for each repository, in the order in which they appear.
+/// Prints one table of deployments per repository, in order of first appearance.
 fn tables(entries: &[&Value], output: &mut Output) -> Result<()> {
     let mut by_repository: Vec<(String, Vec<[String; 3]>)> = Vec::new();
     for entry in entries {
@@ -121,7 +123,7 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
     let entry = find(&app, options.to.as_deref())?;
     if options.to.is_none() {
         let (name, revision) = (view::qualified(&app), json::text(entry, &["revision"]));
-        output.say(format!("{name}: going back to deployment {}, {revision}", id(entry)));
+        output.say(format!("{name}: rolling back to deployment {}, revision {revision}", id(entry)));
     }
     let mut sync = json!({"revision": json::text(entry, &["revision"]), "syncStrategy": {"apply": {}}});
     for field in ["source", "sources", "revisions"] {
@@ -136,15 +138,17 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
         json::set(&mut sync, &["syncOptions"], kept.clone());
     }
     let operation = json!({"sync": sync, "info": [{"name": HISTORY_ID_INFO, "value": id(entry)}]});
-    // What to go back to was chosen from the history as it was: a deployment in between does not move it.
+    // The rollback target stays the same even if another deployment is added to the history before the request is
+    // accepted.
     let asked = begin(client, app.clone(), false, async |_| Ok(operation.clone())).await?;
     tell_absent(&clusters(client).await, std::slice::from_ref(&asked), output);
     let before = std::iter::once((key, Before::of(&asked))).collect();
-    let again = format!("`windlass app rollback {} {}` again with", options.name, id(entry));
+    let again = format!("run `windlass app rollback {} {}` again with", options.name, id(entry));
     follow(client, before, options.timeout, options.output, Some(&again), output).await
 }
 
-/// The entry of the history to go back to.
+/// Returns the history entry to roll back to. `to` is a deployment ID or a revision; without it, the previous
+/// deployment is chosen.
 pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
     let name = view::qualified(app);
     let entries: Vec<&Value> = view::items(app, &["status", "history"]).collect();
@@ -152,14 +156,15 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
         if let Some(last) = entries.last().filter(|last| is_left_halfway(app, last)) {
             return Ok(last);
         }
-        // What runs may have been deployed more than once: by hand, or as somebody went back to it. Who goes back again means what came
-        // before it, not what they went back from.
+        // The current revision can appear several times, after manual syncs or a rollback. Choose the entry before its
+        // first appearance, so that a second rollback goes further back instead of undoing the first.
         let source = |entry: &&Value| ["revision", "source", "sources"].map(|field| entry.get(field).cloned());
         let now = entries.last().map(source);
         let first = entries.iter().position(|entry| Some(source(entry)) == now);
         let before = first.and_then(|first| first.checked_sub(1)).and_then(|index| entries.get(index).copied());
         let message = format!(
-            "application '{name}' has nothing older than what runs in its history; `windlass app history {name}` lists what can be named"
+            "application '{name}' has no deployment older than the current one to roll back to; run `windlass app \
+             history {name}` to choose a deployment ID"
         );
         return before.ok_or_else(|| Failure::new(message).into());
     };
@@ -169,22 +174,24 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
         revision == to || sources::split(revision).into_iter().any(|one| one == to || to.len() >= 7 && begins(one))
     };
     let by_id = entries.iter().find(|entry| id(entry) == to);
-    // The newest deployment of a revision.
+    // If a revision was deployed several times, use its most recent deployment.
     let found = by_id.or_else(|| entries.iter().rev().find(is_revision)).copied();
     let message = format!(
-        "application '{name}' does not have deployment id '{to}' in history; `windlass app history {name}` lists them"
+        "application '{name}' does not have deployment id '{to}' in history; run `windlass app history {name}` to \
+         list the IDs"
     );
     found.ok_or_else(|| Failure::new(message).into())
 }
 
-/// Whether something else than what was deployed last has failed, or is on its way: then that one is what came before it.
+/// Returns whether a sync to a revision other than the `last` history entry has failed or is still running. In that
+/// case `last` itself is the rollback target.
 fn is_left_halfway(app: &Value, last: &Value) -> bool {
     let state = |path: &[&str]| json::at(app, &["status", "operationState"]).and_then(|state| json::at(state, path));
     let revision = state(&["syncResult", "revision"]).and_then(Value::as_str).unwrap_or_default();
     if state(&["operation", "sync", "dryRun"]) == Some(&Value::Bool(true)) {
         return sync_failed(app).is_some();
     }
-    // Who reverts the commit in Git has what ran before without another deployment.
+    // Reverting the commit in Git restores the previous state without adding a history entry.
     let is_reverted = view::sync_status(app) == "Synced"
         && ![revision, ""].contains(&json::text(app, &["status", "sync", "revision"]));
     let phase = state(&["phase"]).and_then(Value::as_str).unwrap_or_default();
@@ -206,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_that_of_argo_cd() {
+    fn the_history_table_matches_argo_cd() {
         let app = app();
         let (mut output, data, _) = captured();
         tables(&view::items(&app, &["status", "history"]).collect::<Vec<_>>(), &mut output).unwrap();
@@ -224,19 +231,19 @@ ID  DATE                  REVISION
     fn a_deployment_is_found_by_id_revision_or_as_the_one_before() {
         let mut app = app();
         let found = |to: Option<&str>| find(&app, to).map(id).ok();
-        assert_eq!(found(None), None, "it went back already");
+        assert_eq!(found(None), None, "the Application has already been rolled back to its oldest revision");
         assert_eq!(found(Some("3")).as_deref(), Some("3"));
         assert_eq!(found(Some("1111111")).as_deref(), Some("5"));
         assert_eq!(found(Some("9")), None);
         assert_eq!(found(Some("333333333")), None);
         app["status"]["history"][1]["revision"] = json!("1.2.1");
-        assert_eq!(find(&app, Some("1.2.1")).map(id).ok().as_deref(), Some("4"), "the version of a chart");
+        assert_eq!(find(&app, Some("1.2.1")).map(id).ok().as_deref(), Some("4"), "a chart version works as a revision");
         app["status"]["history"][1]["revision"] = json!("2".repeat(40));
         let history = app["status"]["history"].as_array_mut().unwrap();
         history.pop();
         let again = history.last().cloned();
         history.extend(again);
-        assert_eq!(find(&app, None).map(id).ok().as_deref(), Some("3"), "the same was synced twice");
+        assert_eq!(find(&app, None).map(id).ok().as_deref(), Some("3"), "the same revision was synced twice");
         let operation =
             |phase: &str, revision: &str| json!({"phase": phase, "syncResult": {"revision": revision.repeat(40)}});
         app["status"]["operationState"] = operation("Failed", "3");
@@ -245,6 +252,6 @@ ID  DATE                  REVISION
         assert_eq!(find(&app, None).map(id).ok().as_deref(), Some("3"), "the commit that failed was reverted in Git");
         app["status"]["sync"]["status"] = json!("OutOfSync");
         app["status"]["operationState"] = operation("Failed", "2");
-        assert_eq!(find(&app, None).map(id).ok().as_deref(), Some("3"), "it failed when it was synced again");
+        assert_eq!(find(&app, None).map(id).ok().as_deref(), Some("3"), "a second sync of the current revision failed");
     }
 }

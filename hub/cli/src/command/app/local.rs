@@ -1,5 +1,5 @@
-//! Manifests of a directory of this machine, as the hub would make them: with its options, for the Application's cluster, and with what
-//! chance has made there before.
+//! Renders a local directory the way the hub would: with the hub's build options, for the Application's cluster, and
+//! with the random values that the hub has already generated for its charts.
 
 use std::{
     fs,
@@ -25,13 +25,14 @@ use crate::{
     view,
 };
 
-/// Far enough from now that no date of one rendering stands in the other one.
+/// The clock offset for the second rendering, which detects time-dependent values. It is large enough that the two
+/// renderings share no date.
 const ANOTHER_TIME_MILLIS: i64 = 1_234_567_891_011;
 
-/// Manifests of a directory, with the options of the Application's source.
+/// Renders a local directory with the options of the Application's source.
 ///
 /// # Errors
-/// Several sources, a directory that is not there, or whatever keeps it from being rendered.
+/// Fails if the Application has several sources, or the directory does not exist or cannot be rendered.
 pub(super) async fn render(
     client: &Client,
     key: &Key,
@@ -49,7 +50,7 @@ pub(super) async fn render(
         None => checkout(&absolute),
     };
     let Ok(path) = absolute.strip_prefix(&root) else {
-        let message = format!("{} does not lie in --local-repo-root {}", directory.display(), root.display());
+        let message = format!("{} is not inside --local-repo-root {}", directory.display(), root.display());
         return Err(Failure::usage(message).into());
     };
     let path = path.iter().map(|name| name.to_string_lossy()).collect::<Vec<_>>().join("/");
@@ -63,7 +64,8 @@ pub(super) async fn render(
     if rendered.has_charts
         && let Some(chance) = another(environment.chance)
     {
-        // Only the hub knows what it has drawn: where two renderings differ, its manifests tell.
+        // Values that differ between two renderings are random or time-dependent. Only the hub knows which ones it
+        // generated, so copy them from its manifests.
         let other = self::rendered(&app, &root, &path, &BuildEnvironment { chance, ..environment }).await?;
         let present = client.find(&format!("{}/manifests", app_path(key))).await?.unwrap_or_default();
         let present: Vec<&Value> = view::items(&present, &["items"]).collect();
@@ -72,8 +74,8 @@ pub(super) async fn render(
     Ok(manifests)
 }
 
-/// The root of the repository that holds a directory, where files of charts begin that are named with a slash in front: that of
-/// the checkout, else of the disk.
+/// Returns the root of the Git checkout that contains `directory`, or the file system root if there is none. Helm file
+/// paths that start with a slash are resolved against it.
 fn checkout(directory: &Path) -> PathBuf {
     let is_root = |directory: &&Path| directory.join(".git").exists();
     let root = directory.ancestors().find(is_root).or_else(|| directory.ancestors().last());
@@ -97,7 +99,8 @@ async fn rendered(app: &Value, root: &Path, path: &str, environment: &BuildEnvir
     with_remotes(Arc::new(disk), render).await
 }
 
-/// What the hub tells manifests of an Application; whoever may not read some of it renders without.
+/// Returns the build environment that the hub would use for the Application. Settings and cluster details that the user
+/// may not read are left out.
 async fn with_hub(client: &Client, app: &Value) -> BuildEnvironment {
     let settings = client::path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), Some(SETTINGS_CONFIG_MAP));
     let settings = client.find(&settings).await.ok().flatten().unwrap_or_default();
@@ -107,7 +110,7 @@ async fn with_hub(client: &Client, app: &Value) -> BuildEnvironment {
     BuildEnvironment { kustomize_build_options: options, ..environment(app) }.on_cluster(facts)
 }
 
-/// The Cluster that an Application goes to.
+/// Returns the Application's destination Cluster, or `None` if it cannot be found or read.
 async fn cluster(client: &Client, spec: &Value) -> Option<Value> {
     let name = match (json::text(spec, &["destination", "name"]), json::text(spec, &["destination", "server"])) {
         ("", IN_CLUSTER_SERVER) => IN_CLUSTER_NAME,
@@ -121,7 +124,8 @@ async fn cluster(client: &Client, spec: &Value) -> Option<Value> {
     client.find(&client::path(Kind::Cluster, None, Some(name))).await.ok().flatten()
 }
 
-/// Other chance at another time.
+/// Returns a different random seed and time for the second rendering, or `None` if the first had no source of
+/// randomness.
 fn another(chance: Chance) -> Option<Chance> {
     let (Chance::Fresh(Circumstances { now_millis, seed }) | Chance::Kept(Circumstances { now_millis, seed })) = chance
     else {
@@ -131,7 +135,8 @@ fn another(chance: Chance) -> Option<Chance> {
     Some(Chance::Fresh(Circumstances { now_millis, seed: seed.map(|byte| !byte) }))
 }
 
-/// Gives all that differs between two renderings the value that it has in the present manifests.
+/// Replaces each value that differs between two renderings (`manifests` and `other`) with its value in the hub's
+/// manifests (`present`).
 fn keep(manifests: &mut [Value], other: &[Value], present: &[&Value]) {
     for (object, other) in manifests.iter_mut().zip(other) {
         let id = |object: &Value| {
@@ -144,7 +149,7 @@ fn keep(manifests: &mut [Value], other: &[Value], present: &[&Value]) {
             let there = manifest::namespace(present);
             id(present) == own && (there == namespace || there.is_empty() || namespace.is_empty())
         };
-        // The hub does not tell the values of a Secret.
+        // The hub masks the values of Secrets.
         let is_secret = own[0].is_empty() && own[1] == "Secret";
         if let Some(present) = present.iter().find(is_it).filter(|_| !is_secret) {
             take(object, other, present);
@@ -178,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_chance_made_is_taken_from_the_hub() {
+    fn random_values_are_taken_from_the_hub() {
         let web = |checksum: &str, image: &str| {
             json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": {"template": {
                 "metadata": {"annotations": {"checksum/secret": checksum}}, "spec": {"containers": [{"image": image}]}}}})

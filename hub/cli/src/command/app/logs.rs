@@ -1,4 +1,4 @@
-//! `app logs`: lines of the pods of an Application, through the hub and the agent's session.
+//! `app logs`: streams the logs of an Application's pods, which the hub fetches from the cluster's agent.
 
 use anyhow::Result;
 use clap::Args;
@@ -12,54 +12,54 @@ use crate::{client::Client, failure::Failure, output::Output};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct Logs {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Only of resources of this group
+    /// Show only logs of resources in this API group
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// Only of resources of this kind
+    /// Show only logs of resources of this kind, such as Deployment
     #[arg(long, value_name = "KIND")]
     kind: Option<String>,
-    /// Only of resources in this namespace of the cluster
+    /// Show only logs of resources in this namespace of the destination cluster
     #[arg(long, value_name = "NAMESPACE")]
     resource_namespace: Option<String>,
-    /// Only of the resource with this name
+    /// Show only logs of the resource with this name
     #[arg(long = "name", value_name = "NAME")]
     resource: Option<String>,
-    /// Only of this pod
+    /// Show only logs of this pod
     #[arg(long, value_name = "POD")]
     pod: Option<String>,
-    /// Container, where a pod has several
+    /// Show logs of this container, for pods that have several
     #[arg(short, long, value_name = "CONTAINER")]
     container: Option<String>,
-    /// Go on as lines are written
+    /// Keep streaming new log lines
     #[arg(short, long)]
     follow: bool,
-    /// Only the last lines of each pod
+    /// Show only this many of the most recent lines of each pod
     #[arg(long, value_name = "LINES", visible_alias = "tail-lines")]
     tail: Option<u64>,
-    /// Only lines of the last seconds
+    /// Show only lines newer than this many seconds
     #[arg(long, value_name = "SECONDS")]
     since_seconds: Option<u64>,
-    /// Only lines since a time, such as 2026-01-02T15:04:05Z
+    /// Show only lines written since this time, such as 2026-01-02T15:04:05Z
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "since_seconds")]
     since_time: Option<String>,
-    /// Only lines until a time, such as 2026-01-02T15:04:05Z
+    /// Show only lines written until this time, such as 2026-01-02T15:04:05Z
     #[arg(long, value_name = "TIME", value_parser = time)]
     until_time: Option<String>,
-    /// Of the container before its last restart
+    /// Show the logs of the container instance before its last restart
     #[arg(short, long)]
     previous: bool,
-    /// Only lines with this text; with a leading `!`, those without it
+    /// Show only lines that contain this text; with a leading `!`, only lines that do not
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
-    /// The text of --filter as it is written, not whatever its case
+    /// Make --filter case-sensitive
     #[arg(short, long)]
     match_case: bool,
-    /// Begin each line with the name of its pod
+    /// Prefix each line with the name of its pod
     #[arg(long)]
     prefix: bool,
-    /// Begin each line with its time
+    /// Prefix each line with its timestamp
     #[arg(long)]
     timestamps: bool,
 }
@@ -69,7 +69,7 @@ pub(super) async fn run(client: &Client, options: Logs, output: &mut Output) -> 
     let mut parts = client.stream(&address).await?.into_data_stream();
     let mut rest: Vec<u8> = Vec::new();
     while let Some(part) = parts.next().await {
-        let part = part.map_err(|error| Failure::new(format!("the log ended: {error}")))?;
+        let part = part.map_err(|error| Failure::new(format!("the log stream from the hub was interrupted: {error}")))?;
         rest.extend_from_slice(&part);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
@@ -78,12 +78,13 @@ pub(super) async fn run(client: &Client, options: Logs, output: &mut Output) -> 
             }
         }
         if rest.len() > LINE_MAX {
-            return Err(Failure::new("the hub sent a line that is too long").into());
+            return Err(Failure::new(format!("the hub sent a log entry larger than the limit of {} MiB", LINE_MAX >> 20)).into());
         }
-        // Whoever follows wants each line at once.
+        // With --follow, each line must appear immediately.
         output.flush()?;
     }
-    let cut_off = || Failure::new("the log was cut off, since the hub stops or your rights have changed: try again");
+    let cut_off = || Failure::new("the log stream was cut off because the hub is shutting down or your permissions have changed: run the \
+         command again");
     if options.print(&rest, output)? { Ok(()) } else { Err(cut_off().into()) }
 }
 
@@ -103,20 +104,21 @@ impl Logs {
             ("sinceSeconds", number(self.since_seconds)),
             ("sinceTime", self.since_time.clone()),
             ("previous", flag(self.previous)),
-            // The hub compares letter by letter; without --match-case the lines are chosen here.
+            // The hub's filter is case-sensitive, so without --match-case the CLI filters the lines itself.
             ("filter", self.filter.clone().filter(|_| self.match_case)),
         ];
         let pairs = pairs.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", percent::encode(&value?))));
         pairs.collect::<Vec<_>>().join("&")
     }
 
-    /// Prints one entry; true at the end.
+    /// Prints one entry of the log stream if it passes the filters. Returns `true` if the entry marks the end of the
+    /// stream.
     fn print(&self, line: &[u8], output: &mut Output) -> Result<bool> {
         if line.iter().all(u8::is_ascii_whitespace) {
             return Ok(false);
         }
         let entry: Value = serde_json::from_slice(line)
-            .map_err(|error| Failure::new(format!("the hub sent something that is no log entry: {error}")))?;
+            .map_err(|error| Failure::new(format!("the hub sent a log entry that is not valid JSON: {error}")))?;
         if let Some(status) = entry.get("error") {
             return Err(Failure::new(json::text(status, &["message"]).to_owned()).into());
         }
@@ -153,13 +155,13 @@ impl Logs {
     }
 }
 
-/// Without what could move the cursor; tabs stay.
+/// Replaces control characters other than tabs, so that log lines cannot manipulate the terminal.
 fn printable(text: &str) -> String {
     let shown = |letter: char| if letter.is_control() && letter != '\t' { char::REPLACEMENT_CHARACTER } else { letter };
     text.trim_end_matches(['\r', '\n']).chars().map(shown).collect()
 }
 
-/// Whole seconds of a time with or without a fraction.
+/// Parses an RFC 3339 time into whole seconds since the Unix epoch, dropping any fraction.
 fn seconds(text: &str) -> Option<u64> {
     Millis::parse_rfc3339(text).map(Millis::as_secs)
 }
@@ -167,11 +169,11 @@ fn seconds(text: &str) -> Option<u64> {
 fn time(text: &str) -> Result<String, String> {
     match Millis::parse_rfc3339(text) {
         Some(_) => Ok(text.to_owned()),
-        None => Err("write a time in UTC such as 2026-01-02T15:04:05Z".to_owned()),
+        None => Err("expected a UTC time such as 2026-01-02T15:04:05Z".to_owned()),
     }
 }
 
-/// The longest entry that is kept in memory.
+/// The maximum size in bytes of one log entry that the CLI buffers.
 const LINE_MAX: usize = 4 << 20;
 
 #[cfg(test)]
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_in_the_stream_is_an_error() {
+    fn an_error_in_the_stream_fails_the_command() {
         let (mut output, _, _) = captured();
         let status = json!({"error": {"kind": "Status", "message": "no agent"}}).to_string();
         assert_eq!(Logs::default().print(status.as_bytes(), &mut output).unwrap_err().to_string(), "no agent");

@@ -1,4 +1,4 @@
-//! `app manifests`: what is desired, or what is there.
+//! `app manifests`: prints an Application's desired or live manifests.
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
@@ -15,24 +15,24 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Manifests {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// As desired, or as in the cluster
+    /// Print the desired manifests (git) or the resources in the cluster (live)
     #[arg(long, value_enum, default_value = "git")]
     source: Source,
     #[command(flatten)]
     elsewhere: Elsewhere,
-    /// Print as
+    /// Output format
     #[arg(short, long, value_enum, default_value = "yaml")]
     output: Document,
 }
 
-/// `--source`.
+/// The values of `--source`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Source {
-    /// As rendered from Git
+    /// The desired manifests, rendered from the Application's source
     Git,
-    /// As the cluster has it
+    /// The live resources in the cluster
     Live,
 }
 
@@ -41,7 +41,7 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
     let address = app_path(&key);
     let objects = match options.source {
         Source::Live if options.elsewhere.is_asked_for() => {
-            return Err(Failure::usage("--revision and --local are about --source git").into());
+            return Err(Failure::usage("--revision, --revisions and --local cannot be used with --source live").into());
         }
         Source::Live => live(client, &address, output).await?,
         Source::Git => match options.elsewhere.manifests(client, &key, output).await? {

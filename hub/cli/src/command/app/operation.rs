@@ -1,4 +1,5 @@
-//! `app terminate-op`, `app confirm-deletion`: words that let something end.
+//! `app terminate-op` and `app confirm-deletion`: stop a running sync, or approve resource deletions that need
+//! confirmation.
 
 use anyhow::Result;
 use clap::Args;
@@ -11,7 +12,7 @@ use crate::{client::Client, failure::Failure, output::Output};
 /// Options of `app terminate-op` and `app confirm-deletion`.
 #[derive(Args, Debug)]
 pub(crate) struct Named {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
 }
 
@@ -31,7 +32,7 @@ pub(super) async fn terminate(client: &Client, options: Named, output: &mut Outp
 pub(super) async fn confirm_deletion(client: &Client, options: Named, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
     update(client, &key, |app| {
-        // Only what comes after the deletion counts, and the clocks of this machine and of the hub may differ.
+        // An approval older than the deletion request is ignored, and the local clock may be behind the hub's.
         let asked = Millis::parse_rfc3339(json::text(app, &["metadata", "deletionTimestamp"])).unwrap_or_default();
         let time = json!(now().max(asked).rfc3339());
         json::set(app, &["metadata", "annotations", DELETION_APPROVED_ANNOTATION], time);

@@ -1,4 +1,4 @@
-//! How operations end: waiting for them, and the exit code.
+//! Waits for requested sync operations and turns their results into messages and an exit code.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +26,10 @@ use crate::{
     view,
 };
 
-/// Waits for the operations that were asked for, prints what became of them, and fails unless all succeeded. `again` is what to say of
-/// a whole Application before the option that lets it prune.
+/// Waits for the requested operations, prints their results, and fails unless all of them succeeded.
+///
+/// `again` starts the advice to repeat the command with a prune flag, such as "sync again with". It is `None` for
+/// partial syncs and dry runs.
 pub(super) async fn follow(
     client: &Client,
     mut before: BTreeMap<Key, Before>,
@@ -43,7 +45,7 @@ pub(super) async fn follow(
         if is_ours { view::operation_rows(app) } else { Vec::new() }
     };
     let done = |app: Option<&Value>| match app {
-        None => Err(Failure::new("was deleted while it was synced")),
+        None => Err(Failure::new("the Application was deleted during the sync")),
         Some(app) => Ok(before
             .get_mut(&key(app))
             .is_some_and(|before| before.is_done(app) && (again.is_none() || before.is_settled(app)))),
@@ -60,12 +62,14 @@ pub(super) async fn follow(
     verdict(last.values().flatten(), &overtaken, again)
 }
 
-/// What [`tell_absent`] looks at. Whoever may not read clusters waits without its hint.
+/// Lists the clusters for [`tell_absent`]. Returns an empty list on errors, so users who may not list clusters only
+/// miss the hint.
 pub(super) async fn clusters(client: &Client) -> Vec<Value> {
     client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default()
 }
 
-/// Says which operations wait for a cluster whose agent is not connected: they begin when it is back.
+/// Prints a notice for each Application whose cluster's agent is not connected. Its operation starts when the agent
+/// connects.
 pub(super) fn tell_absent(clusters: &[Value], apps: &[Value], output: &mut Output) {
     for app in apps {
         if let Some(line) = absent(app, clusters) {
@@ -97,37 +101,41 @@ fn absent(app: &Value, clusters: &[Value]) -> Option<String> {
     ))
 }
 
-/// What was known before the operation was asked for.
+/// Tracks one requested operation. It records the Application's operation state before the request, to tell the new
+/// operation from older ones.
 #[derive(Clone, Debug)]
 pub(super) struct Before {
     number: u64,
     started: String,
     results: Option<Value>,
-    /// The number that our operation got, once it was seen.
+    /// The number that the hub assigned to the requested operation, once it has been seen.
     ours: Option<u64>,
-    /// When it was first seen to have ended.
+    /// The time at which the requested operation was first seen as finished.
     ended: Option<Instant>,
 }
 
 impl Before {
-    /// Of an Application as it was read before.
+    /// Records the operation state of an Application that was read before the request.
     pub(super) fn of(app: &Value) -> Self {
         let (number, started) = (number(app).unwrap_or_default(), started(app).to_owned());
         Self { number, started, results: json::at(app, RESULTS).cloned(), ours: None, ended: None }
     }
 
-    /// Our operation has ended. The hub numbers what people ask for: a higher number is ours or a later one. What it refused
-    /// has no number; it began at another time than the state before, and not by itself.
+    /// Returns whether the requested operation has finished.
+    ///
+    /// The hub numbers requested operations, so a higher number belongs to this request or a later one. A rejected
+    /// request may have no number; it is recognised by a new start time and by not being automated.
     fn is_done(&mut self, app: &Value) -> bool {
         self.ours = self.ours.or_else(|| number(app).filter(|number| *number > self.number));
         if is_operating(app) || started(app).is_empty() {
             return false;
         }
-        // What an agent began by itself right after it has no number, and takes its place.
+        // An automated sync that starts right after the requested one has no number and replaces it in the status.
         self.is_newer(app) || (self.ours.is_some() && number(app).is_none())
     }
 
-    /// Whether the comparison shows what our sync has done: what was pruned is gone a moment after the operation has ended.
+    /// Returns whether the sync status reflects the finished operation, or `SETTLES` has passed. Pruned resources
+    /// disappear shortly after the operation ends.
     fn is_settled(&mut self, app: &Value) -> bool {
         let ended = *self.ended.get_or_insert_with(Instant::now);
         let synced = json::text(app, &["status", "operationState", "syncResult", "revision"]);
@@ -138,34 +146,35 @@ impl Before {
         !is_due || ended.elapsed() >= SETTLES
     }
 
-    /// The state is of what was asked for after this.
+    /// Returns whether the Application shows an operation that was requested after this snapshot was taken.
     fn is_newer(&self, app: &Value) -> bool {
         let automated = json::at(app, &["status", "operationState", "operation", "initiatedBy", "automated"]);
         match number(app) {
-            // The numbers of refusals are given again, once an automatic sync has taken their place.
+            // The number of a rejected operation is reused once an automated sync has replaced it in the status.
             Some(number) => number > self.number || !is_operating(app) && started(app) > self.started.as_str(),
             None => automated != Some(&Value::Bool(true)) && started(app) != self.started,
         }
     }
 
-    /// The results are of what was asked for after this: until an operation has made its plan, agents show those of the one before.
+    /// Returns whether the per-resource results belong to the new operation. Until it has planned its tasks, the agent
+    /// still reports the previous results.
     fn is_told(&self, app: &Value) -> bool {
         self.is_newer(app) && (!is_operating(app) || json::at(app, RESULTS) != self.results.as_ref())
     }
 
-    /// What the Application shows is of a later operation than ours: one whose hook cannot start makes way.
+    /// Returns whether a later operation has replaced the requested one, which happens when one of its hooks cannot
+    /// start.
     fn is_overtaken(&self, app: &Value) -> bool {
         self.ours.is_some_and(|ours| number(app).is_some_and(|shown| shown > ours))
     }
 }
 
-/// How long the comparison may take to follow an operation.
+/// How long to wait for the sync status to catch up after an operation has finished.
 const SETTLES: Duration = Duration::from_secs(3);
 
-/// Where a status has what an operation did.
 const RESULTS: &[&str] = &["status", "operationState", "syncResult", "resources"];
 
-/// The number of the operation that the state is of.
+/// Returns the number that the hub assigned to the Application's current operation. Automated syncs have none.
 fn number(app: &Value) -> Option<u64> {
     let mut infos = view::items(app, &["status", "operationState", "operation", "info"]);
     let info = infos.find(|info| json::text(info, &["name"]) == OPERATION_INFO)?;
@@ -176,14 +185,15 @@ fn started(app: &Value) -> &str {
     json::text(app, &["status", "operationState", "startedAt"])
 }
 
-/// Exit code 1 unless every operation succeeded and, for whole Applications, nothing waits for pruning.
+/// Fails with exit code 1 if an operation did not succeed, or if a full sync left resources that require pruning.
 fn verdict<'a>(apps: impl Iterator<Item = &'a Value>, overtaken: &BTreeSet<&Key>, again: Option<&str>) -> Result<()> {
     let mut problems = Vec::new();
     for app in apps {
         let name = view::qualified(app);
         if overtaken.contains(&key(app)) {
             let phase = json::text(app, &["status", "operationState", "phase"]);
-            problems.push(format!("{name}: a later operation took over before this one ended; that one: {phase}"));
+            problems.push(format!("{name}: a later operation replaced this sync before it finished; the phase of the later \
+                 operation is {phase}"));
         } else if let Some(failure) = failed(app) {
             problems.push(format!("{name}: {failure}"));
         } else if let Some(again) = again
@@ -191,14 +201,15 @@ fn verdict<'a>(apps: impl Iterator<Item = &'a Value>, overtaken: &BTreeSet<&Key>
         {
             problems.extend(unpruned(app, again).map(|left| format!("{name}: {left}")));
         } else if again.is_none() && skipped(app).any(|(_, message)| message.contains("--approve-prune")) {
-            // Chosen to be pruned, and held by the brake.
+            // The selected resources were to be pruned, but the deletion safeguard requires approval.
             problems.extend(unpruned(app, "sync them again with").map(|left| format!("{name}: {left}")));
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join("\n")).into()) }
 }
 
-/// How the last operation failed; `None` where it did not, has not ended, or there was none.
+/// Returns an error message if the last operation failed. Returns `None` if it succeeded, is still running or does not
+/// exist.
 pub(super) fn failed(app: &Value) -> Option<String> {
     let text = |field: &str| json::text(app, &["status", "operationState", field]);
     let (phase, message) = (text("phase"), text("message"));
@@ -210,7 +221,8 @@ pub(super) fn failed(app: &Value) -> Option<String> {
     })
 }
 
-/// How the last sync of what is in place failed, whatever a dry run after it has come to, or a commit that was taken back.
+/// Returns an error message if the last real sync of the current manifests failed. A later dry run does not hide the
+/// failure, and the failure of a commit that has since been reverted is ignored.
 pub(super) fn sync_failed(app: &Value) -> Option<String> {
     if is_operating(app) {
         return None;
@@ -219,7 +231,8 @@ pub(super) fn sync_failed(app: &Value) -> Option<String> {
         json::at(app, &["status", "operationState", "operation", "sync", "dryRun"]) == Some(&Value::Bool(true));
     let state = |path: &[&str]| json::text(app, &[&["status", "operationState"], path].concat()).to_owned();
     let tried = state(&["syncResult", "revision"]);
-    // Refused before it began: while Git held nothing that can be rendered, unless somebody asked for another commit than the newest.
+    // An operation without a revision was rejected because the latest commit could not be rendered at that time. That
+    // no longer applies, unless the user requested a specific revision.
     let is_outdated = tried.is_empty()
         && state(&["operation", "sync", "revision"]).is_empty()
         && app.pointer("/status/operationState/operation/sync/revisions").is_none();
@@ -232,7 +245,7 @@ pub(super) fn sync_failed(app: &Value) -> Option<String> {
     conditions.find(|message| message.starts_with(UNFINISHED)).map(str::to_owned)
 }
 
-/// Objects that failed, each with its words, where the message of the operation is too short for them.
+/// Returns one line per failed resource with its error, for use when the operation's message was truncated.
 fn refused(app: &Value) -> String {
     let text = |resource: &Value, field: &str| json::text(resource, &[field]).to_owned();
     let has_failed =
@@ -245,30 +258,33 @@ fn refused(app: &Value) -> String {
     resources.take(REFUSED_MAX).map(line).collect()
 }
 
-/// Objects that an error names; the table has all of them.
+/// The maximum number of failed resources listed in an error message. The resource table shows all of them.
 const REFUSED_MAX: usize = 5;
-/// Of what each says.
+/// The maximum number of characters of each failed resource's message in an error message.
 const WORDS_MAX: usize = 400;
 
-/// What is left to prune, and what to do about it.
+/// Returns a message with the number of resources that still require pruning and the next step, or `None` if there are
+/// none.
 fn unpruned(app: &Value, again: &str) -> Option<String> {
     let messages: Vec<&str> = skipped(app).map(|(_, message)| message).filter(|it| !it.contains(KEPT)).collect();
     let count = messages.len();
     let says = |words: &str| messages.iter().any(|message| message.contains(words));
-    // Too many at once need more than a wish, and no wish helps while a manifest cannot be placed.
+    // Large deletions need --approve-prune, and no flag helps while the desired manifests are incomplete.
     let what = match () {
         () if messages.is_empty() => return None,
         () if says("--approve-prune") => format!("require pruning: {again} --approve-prune"),
         () if says(INCOMPLETE) => {
             let name = view::qualified(app);
-            format!("are not pruned while a manifest in Git has a mistake: `windlass app get {name}` names it")
+            format!("were not pruned because a manifest in Git is invalid: run `windlass app get {name}` to see the \
+                 error")
         }
         () => format!("require pruning: {again} --prune"),
     };
     Some(format!("{count} resources {what}"))
 }
 
-/// What is no longer in Git and stays all the same, whatever is asked for.
+/// Returns a notice about resources that were removed from Git but are protected from pruning, or `None` if there are
+/// none.
 fn kept(app: &Value) -> Option<String> {
     let kept: Vec<&Value> = skipped(app).filter(|(_, message)| message.contains(KEPT)).map(|(it, _)| it).collect();
     let name = |it: &&Value| format!("{} {}", json::text(it, &["kind"]), json::text(it, &["name"]));
@@ -286,18 +302,18 @@ fn kept(app: &Value) -> Option<String> {
     })
 }
 
-/// What the operation could have pruned and did not, with its reason.
+/// Returns each resource that the operation did not prune, with the reason.
 fn skipped(app: &Value) -> impl Iterator<Item = (&Value, &str)> {
     view::items(app, RESULTS)
         .filter(|result| json::text(result, &["status"]) == "PruneSkipped")
         .map(|result| (result, json::text(result, &["message"])))
 }
 
-/// How agents say that an object is not to be pruned: Argo CD's words.
+/// The text, copied from Argo CD, in the agent's result for a resource that is protected from pruning.
 const KEPT: &str = "no prune";
-/// How agents say that they cannot tell what the target holds.
+/// The text in the agent's result when pruning was skipped because the desired manifests are incomplete.
 const INCOMPLETE: &str = "bundle is incomplete";
-/// Kept objects that are named: the table has them all.
+/// The maximum number of protected resources named in the notice. The resource table shows all of them.
 const NAMED_MAX: usize = 5;
 
 #[cfg(test)]
@@ -307,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_absent_cluster_is_named() {
+    fn a_disconnected_cluster_is_named() {
         let clusters = [
             json!({"metadata": {"name": "eu-1"}, "spec": {"servers": ["https://eu"]}, "status": {"phase": "Disconnected",
                 "lastTransitionTime": "2026-01-01T00:00:00Z"}}),
@@ -322,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_our_operation_is_told_from_an_older_one() {
+    fn the_requested_operation_is_distinguished_from_older_ones() {
         let app = |state: Value| json!({"status": {"operationState": state}});
         let numbered = |number: u64, phase: &str| {
             let info = json!([{"name": OPERATION_INFO, "value": number.to_string()}]);
@@ -331,7 +347,7 @@ mod tests {
         let mut before = Before::of(&numbered(7, "Succeeded"));
         assert!(!before.is_done(&numbered(7, "Succeeded")));
         assert!(!before.is_done(&numbered(8, "Running")));
-        assert!(before.is_done(&numbered(8, "Failed")), "also within the second of the one before");
+        assert!(before.is_done(&numbered(8, "Failed")), "even if it starts in the same second as the previous one");
         assert!(!before.is_overtaken(&numbered(8, "Failed")));
         assert!(before.is_done(&numbered(9, "Succeeded")) && before.is_overtaken(&numbered(9, "Succeeded")));
         let mut waiting = numbered(8, "Succeeded");
@@ -342,15 +358,15 @@ mod tests {
             app(json!({"phase": "Error", "startedAt": time, "operation": operation}))
         };
         assert!(before.is_done(&refused("t2", false)));
-        assert!(before.is_done(&refused("t2", true)), "it took the place of ours");
+        assert!(before.is_done(&refused("t2", true)), "an automated sync replaced the requested one");
         let mut before = Before::of(&numbered(7, "Succeeded"));
-        assert!(!before.is_done(&refused("t2", true)), "self-heal is nobody's answer");
+        assert!(!before.is_done(&refused("t2", true)), "a self-heal sync is not the result of the request");
         assert!(!before.is_done(&refused("t1", false)));
         assert!(!Before::of(&json!({})).is_done(&json!({})));
     }
 
     #[test]
-    fn pruning_that_is_left_is_a_failure_of_a_whole_sync_only() {
+    fn skipped_pruning_fails_only_a_full_sync() {
         let result = json!({"resources": [{"status": "PruneSkipped"}, {"status": "Synced"}]});
         let mut app = json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"sync": {"status": "OutOfSync"},
             "operationState": {"phase": "Succeeded", "syncResult": result}}});
@@ -358,7 +374,7 @@ mod tests {
         assert_eq!(error.to_string(), "argocd/a: 1 resources require pruning: sync again with --prune");
         let own = key(&app);
         let error = verdict(std::iter::once(&app), &BTreeSet::from([&own]), None).unwrap_err();
-        assert!(error.to_string().contains("a later operation took over"), "{error}");
+        assert!(error.to_string().contains("a later operation"), "{error}");
         assert!(verdict(std::iter::once(&app), &BTreeSet::new(), None).is_ok());
         let message = "ignored (pruning 28 of 30 objects at once needs --approve-prune)";
         json::set(
@@ -371,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_for_good_is_no_failure() {
+    fn resources_protected_from_pruning_do_not_fail_the_sync() {
         let skipped = |name: &str, message: &str| json!({"kind": "ConfigMap", "name": name, "status": "PruneSkipped", "message": message});
         let app = |results: Value| {
             json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"sync": {"status": "OutOfSync"},
@@ -388,7 +404,7 @@ mod tests {
             "argocd/a: 1 resources require pruning: sync again with --prune"
         );
         let unplaced = app(json!([skipped("b", "ignored (bundle is incomplete)")]));
-        assert!(!end(&unplaced).unwrap_err().to_string().contains("--prune"), "no option helps");
+        assert!(!end(&unplaced).unwrap_err().to_string().contains("--prune"), "--prune would not help");
         assert_eq!(kept(&unplaced), None);
     }
 }

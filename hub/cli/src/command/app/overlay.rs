@@ -1,11 +1,12 @@
-//! What applying a manifest would make of a live object, guessed without a cluster.
+//! Predicts, without contacting the cluster, how applying a manifest would change a live object.
 //!
-//! A three-way merge: fields of the last manifest that the new one has not are removed, those of the new one set, whatever
-//! the cluster filled in stays. Lists of objects are paired by the key that Kubernetes pairs them by, or by place.
+//! This is a three-way merge. Fields that only the previous manifest has are removed, fields of the new manifest are
+//! set, and fields added by the cluster are kept. List entries are matched by their Kubernetes merge key, or by index
+//! if they have none.
 
 use serde_json::{Map, Value};
 
-/// The object as it would be.
+/// Returns the `live` object as it would be after replacing the manifest `last` with `wanted`.
 pub(super) fn overlay(last: &Value, wanted: &Value, live: &Value) -> Value {
     match (wanted, live) {
         (Value::Object(wanted), Value::Object(live)) => {
@@ -23,7 +24,7 @@ fn maps(last: &Map<String, Value>, wanted: &Map<String, Value>, live: &Map<Strin
     for (key, value) in wanted.iter().filter(|(_, value)| !value.is_null()) {
         let last = last.get(key).unwrap_or(&Value::Null);
         let live = live.get(key).unwrap_or(&Value::Null);
-        // A name of an empty list is nothing, and often not kept.
+        // The API server often drops empty values, so do not report them as additions.
         let nothing = live.is_null() && is_empty(value);
         if !nothing {
             result.insert(key.clone(), overlay(last, value, live));
@@ -45,7 +46,7 @@ fn lists(last: &[Value], wanted: &[Value], live: &[Value]) -> Value {
         };
         overlay(&same(last).unwrap_or_default(), entry, &same(live).unwrap_or_default())
     });
-    // What is there after a sync, and in no manifest, belongs to somebody else.
+    // Entries that are live but in neither manifest belong to another field manager and are kept.
     let is_foreign = |entry: &&Value| {
         key.is_some_and(|key| {
             let is_in = |list: &[Value]| list.iter().any(|other| other.get(*key) == entry.get(*key));
@@ -54,7 +55,7 @@ fn lists(last: &[Value], wanted: &[Value], live: &[Value]) -> Value {
     };
     let mut result: Vec<Value> = merged.chain(live.iter().filter(is_foreign).cloned()).collect();
     if let Some(key) = key {
-        // In the order of the cluster, where that has them.
+        // Keep the live order, and put new entries last.
         let place = |entry: &Value| live.iter().position(|other| other.get(*key) == entry.get(*key));
         result.sort_by_key(|entry| place(entry).unwrap_or(usize::MAX));
     }
@@ -71,7 +72,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// By what Kubernetes pairs entries of its lists: containers, volumes, ports, mounts, hosts, keys.
+/// The merge keys by which Kubernetes matches list entries, such as containers, volume mounts and ports.
 const KEYS: [&str; 7] = ["name", "mountPath", "containerPort", "port", "ip", "key", "type"];
 
 #[cfg(test)]
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_cluster_filled_in_stays() {
+    fn fields_added_by_the_cluster_are_kept() {
         let last = json!({"spec": {"replicas": 1, "old": 1, "containers": [{"name": "a", "image": "x:1"}]}});
         let live = json!({"spec": {"replicas": 1, "old": 1, "policy": "Always",
             "containers": [{"name": "side"}, {"name": "a", "image": "x:1", "pull": "Always"}]}});

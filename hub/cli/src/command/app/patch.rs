@@ -1,4 +1,4 @@
-//! `app patch`, `app edit`: an Application changed by a patch or in an editor.
+//! `app patch` and `app edit`: change an Application with a patch or in a text editor.
 
 use std::{
     env, fs,
@@ -21,28 +21,28 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Patch {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// The patch, JSON or YAML
+    /// Patch to apply to the Application, as JSON or YAML
     #[arg(long, value_name = "PATCH")]
     patch: String,
-    /// Kind of patch
+    /// Format of the patch
     #[arg(long = "type", value_enum, default_value = "json", value_name = "TYPE")]
     kind: PatchKind,
 }
 
-/// `--type`.
+/// The values of `--type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum PatchKind {
-    /// RFC 6902: a list of operations
+    /// JSON patch (RFC 6902): a list of operations
     Json,
-    /// RFC 7396: fields to set, null to remove
+    /// JSON merge patch (RFC 7396): an object with the fields to set; null removes a field
     Merge,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Edit {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
 }
 
@@ -53,7 +53,8 @@ pub(super) async fn patch(client: &Client, options: Patch, output: &mut Output) 
         PatchKind::Merge => ("application/merge-patch+json", patch.is_object()),
     };
     if !shape {
-        let message = "--patch: --type json wants a list of operations, --type merge an object";
+        let message = "--patch does not match --type: --type json requires a list of operations, --type merge requires an \
+             object";
         return Err(Failure::usage(message).into());
     }
     let address = app_path(&client.qualified(&options.name));
@@ -68,10 +69,12 @@ pub(super) async fn edit(client: &Client, options: Edit, output: &mut Output) ->
     edit_with(client, &key, output, |file| open(&editor, file)).await
 }
 
-/// Lets somebody change the spec until the hub takes it, or nothing changes any more.
+/// Opens the Application's spec in an editor, and reopens it after each rejection until the hub accepts it or the user
+/// saves no change.
 ///
 /// # Errors
-/// The editor fails, or the hub refuses what was not changed again; the text is kept then.
+/// Fails if the editor fails, the Application changes concurrently, or the user leaves a rejected spec unchanged. The
+/// edited file is then kept.
 async fn edit_with(
     client: &Client,
     key: &Key,
@@ -106,7 +109,7 @@ async fn edit_with(
         };
         complaint = Some(format!("{refused:#}"));
         if refused.downcast_ref::<crate::client::ApiError>().is_some_and(crate::client::ApiError::is_conflict) {
-            return Err(file.kept("somebody changed the Application in the meantime: edit it again"));
+            return Err(file.kept("the Application was modified while you were editing it: run `windlass app edit` again"));
         }
     }
     Err(file.kept(complaint.as_deref().unwrap_or_default()))
@@ -139,7 +142,7 @@ fn without_comments(text: &str) -> String {
     text.lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect()
 }
 
-/// Runs an editor as the shell would, so that `EDITOR="code --wait"` works.
+/// Runs the editor through the shell, so that values with arguments such as `EDITOR="code --wait"` work.
 fn open(editor: &str, file: &Path) -> Result<()> {
     let mut command = Command::new("sh");
     command.arg("-c").arg(format!("{editor} \"$1\"")).arg("sh").arg(file);
@@ -147,14 +150,14 @@ fn open(editor: &str, file: &Path) -> Result<()> {
     if status.success() { Ok(()) } else { Err(Failure::new(format!("the editor `{editor}` failed: {status}")).into()) }
 }
 
-/// The file that is edited.
+/// The temporary file in which the user edits the spec.
 struct Draft {
     path: PathBuf,
 }
 
 impl Draft {
     fn new(name: &str) -> Result<Self> {
-        let named = |error| anyhow::Error::new(error).context("cannot make a file to edit");
+        let named = |error| anyhow::Error::new(error).context("cannot create a temporary file for the editor");
         let file = tempfile::Builder::new().prefix(&format!("windlass-edit-{name}-")).suffix(".yaml").tempfile();
         let (_, path) = file.map_err(named)?.keep().map_err(|error| named(error.error))?;
         Ok(Self { path })
@@ -177,7 +180,7 @@ impl Draft {
     }
 }
 
-/// How often the editor is opened again.
+/// The maximum number of times that `app edit` opens the editor.
 const TRIES: usize = 10;
 
 #[cfg(test)]
@@ -185,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_do_not_count() {
+    fn comment_lines_are_ignored() {
         let key = ("argocd".to_owned(), "a".to_owned());
         let text = format!("{}a: 1\n", heading(&key, Some("two\nlines")));
         assert!(text.contains("# error: two\n# error: lines\n"), "{text}");

@@ -1,4 +1,4 @@
-//! What is told on stderr while Applications are waited for.
+//! Prints progress on stderr while a command waits for Applications.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
     view::{self, ResourceRow},
 };
 
-/// Conditions that say why an Application does not come to what is waited for.
+/// The condition types that explain why an Application is not reaching the awaited state.
 pub(super) const HOLDS: [&str; 7] = [
     conditions::AGENT_UPGRADE_REQUIRED,
     conditions::COMPARISON_ERROR,
@@ -23,16 +23,17 @@ pub(super) const HOLDS: [&str; 7] = [
     conditions::SYNC_PENDING,
 ];
 
-/// Lines on stderr, one for each change of a resource.
+/// The progress printer, which writes one line to stderr for each change of a resource.
 pub(super) struct Progress {
     told: BTreeMap<(String, [String; 4], String), ResourceRow>,
-    /// Since when a condition holds an Application up; `None` once that was told.
+    /// The time at which each blocking condition was first seen, by Application name and condition type; `None` once it
+    /// has been printed.
     holds: BTreeMap<(String, String), Option<Instant>>,
     several: bool,
     header: bool,
 }
 
-/// What holds an Application up for longer is told; most of it passes by itself.
+/// How long a blocking condition must last before it is printed. Most conditions clear sooner.
 const TOLD_AFTER: Duration = Duration::from_secs(4);
 
 impl Progress {
@@ -62,7 +63,8 @@ impl Progress {
         self.tell_holds(app, &name, output);
     }
 
-    /// Says once why nothing moves, such as an agent that died, to those who wait without an end.
+    /// Prints each lasting blocking condition once, such as a disconnected agent, so that a wait without a timeout does
+    /// not hang silently.
     fn tell_holds(&mut self, app: &Value, name: &str, output: &mut Output) {
         let conditions = view::items(app, &["status", "conditions"]);
         let standing: BTreeMap<&str, &str> = conditions
@@ -92,7 +94,7 @@ impl Progress {
     }
 }
 
-/// Widths of the columns of resources: lines come one by one, so that they are set beforehand, as Argo CD does.
+/// The widths of the resource columns. They are fixed, as in Argo CD, because rows are printed one at a time.
 const WIDTHS: [usize; 8] = [6, 11, 12, 20, 9, 11, 8, 0];
 
 #[cfg(test)]
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_holds_an_application_up_is_told_once() {
+    async fn a_blocking_condition_is_printed_once() {
         let silent = json!({"type": "ComparisonError", "message": "no word from the agent of cluster north"});
         let app = |conditions: &[&Value]| json!({"metadata": {"name": "shop"}, "status": {"conditions": conditions}});
         let (mut output, _, talk) = crate::tests::captured();
@@ -111,7 +113,7 @@ mod tests {
             progress.tell(&app, Vec::new(), &mut output);
             talk.text()
         };
-        assert_eq!(look(app(&[&silent])), "", "most pass by themselves");
+        assert_eq!(look(app(&[&silent])), "", "a new condition is not printed yet");
         tokio::time::advance(TOLD_AFTER).await;
         let told = "shop: no word from the agent of cluster north\n";
         assert_eq!(look(app(&[&silent])), told);
@@ -119,6 +121,6 @@ mod tests {
         look(app(&[]));
         look(app(&[&silent]));
         tokio::time::advance(TOLD_AFTER).await;
-        assert_eq!(look(app(&[&silent])), told.repeat(2), "it began anew");
+        assert_eq!(look(app(&[&silent])), told.repeat(2), "the condition cleared and returned");
     }
 }

@@ -1,4 +1,4 @@
-//! `app resources`, `app get -o tree`, `app get-resource`: what an Application deployed.
+//! `app resources`, `app get -o tree` and `app get-resource`: show the resources that an Application has deployed.
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
@@ -19,22 +19,22 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Resources {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Only what stands in the namespace and belongs to no Application
+    /// List only orphaned resources: those in the destination namespace that belong to no Application
     #[arg(long)]
     orphaned: bool,
-    /// Print as
+    /// Output format
     #[arg(short, long, value_enum)]
     output: Option<ResourcesFormat>,
 }
 
-/// `-o` of `app resources`.
+/// The output formats of `app resources`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ResourcesFormat {
-    /// With what the resources made
+    /// Resource tree, including child resources such as Pods
     Tree,
-    /// The tree with age, health and reason
+    /// Like tree, with the age, health and health reason of each resource
     #[value(name = "tree=detailed")]
     TreeDetailed,
     /// status.resources as JSON
@@ -45,35 +45,35 @@ enum ResourcesFormat {
 
 #[derive(Args, Debug)]
 pub(crate) struct GetResource {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Kind
+    /// Kind of the resources to show, such as Deployment
     #[arg(long, value_name = "KIND")]
     kind: String,
-    /// Group
+    /// API group of the resources to show
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// Name; all of the kind without it
+    /// Name of the resource to show [default: all resources of the kind]
     #[arg(long, value_name = "NAME")]
     resource_name: Option<String>,
-    /// Namespace in the cluster
+    /// Show only resources in this namespace of the destination cluster
     #[arg(long, value_name = "NAMESPACE")]
     resource_namespace: Option<String>,
-    /// Only these fields, such as status.phase,spec.replicas
+    /// Show only these fields, such as status.phase,spec.replicas
     #[arg(long, value_name = "FIELDS", value_delimiter = ',')]
     filter_fields: Vec<String>,
-    /// With metadata.managedFields
+    /// Include metadata.managedFields in the output
     #[arg(long)]
     show_managed_fields: bool,
-    /// Print as
+    /// Output format
     #[arg(short, long, value_enum, default_value = "wide")]
     output: LiveFormat,
 }
 
-/// `-o` of `app get-resource`.
+/// The output formats of `app get-resource`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum LiveFormat {
-    /// A line for each field
+    /// A table with one row per field
     Wide,
     /// JSON
     Json,
@@ -107,7 +107,7 @@ pub(super) async fn resources(client: &Client, options: Resources, output: &mut 
         let nodes: Vec<Value> = view::items(&tree, &[field]).cloned().collect();
         for line in lines(&nodes) {
             let text = |path: &[&str]| json::text(line.node, path).to_owned();
-            // The branches stand before the group, as Argo CD prints them.
+            // Argo CD prints the tree branches in the GROUP column.
             let mut cells = vec![
                 format!("{}{}", line.branch, text(&["group"])),
                 text(&["kind"]),
@@ -139,7 +139,8 @@ fn table(list: &Value, output: &mut Output) -> Result<()> {
     output.table(&table)
 }
 
-/// The tree of `app get -o tree`: statuses from the Application, the rest from the tree.
+/// Prints the resource tree for `app get -o tree`, combined with the sync status and health from the Application's
+/// status.
 pub(super) async fn app_tree(client: &Client, app: &Value, detailed: bool, output: &mut Output) -> Result<()> {
     let tree = client.get(&format!("{}/resourcetree", app_path(&super::key(app)))).await?;
     let rows = view::resource_rows(app);
@@ -210,7 +211,7 @@ impl GetResource {
             return live;
         }
         let mut kept = json!({});
-        // The name stays: several objects could not be told apart without it.
+        // Always keep the name, so that several resources can be told apart.
         for field in self.filter_fields.iter().map(String::as_str).chain(["metadata.name"]) {
             let path: Vec<&str> = field.trim().split('.').collect();
             if let Some(value) = json::at(&live, &path) {

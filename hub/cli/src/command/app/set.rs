@@ -1,4 +1,4 @@
-//! `app set`, `app unset`: parts of a spec, changed or taken away.
+//! `app set`, `app unset`, `app add-source` and `app remove-source`: change parts of an Application's spec.
 
 use anyhow::Result;
 use clap::Args;
@@ -14,7 +14,7 @@ use crate::{client::Client, failure::Failure, output::Output};
 
 #[derive(Args, Debug)]
 pub(crate) struct Set {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
     choice: SourceChoice,
@@ -26,7 +26,7 @@ pub(crate) struct Set {
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct Unset {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
     choice: SourceChoice,
@@ -34,49 +34,49 @@ pub(crate) struct Unset {
     fields: Fields,
 }
 
-/// What is taken away.
+/// The source settings that `app unset` removes.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 struct Fields {
-    /// The prefix of names
+    /// Remove the Kustomize name prefix
     #[arg(long)]
     nameprefix: bool,
-    /// The suffix of names
+    /// Remove the Kustomize name suffix
     #[arg(long)]
     namesuffix: bool,
-    /// The version of kustomize
+    /// Remove the Kustomize version
     #[arg(long)]
     kustomize_version: bool,
-    /// The namespace of all objects
+    /// Remove the Kustomize namespace override
     #[arg(long)]
     kustomize_namespace: bool,
-    /// An image, by name
+    /// Remove the Kustomize override for this image (repeatable)
     #[arg(long = "kustomize-image", value_name = "NAME")]
     images: Vec<String>,
-    /// A count of replicas, by name
+    /// Remove the Kustomize replica count override for this resource (repeatable)
     #[arg(long = "kustomize-replica", value_name = "NAME")]
     replicas: Vec<String>,
-    /// That components may be absent
+    /// Stop ignoring missing Kustomize components
     #[arg(long)]
     ignore_missing_components: bool,
-    /// A Helm parameter, by name
+    /// Remove this Helm parameter (repeatable)
     #[arg(short, long = "parameter", value_name = "NAME")]
     parameters: Vec<String>,
-    /// A file of Helm values
+    /// Remove this Helm values file from the source (repeatable)
     #[arg(long = "values", value_name = "PATH")]
     value_files: Vec<String>,
-    /// The literal Helm values
+    /// Remove the inline Helm values
     #[arg(long)]
     values_literal: bool,
-    /// That files of Helm values may be absent
+    /// Stop ignoring missing Helm values files
     #[arg(long)]
     ignore_missing_value_files: bool,
-    /// That credentials go to every domain
+    /// Stop passing Helm repository credentials to all domains
     #[arg(long)]
     pass_credentials: bool,
-    /// A variable of the plugin, by name
+    /// Remove this plugin environment variable (repeatable)
     #[arg(long = "plugin-env", value_name = "NAME")]
     plugin_env: Vec<String>,
-    /// The name by which other sources refer to this one
+    /// Remove the ref name by which other sources refer to this source
     #[arg(long = "ref")]
     reference: bool,
 }
@@ -110,7 +110,7 @@ pub(super) async fn unset(client: &Client, options: Unset, output: &mut Output) 
     }
     let key = client.qualified(&options.name);
     let changed = update(client, &key, |app| options.fields.take(app, options.choice.place())).await?;
-    let what = if changed { "updated" } else { "had none of it: unchanged" };
+    let what = if changed { "updated" } else { "unchanged: none of these fields was set" };
     output.say(format!("application '{}/{}' {what}", key.0, key.1));
     Ok(())
 }
@@ -151,7 +151,7 @@ impl Fields {
     }
 }
 
-/// Takes entries out of a list, by name.
+/// Removes the entries with the given names from the list at `path`, and the list itself if it becomes empty.
 fn without(source: &mut Value, path: &[&str], names: &[String], name: impl Fn(&Value) -> String) {
     if names.is_empty() {
         return;
@@ -165,7 +165,7 @@ fn without(source: &mut Value, path: &[&str], names: &[String], name: impl Fn(&V
 
 #[derive(Args, Debug)]
 pub(crate) struct AddSource {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     /// Name of the new source
     #[arg(long, value_name = "NAME")]
@@ -176,25 +176,25 @@ pub(crate) struct AddSource {
 
 #[derive(Args, Debug)]
 pub(crate) struct RemoveSource {
-    /// Name, or NAMESPACE/NAME
+    /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
     choice: SourceChoice,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
 
 pub(super) async fn add_source(client: &Client, options: AddSource, output: &mut Output) -> Result<()> {
     if options.source.is_empty() {
-        return Err(Failure::usage("a source needs at least --repo").into());
+        return Err(Failure::usage("no source specified: give at least --repo").into());
     }
     let mut source = json!({});
     options.source.apply(&mut source)?;
     super::source::put_text(&mut source, &["name"], options.source_name.as_deref());
     let key = client.qualified(&options.name);
     update(client, &key, |app| {
-        // As Argo CD: an Application with one source gets a list only where it has one already.
+        // As in Argo CD, a single-source Application is not converted to `spec.sources`.
         let Some(Value::Array(sources)) = app.get_mut("spec").and_then(|spec| spec.get_mut("sources")) else {
             let message = "cannot append: the Application does not have multiple sources (spec.sources)";
             return Err(Failure::new(message).into());
@@ -206,19 +206,20 @@ pub(super) async fn add_source(client: &Client, options: AddSource, output: &mut
     tell_sources(client, &key, output).await
 }
 
-/// Stored in any case: the next command may bring the source that this one refers to.
+/// Prints that the Application was updated, with a warning if it now fails to render. The change is saved anyway,
+/// because the next command may add a source that this one refers to.
 async fn tell_sources(client: &Client, key: &(String, String), output: &mut Output) -> Result<()> {
     let path = super::app_path(key);
     let rendered = client.create(&format!("{path}/manifests"), &client.get(&path).await?).await;
     if let Err(crate::client::ApiError::Refused { code: 422, message, .. }) = rendered {
-        output.say(format!("Warning: nothing is deployed until this is mended: {message}"));
+        output.say(format!("Warning: the change was saved, but nothing is deployed until this error is fixed: {message}"));
     }
     output.line(format!("Application '{}' updated successfully", key.1))
 }
 
 pub(super) async fn remove_source(client: &Client, options: RemoveSource, output: &mut Output) -> Result<()> {
     let Some(place) = options.choice.place() else {
-        return Err(Failure::usage("say which source with --source-position or --source-name").into());
+        return Err(Failure::usage("specify the source to remove with --source-position or --source-name").into());
     };
     let key = client.qualified(&options.name);
     let question = format!("Are you sure you want to delete the source of {}/{}?", key.0, key.1);
@@ -230,7 +231,7 @@ pub(super) async fn remove_source(client: &Client, options: RemoveSource, output
         let Some(spec) = app.get_mut("spec") else { return Ok(()) };
         let count = crate::view::items(spec, &["sources"]).count();
         if count < 2 {
-            let message = format!("the Application has {} source: the last one stays", count.max(1));
+            let message = "cannot remove the Application's only source";
             return Err(Failure::new(message).into());
         }
         let index = super::spec::index_of(spec, count, Some(place.clone()))?;
@@ -248,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_taken_away_by_name() {
+    fn fields_are_removed_by_name() {
         let mut app = json!({"spec": {"source": {"repoURL": "r", "ref": "x", "kustomize": {"nameSuffix": "-x",
             "images": ["node:8", "mysql=mariadb"], "replicas": [{"name": "web", "count": 1}]}}}});
         let fields = Fields {

@@ -1,7 +1,7 @@
-//! The options that describe a source, and how they change one: shared by `app create`, `app set` and `app add-source`.
+//! The flags that describe an Application source, shared by `app create`, `app set` and `app add-source`.
 //!
-//! They work on JSON, so that whatever else stands in a source stays as it is. Options of plugins are written, too: it is the hub
-//! that refuses them.
+//! The flags are applied to the source's JSON, so other fields stay unchanged. Plugin flags are written too, and the
+//! hub then rejects them.
 
 use std::{fs, path::PathBuf};
 
@@ -12,26 +12,26 @@ use windlass_protocol::json;
 
 use crate::failure::Failure;
 
-/// Options of one source. What is not given is not touched; an empty text removes a field.
+/// The flags for one source. An omitted flag leaves its field unchanged, and an empty string removes the field.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Source")]
 pub(super) struct SourceOptions {
-    /// URL of the repository
+    /// URL of the Git or Helm repository
     #[arg(long, value_name = "URL")]
     repo: Option<String>,
-    /// Directory in the repository
+    /// Directory in the repository that contains the manifests
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
-    /// Branch, tag, commit, or version of a chart
+    /// Branch, tag, commit or Helm chart version to deploy
     #[arg(long, value_name = "REVISION")]
     revision: Option<String>,
-    /// Only tags that begin so count where the revision is a range of versions
+    /// Consider only tags with this prefix when --revision is a version range
     #[arg(long, value_name = "PREFIX")]
     tag_prefix: Option<String>,
-    /// Name of a chart in a Helm repository
+    /// Name of the chart, if --repo is a Helm repository
     #[arg(long, value_name = "CHART")]
     helm_chart: Option<String>,
-    /// Name by which other sources refer to this one
+    /// Name by which other sources refer to this source, as in $NAME/values.yaml
     #[arg(long = "ref", value_name = "NAME")]
     reference: Option<String>,
     #[command(flatten)]
@@ -44,146 +44,146 @@ pub(super) struct SourceOptions {
     plugin: PluginOptions,
 }
 
-/// `source.kustomize`.
+/// The flags for `source.kustomize`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Kustomize")]
 struct KustomizeOptions {
-    /// Prefix of names
+    /// Prefix that Kustomize adds to resource names
     #[arg(long, value_name = "PREFIX")]
     nameprefix: Option<String>,
-    /// Suffix of names
+    /// Suffix that Kustomize adds to resource names
     #[arg(long, value_name = "SUFFIX")]
     namesuffix: Option<String>,
-    /// Image in another version or of another name: node:8.15.0, mysql=mariadb, alpine@sha256:...
+    /// Override an image's tag, name or digest, such as node:8.15.0, mysql=mariadb or alpine@sha256:... (repeatable)
     #[arg(long = "kustomize-image", value_name = "IMAGE")]
     images: Vec<String>,
-    /// Count of replicas: my-deployment=2
+    /// Override a workload's replica count, such as my-deployment=2 (repeatable)
     #[arg(long = "kustomize-replica", value_name = "NAME=COUNT")]
     replicas: Vec<String>,
-    /// Namespace of all objects
+    /// Namespace that Kustomize sets on all resources
     #[arg(long, value_name = "NAMESPACE")]
     kustomize_namespace: Option<String>,
-    /// Version of kustomize
+    /// Kustomize version to record in the source
     #[arg(long, value_name = "VERSION")]
     kustomize_version: Option<String>,
-    /// Version of Kubernetes for charts
+    /// Kubernetes version that Kustomize passes to Helm charts
     #[arg(long, value_name = "VERSION")]
     kustomize_kube_version: Option<String>,
-    /// Kinds of the cluster for charts: [GROUP/]VERSION/KIND
+    /// API version that Kustomize passes to Helm charts, as [GROUP/]VERSION/KIND (repeatable)
     #[arg(long, value_name = "KIND")]
     kustomize_api_versions: Vec<String>,
-    /// Label of all objects
+    /// Label that Kustomize adds to all resources (repeatable)
     #[arg(long = "kustomize-common-label", value_name = "KEY=VALUE")]
     common_labels: Vec<String>,
-    /// Annotation of all objects
+    /// Annotation that Kustomize adds to all resources (repeatable)
     #[arg(long = "kustomize-common-annotation", value_name = "KEY=VALUE")]
     common_annotations: Vec<String>,
-    /// Labels do not go into selectors
+    /// Do not add the common labels to selectors
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     kustomize_label_without_selector: Option<bool>,
-    /// Labels go into templates
+    /// Add the common labels to pod templates
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     kustomize_label_include_templates: Option<bool>,
-    /// Labels replace those in the overlay
+    /// Let the common labels override labels with the same key in the kustomization
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     kustomize_force_common_label: Option<bool>,
-    /// Annotations replace those in the overlay
+    /// Let the common annotations override annotations with the same key in the kustomization
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     kustomize_force_common_annotation: Option<bool>,
-    /// Components that are not there are passed over
+    /// Ignore Kustomize components that do not exist
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     ignore_missing_components: Option<bool>,
 }
 
-/// `source.directory`.
+/// The flags for `source.directory`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Directory")]
 struct DirectoryOptions {
-    /// Directories inside of the directory too
+    /// Also read manifests from subdirectories
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     directory_recurse: Option<bool>,
-    /// Only files that match
+    /// Read only files that match this glob pattern
     #[arg(long, value_name = "GLOB")]
     directory_include: Option<String>,
-    /// No files that match
+    /// Skip files that match this glob pattern
     #[arg(long, value_name = "GLOB")]
     directory_exclude: Option<String>,
-    /// Top-level argument of Jsonnet, as text
+    /// Jsonnet top-level argument, as a string (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     jsonnet_tla_str: Vec<String>,
-    /// Top-level argument of Jsonnet, as code
+    /// Jsonnet top-level argument, as code (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     jsonnet_tla_code: Vec<String>,
-    /// Variable of Jsonnet, as text
+    /// Jsonnet external variable, as a string (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     jsonnet_ext_var_str: Vec<String>,
-    /// Variable of Jsonnet, as code
+    /// Jsonnet external variable, as code (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     jsonnet_ext_var_code: Vec<String>,
-    /// Library of Jsonnet
+    /// Directory in the repository to search for Jsonnet libraries (repeatable)
     #[arg(long, value_name = "PATH")]
     jsonnet_libs: Vec<String>,
 }
 
-/// `source.helm`.
+/// The flags for `source.helm`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Helm")]
 struct HelmOptions {
-    /// Parameter of the chart
+    /// Set a Helm value, like `helm --set` (repeatable)
     #[arg(short = 'p', long = "parameter", visible_alias = "helm-set", value_name = "KEY=VALUE")]
     parameters: Vec<String>,
-    /// Parameter of the chart that is a text whatever it looks like
+    /// Set a Helm value that is always a string, like `helm --set-string` (repeatable)
     #[arg(long = "helm-set-string", value_name = "KEY=VALUE")]
     string_parameters: Vec<String>,
-    /// Parameter of the chart from a file of the repository
+    /// Set a Helm value to the contents of a file in the repository (repeatable)
     #[arg(long = "helm-set-file", value_name = "KEY=PATH")]
     file_parameters: Vec<String>,
-    /// File of values in the repository
+    /// Helm values file in the repository (repeatable)
     #[arg(long = "values", value_name = "PATH")]
     value_files: Vec<String>,
-    /// Files of values that are not there are passed over
+    /// Ignore Helm values files that do not exist
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     ignore_missing_value_files: Option<bool>,
-    /// File of this machine whose text becomes the values
+    /// Local file whose contents become the Application's inline Helm values
     #[arg(long, value_name = "FILE")]
     values_literal_file: Option<PathBuf>,
-    /// Name of the release
+    /// Helm release name
     #[arg(long, value_name = "NAME")]
     release_name: Option<String>,
-    /// Version of Helm
+    /// Helm version to record in the source
     #[arg(long, value_name = "VERSION")]
     helm_version: Option<String>,
-    /// Namespace of the release
+    /// Namespace of the Helm release
     #[arg(long, value_name = "NAMESPACE")]
     helm_namespace: Option<String>,
-    /// Version of Kubernetes
+    /// Kubernetes version to render the chart for
     #[arg(long, value_name = "VERSION")]
     helm_kube_version: Option<String>,
-    /// Kinds of the cluster: [GROUP/]VERSION/KIND
+    /// API version that is available to the chart, as [GROUP/]VERSION/KIND (repeatable)
     #[arg(long, value_name = "KIND")]
     helm_api_versions: Vec<String>,
-    /// Credentials go to every domain
+    /// Pass the Helm repository's credentials to all domains
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     helm_pass_credentials: Option<bool>,
-    /// Without the chart's CRDs
+    /// Do not install the chart's CRDs
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     helm_skip_crds: Option<bool>,
-    /// Values are not checked against the chart's schema
+    /// Do not validate the values against the chart's schema
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     helm_skip_schema_validation: Option<bool>,
-    /// Without the chart's tests
+    /// Do not render the chart's tests
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     helm_skip_tests: Option<bool>,
 }
 
-/// `source.plugin`.
+/// The flags for `source.plugin`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Plugin")]
 struct PluginOptions {
-    /// Name of a config management plugin
+    /// Name of the config management plugin (the hub does not run plugins)
     #[arg(long, value_name = "NAME")]
     config_management_plugin: Option<String>,
-    /// Variable of the plugin
+    /// Environment variable for the config management plugin (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     plugin_env: Vec<String>,
 }
@@ -193,10 +193,10 @@ impl SourceOptions {
         *self == Self::default()
     }
 
-    /// Writes what is asked for into a source.
+    /// Writes the given flags into the JSON of a source.
     ///
     /// # Errors
-    /// A value that is no `KEY=VALUE`, or a file that cannot be read.
+    /// Fails if a value is malformed or `--values-literal-file` cannot be read.
     pub(super) fn apply(&self, source: &mut Value) -> Result<()> {
         for (field, text) in [
             ("repoURL", &self.repo),
@@ -255,7 +255,7 @@ impl KustomizeOptions {
             let (name, count) = pair(replica)?;
             let count: u32 = count
                 .parse()
-                .map_err(|_| Failure::usage(format!("--kustomize-replica {replica}: the count is no whole number")))?;
+                .map_err(|_| Failure::usage(format!("--kustomize-replica {replica}: the count must be a non-negative integer")))?;
             let same = |known: &Value| json::text(known, &["name"]) == name;
             merge(source, &["kustomize", "replicas"], same, json!({"name": name, "count": count}));
         }
@@ -313,7 +313,7 @@ impl HelmOptions {
         put_list(source, &["helm", "apiVersions"], &self.helm_api_versions);
         if let Some(file) = &self.values_literal_file {
             let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-            // Argo CD keeps the values as an object where `values` is not in use yet.
+            // `valuesObject` takes precedence over `values`, so it has to be removed.
             drop(json::remove(source, &["helm", "valuesObject"]));
             json::set(source, &["helm", "values"], json!(text));
         }
@@ -345,31 +345,31 @@ impl PluginOptions {
     }
 }
 
-/// `KEY=VALUE`.
+/// Splits a `KEY=VALUE` argument at the first `=`.
 ///
 /// # Errors
-/// Exit code 2 for anything else.
+/// Returns a usage error (exit code 2) if there is no `=` or the key is empty.
 pub(super) fn pair(text: &str) -> Result<(String, String)> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(Failure::usage(format!("`{text}` is not KEY=VALUE")).into()),
+        _ => Err(Failure::usage(format!("invalid argument `{text}`: expected KEY=VALUE")).into()),
     }
 }
 
-/// The name of an image in kustomize's `name=other:tag`, `name:tag` and `name@digest`.
+/// Returns the image name of a Kustomize image override: `name=other:tag`, `name:tag` or `name@digest`.
 pub(super) fn image_name(image: &str) -> &str {
     if let Some((name, _)) = image.split_once('=') {
         return name;
     }
     let name = image.split_once('@').map_or(image, |(name, _)| name);
     match name.rsplit_once(':') {
-        // A colon before the last slash is that of a port.
+        // A colon before the last slash separates the registry's port, not a tag.
         Some((before, tag)) if !tag.contains('/') => before,
         _ => name,
     }
 }
 
-/// Sets a text; an empty one removes the field.
+/// Sets a string field. An empty string removes the field, and `None` leaves it unchanged.
 pub(super) fn put_text(value: &mut Value, path: &[&str], text: Option<&str>) {
     match text {
         None => {}
@@ -378,7 +378,7 @@ pub(super) fn put_text(value: &mut Value, path: &[&str], text: Option<&str>) {
     }
 }
 
-/// Sets a flag; false removes the field, as Argo CD writes it.
+/// Sets a boolean field. `false` removes the field, as in Argo CD, and `None` leaves it unchanged.
 pub(super) fn put_flag(value: &mut Value, path: &[&str], flag: Option<bool>) {
     match flag {
         None => {}
@@ -387,7 +387,7 @@ pub(super) fn put_flag(value: &mut Value, path: &[&str], flag: Option<bool>) {
     }
 }
 
-/// Removes a field that holds nothing.
+/// Removes the field at `path` if it is null, an empty object or an empty list.
 pub(super) fn drop_if_empty(value: &mut Value, path: &[&str]) {
     let empty = match json::at(value, path) {
         Some(Value::Object(map)) => map.is_empty(),
@@ -406,7 +406,7 @@ fn put_list(value: &mut Value, path: &[&str], texts: &[String]) {
     }
 }
 
-/// Replaces the entry that is the same one, or appends.
+/// Replaces the first entry of the list at `path` for which `same` is true, or appends `entry` if there is none.
 fn merge(value: &mut Value, path: &[&str], same: impl Fn(&Value) -> bool, entry: Value) {
     let mut list = match json::remove(value, path) {
         Some(Value::Array(list)) => list,
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_a_usage_error() {
+    fn malformed_values_are_rejected() {
         for line in ["--kustomize-replica=web", "--kustomize-replica=web=many", "--plugin-env=x"] {
             let parsed = Line::try_parse_from(["x", line]).unwrap();
             assert!(parsed.source.apply(&mut json!({})).is_err(), "{line}");

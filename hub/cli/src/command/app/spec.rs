@@ -1,4 +1,4 @@
-//! The options that describe an Application besides its source, and how they change a spec.
+//! The flags for an Application's project, destination and sync policy, and the code that applies them to a spec.
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
@@ -8,27 +8,27 @@ use windlass_protocol::{json, time::Millis};
 use super::source::{SourceOptions, drop_if_empty, put_text};
 use crate::{failure::Failure, view};
 
-/// Options of a spec. What is not given is not touched.
+/// The flags for an Application's spec. An omitted flag leaves its field unchanged.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SpecOptions {
-    /// Project
+    /// Project that the Application belongs to
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
     #[command(flatten)]
     destination: DestinationOptions,
     #[command(flatten)]
     sync: SyncPolicyOptions,
-    /// How many deployments the history keeps
+    /// Number of deployments to keep in the Application's history
     #[arg(long, value_name = "N")]
     revision_history_limit: Option<u32>,
     #[command(flatten)]
     pub(super) source: SourceOptions,
 }
 
-/// A flag of `argocd` that scripts give.
+/// The `--validate` flag, as in `argocd`.
 #[derive(Args, Debug)]
 pub(super) struct Validate {
-    /// Whether to refuse what could not be deployed: a wrong repository, path or cluster
+    /// Reject an Application that cannot be deployed, such as one with a wrong repository, path or cluster
     #[arg(
         long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true,
         action = clap::ArgAction::Set
@@ -36,71 +36,71 @@ pub(super) struct Validate {
     pub(super) validate: bool,
 }
 
-/// `spec.destination`.
+/// The flags for `spec.destination`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Destination")]
 struct DestinationOptions {
-    /// URL of the cluster
+    /// API server URL of the destination cluster
     #[arg(long, value_name = "URL")]
     dest_server: Option<String>,
-    /// Name of the cluster
+    /// Name of the destination cluster
     #[arg(long, value_name = "NAME")]
     dest_name: Option<String>,
-    /// Namespace in the cluster
+    /// Namespace in the destination cluster to deploy to
     #[arg(long, value_name = "NAMESPACE")]
     dest_namespace: Option<String>,
 }
 
-/// `spec.syncPolicy`.
+/// The flags for `spec.syncPolicy`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Sync policy")]
 struct SyncPolicyOptions {
-    /// Whether it syncs by itself
+    /// Whether the Application is synced manually or automatically
     #[arg(long, value_enum, value_name = "POLICY")]
     sync_policy: Option<Automation>,
-    /// Delete what is no longer in Git
+    /// During automated syncs, delete resources that are no longer in Git
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     auto_prune: Option<bool>,
-    /// Undo changes in the cluster
+    /// Automatically revert changes made directly in the cluster
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     self_heal: Option<bool>,
-    /// A sync may remove the last resource
+    /// Allow an automated sync to prune all of the Application's resources
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     allow_empty: Option<bool>,
-    /// Option such as Prune=false; a leading `!` takes it away
+    /// Add a sync option such as Prune=false, or remove one with a leading `!` (repeatable)
     #[arg(long = "sync-option", value_name = "OPTION")]
     options: Vec<String>,
     #[command(flatten)]
     retry: SyncRetry,
 }
 
-/// `spec.syncPolicy.retry`.
+/// The flags for `spec.syncPolicy.retry`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 struct SyncRetry {
-    /// How often a failed sync is tried again; 0 takes the policy away
+    /// Maximum number of retries of a failed sync; 0 removes the retry policy
     #[arg(long, value_name = "N")]
     sync_retry_limit: Option<u32>,
-    /// First wait, such as 5s
+    /// Delay before the first retry of a failed sync, such as 5s
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     sync_retry_backoff_duration: Option<String>,
-    /// No wait is longer, such as 3m
+    /// Maximum delay between sync retries, such as 3m
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     sync_retry_backoff_max_duration: Option<String>,
-    /// Each wait is this many times the one before
+    /// Factor by which the delay grows after each sync retry
     #[arg(long, value_name = "N")]
     sync_retry_backoff_factor: Option<u32>,
-    /// A new revision replaces the one that is tried again
+    /// Retry a failed sync with the latest revision instead of the one that failed
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     sync_retry_refresh: Option<bool>,
 }
 
-/// `--sync-policy`.
+/// The values of `--sync-policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Automation {
-    /// By hand
+    /// Sync only on request
     #[value(alias = "manual")]
     None,
-    /// By itself
+    /// Sync automatically when the desired manifests change
     #[value(aliases = ["auto", "automatic"])]
     Automated,
 }
@@ -110,10 +110,10 @@ impl SpecOptions {
         *self == Self::default()
     }
 
-    /// Writes what is asked for into a spec, the source included.
+    /// Writes the given flags, including the source flags, into the JSON of a spec.
     ///
     /// # Errors
-    /// A source that does not exist, or a value that cannot be.
+    /// Fails if the selected source does not exist or a flag has an invalid value.
     pub(super) fn apply(&self, spec: &mut Value, place: Option<SourcePlace>) -> Result<()> {
         if !self.source.is_empty() {
             self.source.apply(source_mut(spec, place)?)?;
@@ -142,7 +142,7 @@ impl SyncPolicyOptions {
         let flags = [("prune", self.auto_prune), ("selfHeal", self.self_heal), ("allowEmpty", self.allow_empty)];
         for (field, flag) in flags.into_iter().filter_map(|(field, flag)| Some((field, flag?))) {
             if !json::at(spec, &AUTOMATED).is_some_and(Value::is_object) {
-                // As Argo CD: the flags alone do not switch automation on.
+                // As in Argo CD, these flags alone do not enable automated sync.
                 json::set(spec, &AUTOMATED, json!({"enabled": false}));
             }
             json::set(spec, &["syncPolicy", "automated", field], json!(flag));
@@ -189,22 +189,22 @@ impl SyncRetry {
     }
 }
 
-/// Which of several sources.
+/// A reference to one source of a multi-source Application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SourcePlace {
-    /// Counted from 1.
+    /// The source's position in `spec.sources`, starting at 1.
     Position(usize),
-    /// By `source.name`.
+    /// The source's `name` field.
     Name(String),
 }
 
-/// `--source-position` and `--source-name`.
+/// The flags that select one source of a multi-source Application.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SourceChoice {
-    /// Which of several sources, counted from 1
+    /// Select a source of a multi-source Application by position, starting at 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     source_position: Option<u16>,
-    /// Which of several sources, by name
+    /// Select a source of a multi-source Application by name
     #[arg(long, value_name = "NAME", conflicts_with = "source_position")]
     source_name: Option<String>,
 }
@@ -216,10 +216,10 @@ impl SourceChoice {
     }
 }
 
-/// The source to change; one that does not exist yet is made for a spec without any.
+/// Returns the source that the flags should change. If the spec has no source, an empty `spec.source` is created.
 ///
 /// # Errors
-/// None of several sources is chosen, or the chosen one does not exist.
+/// Fails if the spec has `sources` and `place` is missing or matches none of them.
 pub(super) fn source_mut(spec: &mut Value, place: Option<SourcePlace>) -> Result<&mut Value> {
     let count = view::items(spec, &["sources"]).count();
     if count == 0 {
@@ -231,16 +231,16 @@ pub(super) fn source_mut(spec: &mut Value, place: Option<SourcePlace>) -> Result
     }
     let index = index_of(spec, count, place)?;
     let found = spec.get_mut("sources").and_then(|sources| sources.get_mut(index));
-    found.ok_or_else(|| Failure::new("no such source").into())
+    found.ok_or_else(|| Failure::new("the selected source does not exist in spec.sources").into())
 }
 
-/// Index in `spec.sources`.
+/// Returns the index in `spec.sources` of the source that `place` selects, or a usage error.
 pub(super) fn index_of(spec: &Value, count: usize, place: Option<SourcePlace>) -> Result<usize> {
     let failure = match place {
-        None => format!("the Application has {count} sources: say which with --source-position or --source-name"),
+        None => format!("the Application has {count} sources: select one with --source-position or --source-name"),
         Some(SourcePlace::Position(position)) if (1..=count).contains(&position) => return Ok(position - 1),
         Some(SourcePlace::Position(position)) => {
-            format!("--source-position {position}: the Application has {count} sources, counted from 1")
+            format!("--source-position {position}: the Application has {count} sources, numbered from 1")
         }
         Some(SourcePlace::Name(name)) => {
             let mut sources = view::items(spec, &["sources"]);
@@ -257,12 +257,12 @@ pub(super) fn texts(value: &Value, path: &[&str]) -> Vec<String> {
     view::items(value, path).filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// A duration as Go writes it.
+/// Validates a duration argument in Go's format, such as `2m`. A plain number is taken as seconds.
 pub(super) fn duration(text: &str) -> Result<String, String> {
     match Millis::parse_duration(text) {
         Some(_) if text.parse::<u64>().is_ok() => Ok(format!("{text}s")),
         Some(_) => Ok(text.to_owned()),
-        None => Err("write a duration such as 5s, 2m or 1h".to_owned()),
+        None => Err("expected a duration such as 5s, 2m or 1h".to_owned()),
     }
 }
 
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_is_that_of_argo_cd() {
+    fn sync_policy_flags_match_argo_cd() {
         for (line, before, after) in [
             ("--sync-policy auto", json!({}), json!({"syncPolicy": {"automated": {}}})),
             ("--sync-policy none", json!({"syncPolicy": {"automated": {"prune": true}}}), json!({})),

@@ -35,105 +35,108 @@ use crate::{
 pub(crate) struct Sync {
     #[command(flatten)]
     targets: Targets,
-    /// Return once the operations are asked for
+    /// Request the sync and exit without waiting for the result
     #[arg(long)]
     r#async: bool,
     /// Delete resources that are no longer in Git
     #[arg(long)]
     prune: bool,
-    /// Prune although it is more than half of the resources and more than 5; only for the revision that is shown now
+    /// Approve pruning more than half of the Application's resources
+    ///
+    /// Pruning more than half of the resources, and more than 5, requires this approval. It applies only to the
+    /// revision that the Application currently shows.
     #[arg(long)]
     approve_prune: bool,
-    /// Deploy a commit although a rollout went back from it
+    /// Deploy the revision even if a rollout has rolled it back
     #[arg(long)]
     r#override: bool,
-    /// Ask the API server what would happen; change nothing
+    /// Preview the sync with a server-side dry run, without changing the cluster
     #[arg(long)]
     dry_run: bool,
-    /// Only apply, or run hooks too [default: hook]
+    /// Sync strategy, which decides whether hooks run [default: hook]
     #[arg(long, value_enum, value_name = "STRATEGY")]
     strategy: Option<Strategy>,
-    /// Delete and create again what cannot be changed in place
+    /// Delete and recreate resources that cannot be updated in place
     #[arg(long)]
     force: bool,
-    /// Replace instead of apply
+    /// Replace resources instead of applying them, like `kubectl replace`
     #[arg(long)]
     replace: bool,
-    /// Apply on the server
+    /// Use server-side apply
     #[arg(long)]
     server_side: bool,
-    /// Only resources that are out of sync
+    /// Apply only resources that are out of sync
     #[arg(long)]
     apply_out_of_sync_only: bool,
-    /// Branch, tag or commit instead of the Application's own
+    /// Sync to this branch, tag or commit instead of the target revision
     #[arg(long, value_name = "REVISION")]
     revision: Option<String>,
     #[command(flatten)]
     revisions: Revisions,
-    /// Only these resources, GROUP:KIND:NAME; `*` is any, a leading `!` excludes
+    /// Sync only these resources; `*` matches anything and a leading `!` excludes (repeatable)
     #[arg(long = "resource", value_name = "GROUP:KIND:NAME")]
     resources: Vec<ResourceFilter>,
-    /// Only resources with this label
+    /// Sync only resources with this label (repeatable)
     #[arg(long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
-    /// What is kept with the operation
+    /// Record a key and value in the operation's info list (repeatable)
     #[arg(long = "info", value_name = "KEY=VALUE")]
     infos: Vec<String>,
     #[command(flatten)]
     retry: Retry,
-    /// Show the differences first, and ask
+    /// Show the differences and ask for confirmation before syncing
     #[arg(long)]
     preview_changes: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt of --preview-changes
     #[arg(short = 'y', long = "assumeYes", visible_alias = "yes")]
     assume_yes: bool,
-    /// Refused: only what stands in Git is deployed
+    /// Not supported: Windlass deploys only manifests that are in the Application's source
     #[arg(long, value_name = "DIR", hide = true)]
     local: Option<String>,
-    /// Accepted for scripts: the agent has a limit of its own
+    /// Ignored, accepted for Argo CD compatibility: the agent has its own limit for jq expressions
     #[arg(long, hide = true, value_name = "DURATION")]
     ignore_normalizer_jq_execution_timeout: Option<String>,
-    /// Seconds to wait; 0 waits forever
+    /// Stop waiting and fail after this many seconds; 0 waits forever
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     timeout: u64,
-    /// Print the objects at the end instead of their pages
+    /// Print the Applications as JSON or YAML at the end, instead of a summary
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
 
-/// `--strategy`.
+/// The values of `--strategy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Strategy {
-    /// Without hooks
+    /// Apply the resources without running hooks
     Apply,
-    /// With hooks
+    /// Apply the resources and run hooks
     Hook,
 }
 
-/// Whether a failed operation is tried again.
+/// The flags that control retries of a failed sync operation.
 #[derive(Args, Clone, Debug, Default)]
 struct Retry {
-    /// How often a failed operation is tried again
+    /// Maximum number of retries if the sync fails
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     retry_limit: Option<i64>,
-    /// First wait
+    /// Delay before the first retry
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     retry_backoff_duration: String,
-    /// No wait is longer
+    /// Maximum delay between retries
     #[arg(long, value_name = "DURATION", default_value = "3m0s", value_parser = duration)]
     retry_backoff_max_duration: String,
-    /// Each wait is this many times the one before
+    /// Factor by which the delay grows after each retry
     #[arg(long, value_name = "N", default_value_t = 2)]
     retry_backoff_factor: u32,
-    /// A new revision replaces the one that is tried again
+    /// Retry with the latest revision instead of the one that failed
     #[arg(long)]
     retry_refresh: bool,
 }
 
 pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> Result<()> {
     if options.local.is_some() {
-        let message = "--local cannot be synced: a cluster gets what stands in Git, so that every hub can tell what it \
-                       runs; commit it, or look at it with `windlass app diff --local`";
+        let message = "`app sync --local` is not supported: Windlass deploys only manifests from Git, so that every hub \
+             knows what a cluster runs. Commit the changes, or preview them with `windlass app diff --local`";
         return Err(Failure::usage(message).into());
     }
     let mut apps = options.targets.fetch(client).await?;
@@ -146,7 +149,7 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
             stays
         });
         if apps.is_empty() {
-            return Err(Failure::new("every Application that is selected is being deleted").into());
+            return Err(Failure::new("nothing to sync: all selected Applications are being deleted").into());
         }
     }
     judge(&apps, options.dry_run)?;
@@ -154,7 +157,7 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
         apps = seen_by_its_author(client, apps, output).await?;
     }
     if options.preview_changes && !options.is_agreed(client, &apps, output).await? {
-        output.say("nothing is synced");
+        output.say("sync cancelled");
         return Ok(());
     }
     let (began, clusters) = tokio::join!(options.begin_each(client, apps, output), clusters(client));
@@ -165,7 +168,7 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
     }
     let before: BTreeMap<Key, Before> = begun.iter().map(|app| (key(app), Before::of(app))).collect();
     let followed = if options.r#async {
-        before.keys().for_each(|key| output.say(format!("{}/{}: sync asked for", key.0, key.1)));
+        before.keys().for_each(|key| output.say(format!("{}/{}: sync requested", key.0, key.1)));
         Ok(())
     } else {
         let is_whole = !options.dry_run && !options.is_partial();
@@ -178,39 +181,41 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
     }
 }
 
-/// Says who gets a commit before its step.
+/// Warns about each Application that this manual sync updates before its rollout step.
 fn tell_early(apps: &[Value], output: &mut Output) {
     for app in apps {
         let mut conditions = view::items(app, &["status", "conditions"]);
         if let Some(waits) = conditions.find(|it| json::text(it, &["type"]) == conditions::ROLLOUT_PENDING) {
             let (name, why) = (view::qualified(app), json::text(waits, &["message"]));
-            output.say(format!("Warning: {name} is synced by hand, past its rollout: {why}"));
+            output.say(format!("Warning: this manual sync of {name} bypasses its rollout: {why}"));
         }
     }
 }
 
-/// Says why one of a selection is left out.
+/// Warns that a selected Application is skipped because it is being deleted.
 fn pass_over(app: &Value, output: &mut Output) {
     let is_held = manifest::finalizers(app).contains(&HELD_FINALIZER);
     let name = view::qualified(app);
     output.say(if is_held {
-        format!("Warning: {name} is held for undelete: it is not synced")
+        format!("Warning: skipping {name}: its ApplicationSet no longer generates it, and it is held for undelete \
+             (see `windlass appset undelete`)")
     } else {
         format!(
-            "Warning: {name} is being deleted: it is not synced. `windlass app get {name}` says what that waits for, and `windlass app \
-             delete {name} --cascade=false` ends it and keeps the objects"
+            "Warning: skipping {name}: it is being deleted. Run `windlass app get {name}` to see what the \
+             deletion is waiting for, or `windlass app delete {name} --cascade=false` to finish it and keep the \
+             resources"
         )
     });
 }
 
-/// An approval is for what its author has seen: manifests that came since have to be looked at first. Most commits change other parts of
-/// the repository, and give the same.
+/// Refreshes the Applications for `--approve-prune`, and fails if the refresh changes their manifests. The approval
+/// covers only manifests that the user could have reviewed. A newer commit that renders the same manifests is accepted.
 async fn seen_by_its_author(client: &Client, apps: Vec<Value>, output: &mut Output) -> Result<Vec<Value>> {
     let mut read = Vec::with_capacity(apps.len());
     for app in apps {
         let revision = |app: &Value| json::text(app, &["status", "sync", "revision"]).to_owned();
         let (seen, address) = (revision(&app), app_path(&key(&app)));
-        // By its revision: the hub may have found the next one since.
+        // Name the revision explicitly, because the hub may have found a newer one in the meantime.
         let known = manifests(client, &address, &seen).await;
         let fresh = get::refresh(client, &address, "normal", diff::REFRESH, output).await?;
         let newest = revision(&fresh);
@@ -218,8 +223,8 @@ async fn seen_by_its_author(client: &Client, apps: Vec<Value>, output: &mut Outp
         if !is_same {
             let name = view::qualified(&app);
             let message = format!(
-                "{name}: Git has newer manifests for it, of commit {newest}: look at them with `windlass app diff {name}`, then \
-                 approve"
+                "{name}: pruning was not approved because the newer commit {newest} changes the manifests: review \
+                 them with `windlass app diff {name}`, then sync again with --approve-prune"
             );
             return Err(Failure::new(message).into());
         }
@@ -228,15 +233,17 @@ async fn seen_by_its_author(client: &Client, apps: Vec<Value>, output: &mut Outp
     Ok(read)
 }
 
-/// What a revision gives an Application; `None` where that cannot be told.
+/// Returns the Application's manifests at a revision, or `None` if the hub cannot provide them.
 async fn manifests(client: &Client, address: &str, revision: &str) -> Option<Value> {
     let found = client.get(&format!("{address}/manifests?revision={}", percent::encode(revision))).await.ok()?;
     found.get("items").cloned()
 }
 
 impl Sync {
-    /// Asks for the operations, and gives the Applications as they were then. What has begun is followed to its end although a later
-    /// one is refused: that refusal stands beside it.
+    /// Requests a sync of each Application, and returns those that accepted it, in their state before the request.
+    ///
+    /// If a request fails after others succeeded, its error is returned too, so that the caller can still wait for the
+    /// started syncs.
     async fn begin_each(
         &self,
         client: &Client,
@@ -245,7 +252,7 @@ impl Sync {
     ) -> Result<(Vec<Value>, Option<Error>)> {
         let mut begun = Vec::with_capacity(apps.len());
         for app in apps {
-            // An approval is for what its author can see, whatever Git gives while it is asked for.
+            // Pin the approval to the revision that the user saw, even if a new commit arrives during the request.
             let seen = Some(json::text(&app, &["status", "sync", "revision"]).to_owned());
             let seen = seen.filter(|revision| self.approve_prune && !revision.is_empty());
             let operation = async |app: &Value| self.operation(client, app, seen.as_deref()).await;
@@ -263,7 +270,8 @@ impl Sync {
         !self.resources.is_empty() || !self.labels.is_empty()
     }
 
-    /// Shows what would change; true when it may.
+    /// Prints the differences for `--preview-changes` and returns whether the sync should proceed, prompting if there
+    /// are any.
     async fn is_agreed(&self, client: &Client, apps: &[Value], output: &mut Output) -> Result<bool> {
         let mut count = 0_usize;
         for app in apps {
@@ -272,7 +280,7 @@ impl Sync {
                 "====== Previewing differences between live and desired state of application {name} ======"
             ))?;
             let address = app_path(&key(app));
-            // A sync reads Git at that moment, and so does what is shown of it.
+            // A sync fetches the latest revision, so the preview must too.
             let wanted = match &self.revision {
                 Some(revision) => Some(at_revision(client, &key(app), revision).await?),
                 None if !self.revisions.is_empty() => {
@@ -301,7 +309,7 @@ impl Sync {
             )?)
     }
 
-    /// What is asked of the hub; `seen` is the revision that pruning was approved for.
+    /// Builds the `operation` field that requests the sync. `seen` is the revision for which pruning was approved.
     async fn operation(&self, client: &Client, app: &Value, seen: Option<&str>) -> Result<Value> {
         let strategy = if self.strategy == Some(Strategy::Apply) { "apply" } else { "hook" };
         let force = if self.force { json!({"force": true}) } else { json!({}) };
@@ -345,7 +353,7 @@ impl Sync {
         Ok(operation)
     }
 
-    /// The resources that --resource and --label choose.
+    /// Returns the resources selected by `--resource` and `--label`.
     async fn chosen(&self, client: &Client, app: &Value) -> Result<Vec<Value>> {
         let mut listed: Vec<Value> = view::items(app, &["status", "resources"]).cloned().collect();
         if !self.labels.is_empty() {
@@ -355,7 +363,7 @@ impl Sync {
                 view::items(&manifests, &["items"]).filter(|object| is_labelled(object, &labels)).collect();
             listed.retain(|resource| wanted.iter().any(|object| is_of(object, resource)));
         }
-        // The filters name resources that may be new in Git; with --label only what is listed is meant.
+        // --resource may name resources that are new in Git. With --label, only resources in the status can match.
         let chosen = if self.labels.is_empty() {
             select(&self.resources, &listed)
         } else {

@@ -1,4 +1,4 @@
-//! The tree of what an Application deployed and what that made: Deployment, ReplicaSet, Pod.
+//! Lays out an Application's resources and their children as a tree, such as Deployment, ReplicaSet and Pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,14 +7,14 @@ use windlass_protocol::{json, time::Millis};
 
 use crate::view;
 
-/// A node in its place: the branches that lead to it, and the node.
+/// One row of the printed resource tree.
 pub(super) struct Line<'a> {
-    /// `│ └─` and the like.
+    /// The branch characters printed before the node, such as `│ └─`.
     pub(super) branch: String,
     pub(super) node: &'a Value,
 }
 
-/// The nodes in the order in which they are printed; those whose parent is not among them stand at the top.
+/// Returns the rows of the tree in print order. A node whose parent is not in `nodes` becomes a root.
 pub(super) fn lines(nodes: &[Value]) -> Vec<Line<'_>> {
     let known: BTreeSet<&str> = nodes.iter().map(|node| json::text(node, &["uid"])).collect();
     let mut children: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
@@ -52,7 +52,7 @@ fn walk<'a>(
     }
 }
 
-/// How long ago a node was created, as kubectl prints it.
+/// Returns a resource's age in kubectl's format, or `<unknown>` if it has no creation time.
 pub(super) fn age(node: &Value, now: Millis) -> String {
     match Millis::parse_rfc3339(json::text(node, &["createdAt"])) {
         Some(created) => now.since(created).for_people(),
@@ -60,7 +60,7 @@ pub(super) fn age(node: &Value, now: Millis) -> String {
     }
 }
 
-/// Deeper trees are cut: owners may stand in a circle.
+/// The maximum depth of the printed tree. It guards against cycles in owner references.
 const DEPTH_MAX: usize = 32;
 
 #[cfg(test)]
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn children_stand_below_their_parents() {
+    fn children_are_listed_below_their_parents() {
         let nodes =
             [node("d", ""), node("r1", "d"), node("r2", "d"), node("p1", "r1"), node("p2", "r1"), node("s", "")];
         let lines: Vec<String> =
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_circles_and_nodes_without_uid_do_no_harm() {
+    fn missing_parents_cycles_and_missing_uids_are_tolerated() {
         let nodes = [node("a", "gone"), node("", ""), node("", "")];
         assert_eq!(lines(&nodes).len(), 3);
         assert!(lines(&[node("a", "b"), node("b", "a")]).len() <= 2 * DEPTH_MAX);

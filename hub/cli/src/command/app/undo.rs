@@ -1,4 +1,4 @@
-//! `app wait --rollback-on-failure`: the end of a pipeline that nobody watches.
+//! `app wait --rollback-on-failure`: waits for a deployment and rolls it back if it fails, for unattended CI pipelines.
 
 use std::{cell::RefCell, time::Duration};
 
@@ -25,32 +25,35 @@ use crate::{
     view,
 };
 
-/// It runs again what ran before.
+/// The exit code when the deployment failed and the Application was rolled back.
 const ROLLED_BACK: u8 = 1;
-/// It failed, and nothing ran before.
+/// The exit code when the deployment failed and there is no earlier deployment to roll back to.
 const NOTHING_BEFORE: u8 = 2;
 const TIMED_OUT: u8 = 3;
-/// Nothing was changed, such as where Git holds no manifests: what ran runs on, and nothing is taken back.
+/// The exit code when the deployment failed before changing the cluster, such as on a render error. No rollback is
+/// needed.
 const UNCHANGED: u8 = 4;
-/// Nobody can say how it stands, or it could not go back.
+/// The exit code when the Application's state cannot be determined or the rollback failed.
 const UNKNOWN: u8 = 20;
 
-/// Where `--timeout` says nothing, and for the way back: an agent that is away must not hold a pipeline for ever.
+/// The default for `--timeout`, and the time limit for the rollback. A disconnected agent must not block a pipeline
+/// forever.
 const LIMIT: Duration = Duration::from_secs(300);
-/// How long an Application is Degraded before that counts: a container that is restarted once must not undo a release.
+/// How long an Application must stay Degraded or Missing before it is rolled back. A single container restart must not
+/// trigger a rollback.
 const DEGRADED: Duration = Duration::from_secs(10);
 
-/// What became of a release.
+/// The result of the deployment that the command waited for.
 #[derive(Debug)]
 enum Verdict {
     Well,
     Unchanged(String),
     Failed(String),
-    /// The commit is quarantined, so nobody goes back further: the exit code, and why.
+    /// The revision is already quarantined, so no further rollback is started. Contains the exit code and the reason.
     Held(u8, String),
 }
 
-/// Waits for one Application, and goes back where it fails.
+/// Waits for one Application's deployment and rolls it back if it fails.
 pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> Result<()> {
     match perform(client, options, output).await {
         Ok(None) => Ok(()),
@@ -59,22 +62,23 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
     }
 }
 
-/// Gives how it ended, where that is not well.
+/// Waits and, if necessary, rolls back. Returns the failure to exit with, or `None` if the deployment succeeded.
 async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<Option<Failure>> {
     let keys = options.targets.keys(client).await?;
     let [only] = keys.as_slice() else {
-        return Ok(Some(Failure::usage("--rollback-on-failure is for one Application")));
+        return Ok(Some(Failure::usage("--rollback-on-failure requires exactly one Application")));
     };
     let name = format!("{}/{}", only.0, only.1);
     let (limit, begun) = (wait::limit(options.timeout).unwrap_or(LIMIT), Instant::now());
     wait::ask_for_comparison(client, &keys, Some(limit), output).await;
     let (verdict, mut degraded, mut looked) = (RefCell::new(None), None, Instant::now());
     let done = |app: Option<&Value>| {
-        // Nobody knows how it was while no hub answered.
+        // After a gap without updates from the hub, the Application may have recovered in between, so restart the
+        // timer.
         if std::mem::replace(&mut looked, Instant::now()).elapsed() >= DEGRADED {
             degraded = None;
         }
-        let app = app.ok_or_else(|| Failure::new("does not exist"))?;
+        let app = app.ok_or_else(|| Failure::new("the Application does not exist"))?;
         let found = judge(app, &mut degraded);
         let is_over = found.is_some();
         *verdict.borrow_mut() = found;
@@ -98,7 +102,8 @@ async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<
     }
 }
 
-/// How a release ended; `None` while it is on its way. `degraded` is since when it is.
+/// Returns the result of the deployment, or `None` while it is in progress. `degraded` tracks since when the
+/// Application has been unhealthy.
 fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
     if wait::is_comparing(app) {
         return None;
@@ -106,7 +111,7 @@ fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
     if let Some(problems) = wait::hopeless(app) {
         return Some(Verdict::Unchanged(problems));
     }
-    // While Git cannot be read, what is in place may be of any commit.
+    // While the hub cannot read Git, the deployed manifests may belong to an older commit.
     if problems(app, &[conditions::COMPARISON_ERROR]).next().is_some() || is_operating(app) {
         return None;
     }
@@ -129,7 +134,8 @@ fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
     (degraded.get_or_insert_with(Instant::now).elapsed() >= DEGRADED).then_some(Verdict::Failed(why))
 }
 
-/// Of a commit that is quarantined; `None` while the Application is on its way back.
+/// Returns the result for an Application whose latest revision is quarantined, or `None` while its rollback is in
+/// progress.
 fn judge_held(app: &Value, why: &str) -> Option<Verdict> {
     let last = json::text(app, &["status", "operationState", "syncResult", "revision"]);
     let is_of_held = last == json::text(app, &["status", "sync", "revision"]);
@@ -142,7 +148,8 @@ fn judge_held(app: &Value, why: &str) -> Option<Verdict> {
     }
 }
 
-/// Whether the last sync may have changed anything before it failed: it was neither refused nor ended by its own dry run.
+/// Returns whether the failed sync may have changed the cluster, which is not the case if it was rejected or failed in
+/// its own dry run.
 fn has_changed(app: &Value) -> bool {
     let state = |path: &[&str]| json::at(app, &["status", "operationState"]).and_then(|state| json::at(state, path));
     let text = |field: &str| state(&[field]).and_then(Value::as_str).unwrap_or_default();
@@ -150,7 +157,7 @@ fn has_changed(app: &Value) -> bool {
     is_rehearsal || text("phase") == "Failed" && !text("message").contains(DRY_RUN)
 }
 
-/// Goes back; gives what the command ends with.
+/// Rolls back to the previous deployment and returns the message and exit code for the command.
 async fn undo(
     client: &Client,
     name: &str,
@@ -161,23 +168,24 @@ async fn undo(
     let path = app_path(&client.qualified(name));
     let app = client.get(&path).await?;
     let Ok(entry) = history::find(&app, None) else {
-        return Ok(Failure::with_code(NOTHING_BEFORE, format!("{name}: {why}; nothing ran before")));
+        return Ok(Failure::with_code(NOTHING_BEFORE, format!("{name}: {why}; there is no earlier deployment to roll back to")));
     };
     let revision = json::text(entry, &["revision"]);
-    output.say(format!("{name}: {why}; going back to {revision}"));
+    output.say(format!("{name}: {why}; rolling back to {revision}"));
     let back = Rollback::to(name, history::id(entry), LIMIT.as_secs(), format);
     let ended = history::rollback(client, back, output).await;
     let more = ended.as_ref().err().map(|error| format!("; {error:#}")).unwrap_or_default();
-    // What the newer commit added may stay, and is told.
+    // The rollback also fails if resources of the newer commit still require pruning. That is reported, but the old
+    // revision is running.
     let is_back = ended.is_ok() || runs(&client.get(&path).await?, revision);
     Ok(if is_back {
-        Failure::with_code(ROLLED_BACK, format!("{name}: {why}; it runs {revision} again{more}"))
+        Failure::with_code(ROLLED_BACK, format!("{name}: {why}; rolled back to {revision}{more}"))
     } else {
-        Failure::with_code(UNKNOWN, format!("{name}: {why}; it has not come back to {revision}{more}"))
+        Failure::with_code(UNKNOWN, format!("{name}: {why}; the rollback to {revision} did not succeed{more}"))
     })
 }
 
-/// Whether the last operation brought this revision.
+/// Returns whether the last operation successfully synced this revision.
 fn runs(app: &Value, revision: &str) -> bool {
     let text = |path: &[&str]| json::text(app, path).to_owned();
     text(&["status", "operationState", "phase"]) == "Succeeded"

@@ -1,13 +1,14 @@
-//! Unified diffs of texts, line by line.
+//! Computes line-based unified diffs.
 
-/// Lines of a unified diff without file names; empty when the texts are the same.
+/// Returns the lines of a unified diff, without the file header. The result is empty if both strings have the same
+/// lines.
 pub(crate) fn diff(old: &str, new: &str) -> Vec<String> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     let edits = edits(&old, &new);
     let mut lines = Vec::new();
     let mut rest = edits.as_slice();
     let (mut old_at, mut new_at) = (1, 1);
-    // One hunk a turn: unchanged lines before it, the changes, and unchanged lines after.
+    // Each iteration emits one hunk: leading context, changes and trailing context.
     while let Some(first) = rest.iter().position(|edit| edit.sign != ' ') {
         let (skipped, from) = rest.split_at(first.saturating_sub(CONTEXT));
         old_at += skipped.len();
@@ -24,13 +25,13 @@ pub(crate) fn diff(old: &str, new: &str) -> Vec<String> {
     lines
 }
 
-/// A line that stays (blank), goes (-) or comes (+).
+/// One line of a diff: unchanged (space), removed (`-`) or added (`+`).
 struct Edit<'a> {
     sign: char,
     text: &'a str,
 }
 
-/// How many edits the first hunk has: changes that are near each other share one.
+/// Returns the number of lines in the first hunk. Changes that are close together share a hunk.
 fn length(edits: &[Edit<'_>]) -> usize {
     let (mut end, mut quiet) = (0, 0);
     for (index, edit) in edits.iter().enumerate() {
@@ -68,14 +69,15 @@ fn edits<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Edit<'a>> {
     all
 }
 
-/// The longest common subsequence by a table; texts that would need a huge one are replaced as a whole.
+/// Diffs two lists of lines by their longest common subsequence. If the table would exceed `CELLS_MAX`, all old lines
+/// are replaced by all new lines.
 fn middle<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Edit<'a>> {
     let go = |text: &&'a str| Edit { sign: '-', text };
     let come = |text: &&'a str| Edit { sign: '+', text };
     if old.len().saturating_mul(new.len()) > CELLS_MAX {
         return old.iter().map(go).chain(new.iter().map(come)).collect();
     }
-    // table[i][j]: common lines of old[i..] and new[j..].
+    // table[i][j] is the length of the longest common subsequence of old[i..] and new[j..].
     let mut table = vec![vec![0_u32; new.len() + 1]; old.len() + 1];
     let at =
         |table: &[Vec<u32>], i: usize, j: usize| table.get(i).and_then(|row| row.get(j)).copied().unwrap_or_default();
@@ -109,9 +111,9 @@ fn middle<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Edit<'a>> {
     }
 }
 
-/// Unchanged lines around changes.
+/// The number of unchanged lines shown before and after each change.
 const CONTEXT: usize = 3;
-/// Cells of the table: 16 MiB.
+/// The maximum number of cells in the longest-common-subsequence table, which limits it to 16 MiB.
 const CELLS_MAX: usize = 4 << 20;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `app wait`: until Applications are as wanted, and the waiting itself, which `app sync` shares.
+//! `app wait`: waits until Applications reach a given state. Other commands, such as `app sync`, reuse its watch loop.
 
 use std::{
     cell::Cell,
@@ -35,53 +35,56 @@ use crate::{
     view::{self, ResourceRow},
 };
 
-/// Options of `app wait`; without a state: --sync --health --operation.
+/// The options of `app wait`. Without a state flag, it waits for `--sync`, `--health` and `--operation`.
 #[derive(Args, Debug)]
 pub(crate) struct Wait {
     #[command(flatten)]
     pub(super) targets: Targets,
     #[command(flatten)]
     states: States,
-    /// Only look at these resources, GROUP:KIND:NAME
+    /// Wait only for these resources (repeatable)
     #[arg(long = "resource", value_name = "GROUP:KIND:NAME")]
     resources: Vec<ResourceFilter>,
-    /// For one Application: go back to what ran before if its sync fails or it is Degraded for 10 s. Exits 0: Healthy, 1: it went back, 2:
-    /// there is nothing to go back to, 3: timed out (300 s), 4: the sync changed nothing, 20: nobody can tell, or it has not come back
+    /// Roll back if the sync fails or the Application stays Degraded for 10 s
+    ///
+    /// Works on one Application, and --timeout defaults to 300 s. Exit codes: 0 healthy; 1 rolled back; 2 failed, with
+    /// no earlier deployment to roll back to; 3 timed out; 4 failed without changing the cluster; 20 state unknown or
+    /// rollback failed.
     #[arg(long, conflicts_with_all = ["resources", "sync", "health", "operation", "suspended", "degraded", "delete"])]
     rollback_on_failure: bool,
-    /// Seconds to wait; 0 waits forever
+    /// Stop waiting and fail after this many seconds; 0 waits forever
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     pub(super) timeout: u64,
-    /// Print the objects at the end instead of their pages
+    /// Print the Applications as JSON or YAML at the end, instead of a summary
     #[arg(short, long, value_enum)]
     pub(super) output: Option<Document>,
 }
 
-/// What is waited for; all of the sync, operation and health parts, where any of the health words will do.
+/// The states to wait for. All given flags must be satisfied, except that any one of the given health states is enough.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct States {
-    /// Until Synced
+    /// Wait until the sync status is Synced
     #[arg(long)]
     pub(super) sync: bool,
-    /// Until Healthy
+    /// Wait until the health status is Healthy
     #[arg(long)]
     pub(super) health: bool,
-    /// Until no operation runs; fails where the last one did
+    /// Wait until no sync operation is running, and fail if the last one failed
     #[arg(long)]
     pub(super) operation: bool,
-    /// Until Suspended
+    /// Wait until the health status is Suspended
     #[arg(long)]
     pub(super) suspended: bool,
-    /// Until Degraded
+    /// Wait until the health status is Degraded
     #[arg(long)]
     pub(super) degraded: bool,
-    /// Until deleted
+    /// Wait until the Application has been deleted
     #[arg(long)]
     pub(super) delete: bool,
 }
 
 impl States {
-    /// Argo CD's choice when none is named.
+    /// Returns these states, or Argo CD's default (sync, health and operation) if none is set.
     fn or_default(self) -> Self {
         let Self { sync, health, operation, suspended, degraded, delete } = self;
         if sync || health || operation || suspended || degraded || delete {
@@ -90,12 +93,12 @@ impl States {
         Self { sync: true, health: true, operation: true, ..self }
     }
 
-    /// Whether it takes somebody who looks at the cluster.
+    /// Returns whether a sync or health state is awaited, which requires that the Application is being reconciled.
     const fn look(self) -> bool {
         self.sync || self.health || self.suspended || self.degraded
     }
 
-    /// Whether an Application is as wanted.
+    /// Returns whether the Application, or each resource that `filters` selects, is in the awaited state.
     fn hold(self, app: &Value, filters: &[ResourceFilter]) -> bool {
         if self.delete || (self.operation && is_operating(app)) {
             return false;
@@ -105,11 +108,11 @@ impl States {
         }
         let mut chosen =
             view::items(app, &["status", "resources"]).filter(|resource| picks(filters, resource)).peekable();
-        // A resource that is not there yet is waited for.
+        // Keep waiting if no matching resource exists yet.
         chosen.peek().is_some()
             && chosen.all(|resource| {
                 let health = json::text(resource, &["health", "status"]);
-                // Kinds without a rule have no health to wait for.
+                // Kinds without a health check are treated as healthy.
                 self.fit(json::text(resource, &["status"]), if health.is_empty() { "Healthy" } else { health })
             })
     }
@@ -122,9 +125,9 @@ impl States {
     }
 }
 
-/// Requests on their way at a time.
+/// The maximum number of concurrent refresh requests.
 const ASKED_AT_ONCE: usize = 16;
-/// An Application that is not there may appear within this time.
+/// How long to wait for a missing Application to be created before failing.
 const APPEARS: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> Result<()> {
@@ -145,12 +148,12 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
     let is_unmatched = Cell::new(false);
     let what = |app: Option<&Value>| match app {
         None if states.delete => Ok(true),
-        // An ApplicationSet that was just applied makes its Applications in a moment.
+        // An ApplicationSet that was just applied needs a moment to create its Applications.
         None if begun.elapsed() < APPEARS => Ok(false),
-        None => Err(Failure::new("does not exist (or was deleted while it was waited for)")),
+        None => Err(Failure::new("the Application does not exist or was deleted during the wait")),
         Some(app) if states.look() && is_skipped(app) => {
-            let why = "so nobody compares it with Git, and its health is that of before";
-            Err(Failure::new(format!("it is left alone ({SKIP_RECONCILE_ANNOTATION}), {why}")))
+            let why = "so its sync and health status are not updated; remove the annotation to resume";
+            Err(Failure::new(format!("reconciliation is skipped ({SKIP_RECONCILE_ANNOTATION}), {why}")))
         }
         Some(app)
             if states.look()
@@ -162,7 +165,7 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
         Some(app) => match (hopeless(app), sync_failed(app)) {
             (Some(problems), _) if states.sync => Err(Failure::new(problems)),
             (_, Some(failure)) if states.operation && !(states.sync && has_next(app)) => Err(Failure::new(failure)),
-            // What Git holds now is not known.
+            // The latest revision is unknown, so a Synced status may be out of date.
             _ if states.sync && problems(app, &[conditions::COMPARISON_ERROR]).next().is_some() => Ok(false),
             _ => {
                 let mut resources = view::items(app, &["status", "resources"]);
@@ -172,15 +175,15 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
         },
     };
     let waited = until(client, keys, limit, output, view::resource_rows, what).await;
-    // How it stands is told in either case: whoever waits in vain looks there first.
+    // Print the state after a failure too, because it helps to find the cause.
     print(&waited.last, options.output, view::resource_rows, output)?;
     match waited.ended {
-        Err(error) if is_unmatched.get() => Err(error.context("no resource fits --resource")),
+        Err(error) if is_unmatched.get() => Err(error.context("no resource matches --resource")),
         ended => ended,
     }
 }
 
-/// Which Applications are meant. A hub that is away is asked again, for as long as the waiting may take.
+/// Resolves the targets to Application keys. If the hub is unreachable, retries until the timeout.
 async fn find(client: &Client, targets: &Targets, limit: Option<Duration>, output: &mut Output) -> Result<Vec<Key>> {
     let mut patience = Patience::new(limit.unwrap_or(PATIENCE).saturating_sub(AGAIN));
     loop {
@@ -195,26 +198,29 @@ async fn find(client: &Client, targets: &Targets, limit: Option<Duration>, outpu
     }
 }
 
-/// What no waiting mends: the source was read, and gives no manifests. The hub notes that with a time; what an agent says is of this
-/// moment, and passes with it, such as an API server that restarts.
+/// Returns the error messages if the Application's source was fetched but cannot be rendered, which waiting will not
+/// fix.
+///
+/// Only conditions with a transition time are considered, because those come from the hub. The agent's conditions have
+/// none and may be temporary, such as during an API server restart.
 pub(super) fn hopeless(app: &Value) -> Option<String> {
     if json::text(app, &["status", "sync", "status"]) != "Unknown" {
         return None;
     }
-    // Beside a revision it is a mere warning: the commit gives manifests all the same.
+    // If a revision is set, the commit did render, and `InvalidSpecError` is only a warning.
     let types: &[&str] = match json::text(app, &["status", "sync", "revision"]) {
         "" => &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR],
         _ => &[conditions::COMPARISON_ERROR],
     };
     let noted = problems(app, types).filter(|condition| condition.get("lastTransitionTime").is_some());
     let problems: Vec<&str> = noted.map(|condition| json::text(condition, &["message"])).collect();
-    // Nobody knows what Git holds while the hub cannot read it.
+    // A repository that the hub cannot reach may still contain valid manifests.
     let is_known = !problems.iter().any(|problem| problem.contains(UNREAD));
     (is_known && !problems.is_empty()).then(|| problems.join("\n"))
 }
 
-/// Synced is meant to what Git holds at this moment, not to the commit of the last poll. The hub takes the annotation away once it has
-/// compared, or cannot reach Git.
+/// Requests a refresh of each Application, so that Synced refers to the latest commit rather than the last polled one.
+/// The hub removes the refresh annotation when it has finished or cannot reach Git.
 pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Option<Duration>, output: &mut Output) {
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
     let mut patience = Patience::new(limit.unwrap_or(PATIENCE).min(PATIENCE).saturating_sub(AGAIN));
@@ -227,13 +233,13 @@ pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Opt
             match answer {
                 Err(error) if error.is_not_found() => {
                     let seconds = APPEARS.as_secs();
-                    output.say(format!("{}/{} does not exist; it may appear within {seconds} s", key.0, key.1));
+                    output.say(format!("{}/{} does not exist; waiting up to {seconds} s for it to be created", key.0, key.1));
                 }
                 Err(error) => unheard.push((key, error)),
                 Ok(()) => {}
             }
         }
-        // Whoever was not asked because a hub went away would be judged by an older commit.
+        // Retry if the hub was unreachable, or these Applications would be compared with an older commit.
         let is_borne = match unheard.iter().find(|(_, error)| error.is_passing()) {
             Some((_, error)) => patience.bears(client, error, output).await,
             None => false,
@@ -243,18 +249,18 @@ pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Opt
             if is_borne && error.is_passing() {
                 left.push(key);
             } else {
-                output.say(format!("Warning: {}/{}: no fresh comparison with Git: {error}", key.0, key.1));
+                output.say(format!("Warning: cannot refresh {}/{}, so its sync status may refer to an older commit: {error}", key.0, key.1));
             }
         }
     }
 }
 
-/// Whether a new operation begins by itself: Git holds something else than what the last one was on.
+/// Returns whether an automated sync is about to start because the target revision differs from the last synced one.
 pub(super) fn has_next(app: &Value) -> bool {
     let automated = json::at(app, &["spec", "syncPolicy", "automated"]).filter(|automated| !automated.is_null());
     let is_on = automated.is_some_and(|automated| automated.get("enabled") != Some(&Value::Bool(false)));
     let last = json::text(app, &["status", "operationState", "syncResult", "revision"]);
-    // Until its agent has compared it, nobody knows whether anything is left to do.
+    // Unknown is treated like OutOfSync, because the agent has not compared the new revision yet.
     is_on && view::sync_status(app) != "Synced" && last != json::text(app, &["status", "sync", "revision"])
 }
 
@@ -262,7 +268,8 @@ pub(super) fn is_comparing(app: &Value) -> bool {
     json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_some()
 }
 
-/// The pages, or the objects, of what was waited for; `rows` makes the table of a page.
+/// Prints the final state of the Applications, as summaries or in the given format. `rows` builds the resource table of
+/// a summary.
 pub(super) fn print(
     last: &BTreeMap<Key, Option<Value>>,
     format: Option<Document>,
@@ -288,20 +295,20 @@ pub(super) fn print(
     Ok(())
 }
 
-/// `--timeout`: 0 is forever.
+/// Converts a `--timeout` value to a duration. Returns `None` for 0, which means no limit.
 pub(super) fn limit(seconds: u64) -> Option<Duration> {
     Some(Duration::from_secs(seconds)).filter(|limit| !limit.is_zero())
 }
 
-/// What was waited for.
+/// The result of waiting for Applications.
 pub(super) struct Waited {
-    /// The last version of each Application that was heard of.
+    /// The last version received of each Application, or `None` if it does not exist.
     pub(super) last: BTreeMap<Key, Option<Value>>,
-    /// Why the waiting ended too early: something was refused, the time is up, or the hub cannot be asked.
+    /// The error that ended the wait early, if any: a failed check, the timeout or an unreachable hub.
     pub(super) ended: Result<()>,
 }
 
-/// Follows Applications until `done` holds for each, and tells each change of their `rows` on stderr.
+/// Watches Applications until `done` returns true for each, and prints every change of their `rows` on stderr.
 pub(super) async fn until(
     client: &Client,
     keys: Vec<Key>,
@@ -335,7 +342,7 @@ async fn follow(
             Some(deadline) => tokio::time::timeout_at(deadline, next).await,
         };
         if follow.take_break() {
-            // How they stood before a hub went away says nothing of now: all are looked at again.
+            // States from before the connection was lost may be outdated, so check all Applications again.
             waiting.extend(keys.iter().cloned());
             last.clear();
         }
@@ -360,7 +367,8 @@ async fn follow(
     Ok(())
 }
 
-/// A read and a watch may overtake each other; resource versions of one object only grow.
+/// Returns whether `new` is an older version of the same object than `known`. Results of reads and watches can arrive
+/// out of order.
 fn is_stale(known: Option<&Option<Value>>, new: Option<&Value>) -> bool {
     let version = |app: &Value| json::text(app, &["metadata", "resourceVersion"]).parse::<u64>().ok();
     let uid = |app: &Value| json::text(app, &["metadata", "uid"]).to_owned();
@@ -379,8 +387,8 @@ fn timed_out(waiting: &BTreeSet<Key>, last: &BTreeMap<Key, Option<Value>>, limit
                 let has_begun = !app.get("operation").is_some_and(Value::is_object);
                 let text = |field: &str| json::text(app, &["status", "operationState", field]);
                 let (phase, said) = match text("phase") {
-                    _ if is_deleting(app) => ("ended by the deletion", ""),
-                    _ if !has_begun => ("asked for", "it begins once the hub has read Git"),
+                    _ if is_deleting(app) => ("cancelled by the deletion", ""),
+                    _ if !has_begun => ("requested", "it starts when the hub has fetched the source"),
                     "" => ("none", ""),
                     phase => (phase, text("message")),
                 };
@@ -395,8 +403,8 @@ fn timed_out(waiting: &BTreeSet<Key>, last: &BTreeMap<Key, Option<Value>>, limit
                     view::health(app)
                 )
             }
-            Some(None) => "it is not there".to_owned(),
-            None => "not heard of".to_owned(),
+            Some(None) => "the Application does not exist".to_owned(),
+            None => "the hub has not returned its status".to_owned(),
         };
         message.push_str(&format!("\n  {}/{}: {state}", key.0, key.1));
     }
@@ -416,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn states_are_those_of_argo_cd() {
+    fn states_match_argo_cd() {
         let default = States::default().or_default();
         let none: &[ResourceFilter] = &[];
         assert!(default.hold(&app("Synced", "Healthy", "Succeeded"), none));
@@ -433,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_narrow_what_is_looked_at() {
+    fn resource_filters_limit_what_is_checked() {
         let default = States::default().or_default();
         let app = app("OutOfSync", "Degraded", "");
         let filters = |text: &str| vec![text.parse::<ResourceFilter>().unwrap()];
@@ -443,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_source_that_gives_nothing_ends_the_waiting() {
+    fn only_a_render_error_ends_the_wait() {
         let blind = |message: &str, time: Option<&str>| {
             let mut condition = json!({"type": "ComparisonError", "message": message});
             time.into_iter().for_each(|time| json::set(&mut condition, &["lastTransitionTime"], json!(time)));
@@ -460,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn older_versions_are_not_news() {
+    fn older_resource_versions_are_stale() {
         let version = |text: &str, uid: &str| json!({"metadata": {"resourceVersion": text, "uid": uid}});
         assert!(is_stale(Some(&Some(version("10", "a"))), Some(&version("9", "a"))));
         assert!(!is_stale(Some(&Some(version("9", "a"))), Some(&version("10", "a"))));

@@ -1,4 +1,5 @@
-//! `windlass proj lint`: every rule of a project that denies one of its Applications, as the project is or as a file would make it.
+//! `windlass proj lint`: lists the project rules that an Application violates, for stored projects or for projects in a
+//! file.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -30,13 +31,13 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Lint {
-    /// Names of the projects [default: all]
+    /// Names of the projects to check [default: all]
     #[arg(value_name = "PROJECT", conflicts_with = "file")]
     names: Vec<String>,
-    /// Try the AppProjects of this file before they are applied
+    /// Check the AppProjects in this file instead, without applying them
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Print JSON or YAML
+    /// Print JSON or YAML instead of a table
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
@@ -60,14 +61,16 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
             found.extend(denials.into_iter().map(|denial| [name.to_owned(), view::qualified(app), denial]));
         }
         let at_hub = projects::permitted(name, &spec, &ResolvedDestination::in_cluster());
-        // Whether the namespace is there, only a sync finds out.
+        // Only a sync can tell whether the namespace already exists, so this is a warning.
         let new = applications.iter().filter(|app| application::project(app) == name && is_to_create_namespace(app));
         for app in new.take_while(|_| at_hub.check("", "Namespace", Scope::Cluster, "").is_err()) {
             let app = view::qualified(app);
-            output.say(format!("warning: {name} allows no Namespaces: CreateNamespace=true of {app} fails unless its namespace is there"));
+            output.say(format!("warning: project {name} does not allow Namespace resources, so CreateNamespace=true in \
+                 Application {app} will fail unless the namespace already exists"));
         }
         if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, CONTROL_NAMESPACE).is_ok() {
-            output.say(format!("warning: {name} may deploy to the namespace {CONTROL_NAMESPACE} of the hub itself: give it to administrators only"));
+            output.say(format!("warning: project {name} can deploy to the hub's own namespace {CONTROL_NAMESPACE}; grant access \
+                 to this project only to administrators"));
         }
     }
     if let Some(format) = options.output {
@@ -75,7 +78,7 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
             found.iter().map(|[project, app, rule]| json!({"project": project, "application": app, "message": rule}));
         output.document(format, &items.collect())?;
     } else if found.is_empty() {
-        output.say("no rule denies anything");
+        output.say("no project rule violations found");
     } else {
         let mut table = Table::new(&["PROJECT", "APPLICATION", "DENIED"]);
         found.iter().for_each(|row| table.row(row.clone()));
@@ -96,7 +99,7 @@ async fn chosen(client: &Client, options: &Lint, output: &mut Output) -> Result<
         projects.extend(
             read.manifests.into_iter().map(|one| one.object).filter(|object| manifest::kind(object) == "AppProject"),
         );
-        read.problems.extend(projects.is_empty().then(|| format!("{}: there is no AppProject", file.display())));
+        read.problems.extend(projects.is_empty().then(|| format!("{}: the file contains no AppProject", file.display())));
         if !read.problems.is_empty() {
             return Err(Failure::usage(read.problems.join("\n")).into());
         }
@@ -109,7 +112,7 @@ async fn chosen(client: &Client, options: &Lint, output: &mut Output) -> Result<
     Ok(projects)
 }
 
-/// `None` for who may not get all clusters.
+/// Returns the registered clusters for resolving destinations, or `None` if the user may not read all clusters.
 async fn destinations(client: &Client) -> Result<Option<Destinations>> {
     if json::text(&client.get("/api/v1/account/can-i/clusters/get/*").await?, &["value"]) != "yes" {
         return Ok(None);
@@ -136,14 +139,15 @@ fn denials(
     let destination = resolved.unwrap_or_else(|| ResolvedDestination::as_written(&spec.destination));
     let mut denials = projects::check_application(name, Some(project), &key, CONTROL_NAMESPACE, &spec, &destination);
     let permitted = projects::permitted(name, project, &destination);
-    // Only a sync finds out that the namespace of `CreateNamespace=true` is missing, and what the hub does not let be written.
+    // Two violations show only in a sync's error message: a missing namespace with `CreateNamespace=true`, and a
+    // forbidden write to the hub.
     let last = json::text(app, &["status", "operationState", "message"]);
     let is_refused =
         permitted.check("", "Namespace", Scope::Cluster, "").is_err_and(|it| last.contains(&it.to_string()))
             || [HUB_OBJECTS, CHILD_PROJECTS].iter().any(|it| last.contains(it));
     let refused = is_refused.then(|| last.to_owned());
     if clusters.is_none() {
-        // Without the clusters, what depends on the destination is as the hub has found it.
+        // Without the cluster list, rely on the hub's conditions for the rules that depend on the destination.
         denials.retain(|denial| denial.rule != projects::Rule::Destination);
         let said =
             view::items(app, &["status", "conditions"]).map(|condition| json::text(condition, &["message"]).to_owned());
@@ -160,5 +164,5 @@ fn denials(
 
 fn spec_of<T: DeserializeOwned>(object: &Value) -> Result<T> {
     let spec = object.get("spec").cloned().unwrap_or_else(|| json!({}));
-    serde_json::from_value(spec).with_context(|| format!("the spec of {} cannot be read", manifest::name(object)))
+    serde_json::from_value(spec).with_context(|| format!("the spec of {} is invalid", manifest::name(object)))
 }
