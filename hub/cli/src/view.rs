@@ -7,7 +7,12 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use serde_json::Value;
 use windlass_hub_core::access::without_password;
-use windlass_protocol::{application::project_or_default, json, sources, time::Millis};
+use windlass_protocol::{
+    application::project_or_default,
+    application_status::{ApplicationStatus, ConditionView, HealthView},
+    json, sources,
+    time::Millis,
+};
 
 pub(crate) use self::result::operation_rows;
 use crate::output::{Output, Table, clean};
@@ -101,7 +106,7 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
         texts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(",")
     };
     let path = source("path");
-    let revision = json::text(app, &["status", "sync", "revision"]);
+    let revision = ApplicationStatus::of(app).sync().revision();
     vec![
         qualified(app),
         destination(spec).to_owned(),
@@ -124,8 +129,8 @@ pub(crate) fn silences(apps: &[Value]) -> BTreeMap<&str, usize> {
     let mut silences = BTreeMap::new();
     for app in apps.iter().filter(|app| health(app) == "Unknown") {
         // The condition repeats the health message and adds how long the cluster has been disconnected.
-        let reason = json::text(app, &["status", "health", "message"]);
-        let messages = items(app, &["status", "conditions"]).map(|condition| json::text(condition, &["message"]));
+        let reason = ApplicationStatus::of(app).health().message();
+        let messages = ApplicationStatus::of(app).conditions().map(ConditionView::message);
         if let Some(silence) = messages.filter(|_| !reason.is_empty()).find(|message| message.starts_with(reason)) {
             *silences.entry(silence).or_default() += 1;
         }
@@ -135,12 +140,12 @@ pub(crate) fn silences(apps: &[Value]) -> BTreeMap<&str, usize> {
 
 /// Returns the Application's sync status, or `Unknown` if it has none.
 pub(crate) fn sync_status(app: &Value) -> &str {
-    or_unknown(json::text(app, &["status", "sync", "status"]))
+    or_unknown(ApplicationStatus::of(app).sync().status_text())
 }
 
 /// Returns the Application's health status, or `Unknown` if it has none.
 pub(crate) fn health(app: &Value) -> &str {
-    or_unknown(json::text(app, &["status", "health", "status"]))
+    or_unknown(ApplicationStatus::of(app).health().status_text())
 }
 
 fn or_unknown(text: &str) -> &str {
@@ -158,7 +163,7 @@ pub(crate) fn summary(output: &mut Output, app: &Value) -> Result<()> {
     source_lines(output, spec)?;
     output.field("Sync Policy", Policy::of(spec).long())?;
     output.field("Sync Status", &sync_line(app))?;
-    let message = json::text(app, &["status", "health", "message"]);
+    let message = ApplicationStatus::of(app).health().message();
     let health = health(app);
     output.field("Health Status", &if message.is_empty() { health.to_owned() } else { format!("{health} ({message})") })
 }
@@ -200,7 +205,7 @@ fn sync_line(app: &Value) -> String {
         "OutOfSync" => "from",
         _ => return status.to_owned(),
     };
-    let mut revisions = sources::split(json::text(app, &["status", "sync", "revision"])).into_iter();
+    let mut revisions = sources::split(ApplicationStatus::of(app).sync().revision()).into_iter();
     let each = sources(spec).into_iter().map(|source| {
         let (target, revision) = (json::text(source, &["targetRevision"]), revisions.next().unwrap_or_default());
         let target = if target.is_empty() { "HEAD" } else { target };
@@ -225,17 +230,18 @@ pub(crate) fn short(revision: &str) -> &str {
 
 /// Prints the revision, phase, times and message of the last operation, if there is one.
 pub(crate) fn operation(output: &mut Output, app: &Value) -> Result<()> {
-    let Some(state) = json::at(app, &["status", "operationState"]).filter(|state| state.is_object()) else {
+    let state = ApplicationStatus::of(app).operation_state();
+    if !state.as_json().is_some_and(Value::is_object) {
         return Ok(());
-    };
+    }
     output.line("")?;
     output.field("Operation", "Sync")?;
-    let revision = json::text(state, &["syncResult", "revision"]);
+    let revision = state.sync_result().revision();
     if !revision.is_empty() {
         output.field("Sync Revision", revision)?;
     }
-    output.field("Phase", json::text(state, &["phase"]))?;
-    let (started, finished) = (json::text(state, &["startedAt"]), json::text(state, &["finishedAt"]));
+    output.field("Phase", state.phase_text())?;
+    let (started, finished) = (state.started_at(), state.finished_at());
     output.field("Start", started)?;
     if !finished.is_empty() {
         output.field("Finished", finished)?;
@@ -243,7 +249,7 @@ pub(crate) fn operation(output: &mut Output, app: &Value) -> Result<()> {
             output.field("Duration", &duration(end.since(start).as_secs()))?;
         }
     }
-    let message = json::text(state, &["message"]);
+    let message = state.message();
     if message.is_empty() { Ok(()) } else { output.field("Message", message) }
 }
 
@@ -318,10 +324,10 @@ pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
         results.insert(row.key.clone(), row);
     }
     let mut rows = Vec::new();
-    for resource in items(app, &["status", "resources"]) {
+    for resource in ApplicationStatus::of(app).resources() {
         let result = results.remove(&key(resource));
         let (mut status, own) = (json::text(resource, &["status"]), json::text(resource, &["message"]));
-        let health_message = json::text(resource, &["health", "message"]);
+        let health_message = HealthView::of_resource(resource).message();
         let hook = result.as_ref().map(|row| row.hook.clone()).unwrap_or_default();
         if let Some(row) = result.as_ref().filter(|row| !row.hook.is_empty()) {
             status = &row.status;
@@ -333,13 +339,13 @@ pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
         rows.push(ResourceRow {
             key: key(resource),
             status: status.to_owned(),
-            health: json::text(resource, &["health", "status"]).to_owned(),
+            health: HealthView::of_resource(resource).status_text().to_owned(),
             hook: if hook.is_empty() && is_hook { "Hook".to_owned() } else { hook },
             message: message.or_else(|| result.map(|row| row.message)).unwrap_or_default(),
         });
     }
     // Resources that appear only in the results of a dry run do not exist.
-    if json::at(app, &["status", "operationState", "operation", "sync", "dryRun"]) != Some(&Value::Bool(true)) {
+    if !ApplicationStatus::of(app).operation_state().is_dry_run() {
         rows.extend(results.into_values());
     }
     rows

@@ -67,7 +67,10 @@ async fn a_selector_skips_applications_that_are_being_deleted() {
         let ended = run(&hub, line).await;
         assert_eq!(ended.code, 0, "{line}: {ended:?}");
         let (warning, rest) = ended.talk.split_once('\n').unwrap();
-        assert!(warning.starts_with("Warning: ") && warning.contains("app delete argocd/a --cascade=false"), "{line}: {warning}");
+        assert!(
+            warning.starts_with("Warning: ") && warning.contains("app delete argocd/a --cascade=false"),
+            "{line}: {warning}"
+        );
         assert_eq!(rest, "argocd/b: sync requested\n", "{line}");
     }
     hub.put(&format!("{APPS}/b"), leaving("b", HELD_FINALIZER));
@@ -75,7 +78,11 @@ async fn a_selector_skips_applications_that_are_being_deleted() {
     assert!(ended.talk.lines().any(|line| line.contains("argocd/b") && line.contains("appset undelete")), "{ended:?}");
     assert_eq!(ended.code, 1, "nothing is left to sync");
     let ended = run(&hub, "app sync b --async").await;
-    assert_eq!((ended.code, ended.error.as_str()), (1, "argocd/b is being deleted"), "an Application given by name is not skipped");
+    assert_eq!(
+        (ended.code, ended.error.as_str()),
+        (1, "argocd/b is being deleted"),
+        "an Application given by name is not skipped"
+    );
 }
 
 #[tokio::test]

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use windlass_protocol::{json, status::DRY_RUN};
+use windlass_protocol::{application_status::ApplicationStatus, json, status::DRY_RUN};
 
-use super::{ResourceRow, items, key};
+use super::{ResourceRow, key};
 
 /// Returns a row for each task that the latest operation has started, in the operation's order. Resources that it did
 /// not touch are left out.
 pub(crate) fn operation_rows(app: &Value) -> Vec<ResourceRow> {
     let live: BTreeMap<[String; 4], &Value> =
-        items(app, &["status", "resources"]).map(|resource| (key(resource), resource)).collect();
+        ApplicationStatus::of(app).resources().iter().map(|resource| (key(resource), resource)).collect();
     results(app).map(|result| row(result, live.get(&key(result)).copied())).collect()
 }
 
 /// Returns the operation's results for tasks that have started. A task that has not started has neither a status nor a
 /// hook phase.
 pub(super) fn results(app: &Value) -> impl Iterator<Item = &Value> {
-    items(app, &["status", "operationState", "syncResult", "resources"]).filter(|result| {
+    ApplicationStatus::of(app).operation_state().sync_result().resources().iter().filter(|result| {
         let is_told = ["status", "hookPhase"].into_iter().any(|field| !json::text(result, &[field]).is_empty());
         is_told || is_dry_run(result)
     })

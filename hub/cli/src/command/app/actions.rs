@@ -3,7 +3,11 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_protocol::{json, percent};
+use windlass_protocol::{
+    application_status::{ApplicationStatus, HealthView},
+    json, percent,
+    status::HealthStatus,
+};
 
 use super::app_path;
 use crate::{
@@ -79,7 +83,9 @@ impl Chosen {
         let fits = |wanted: &Option<String>, resource: &Value, field: &str| {
             wanted.as_deref().is_none_or(|wanted| json::text(resource, &[field]) == wanted)
         };
-        view::items(app, &["status", "resources"])
+        ApplicationStatus::of(app)
+            .resources()
+            .iter()
             .filter(|resource| resource.get("hook") != Some(&Value::Bool(true)))
             .filter(|resource| fits(&self.group, resource, "group") && fits(&self.kind, resource, "kind"))
             .filter(|resource| {
@@ -101,7 +107,7 @@ async fn list(client: &Client, options: List, output: &mut Output) -> Result<()>
     let mut offers: Vec<Value> = Vec::new();
     for resource in options.chosen.of(&app) {
         // A resource that does not exist in the cluster has no actions.
-        if json::text(resource, &["health", "status"]) == "Missing" {
+        if HealthView::of_resource(resource).status() == Some(HealthStatus::Missing) {
             continue;
         }
         let found = client.find(&format!("{address}/actions?{}", query(resource, "resourceName"))).await?;
@@ -130,7 +136,10 @@ async fn act(client: &Client, options: Run, output: &mut Output) -> Result<()> {
     let app = client.get(&address).await?;
     let chosen = options.chosen.of(&app);
     if options.chosen.kind.is_none() && !options.all {
-        return Err(Failure::usage("no resource selected: use --kind (optionally with --resource-name), or --all for every resource").into());
+        return Err(Failure::usage(
+            "no resource selected: use --kind (optionally with --resource-name), or --all for every resource",
+        )
+        .into());
     }
     if chosen.is_empty() {
         return Err(Failure::new("No matching resource found").into());

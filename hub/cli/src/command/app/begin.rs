@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use serde_json::{Value, json};
-use windlass_protocol::{json, status::HOOK_AWAITED};
+use windlass_protocol::{application_status::ApplicationStatus, json, status::HOOK_AWAITED};
 
 use super::{app_path, gives_way, is_deleting, is_operating, key};
 use crate::{
@@ -46,7 +46,7 @@ pub(super) fn judge(apps: &[Value], is_dry_run: bool) -> Result<(), Refused> {
         [only] => only.clone(),
         _ => "NAME".to_owned(),
     };
-    let awaits_hook = |app: &&Value| json::text(app, &["status", "operationState", "message"]).contains(HOOK_AWAITED);
+    let awaits_hook = |app: &&Value| ApplicationStatus::of(app).operation_state().message().contains(HOOK_AWAITED);
     let hint = if busy.iter().any(awaits_hook) { HOOK_HINT } else { "" };
     let others = if apps.len() > busy.len() { ". No operation was started on the other Applications" } else { "" };
     Err(Refused::Busy { names: names.join(" "), one, hint, others })

@@ -60,8 +60,8 @@ pub(super) async fn delete(client: &Client, options: DeleteResource, output: &mu
 }
 
 pub(super) async fn patch(client: &Client, options: PatchResource, output: &mut Output) -> Result<()> {
-    let patch: Value =
-        serde_json::from_str(&options.patch).map_err(|error| Failure::usage(format!("--patch is not valid JSON: {error}")))?;
+    let patch: Value = serde_json::from_str(&options.patch)
+        .map_err(|error| Failure::usage(format!("--patch is not valid JSON: {error}")))?;
     let address = app_path(&client.qualified(&options.name));
     let app = client.get(&address).await?;
     for resource in picked(&options.chosen, &app, options.all)? {
@@ -76,7 +76,10 @@ pub(super) async fn patch(client: &Client, options: PatchResource, output: &mut 
 /// without `--all`.
 fn picked<'a>(chosen: &Chosen, app: &'a Value, all: bool) -> Result<Vec<&'a Value>> {
     if chosen.kind.is_none() {
-        return Err(Failure::usage("--kind is required: select the resource with --kind, and add --resource-name or --all").into());
+        return Err(Failure::usage(
+            "--kind is required: select the resource with --kind, and add --resource-name or --all",
+        )
+        .into());
     }
     let found = chosen.of(app);
     match found.len() {

@@ -94,7 +94,10 @@ impl Create {
             let kind = json::text(&manifest.object, &["kind"]);
             let own = json::text(&manifest.object, &["metadata", "name"]);
             if kind != "Application" {
-                problems.push(format!("{}: expected an Application, found {kind}; use `windlass apply -f` for other kinds", manifest.place));
+                problems.push(format!(
+                    "{}: expected an Application, found {kind}; use `windlass apply -f` for other kinds",
+                    manifest.place
+                ));
             } else if name.is_some_and(|name| !own.is_empty() && name.rsplit('/').next() != Some(own)) {
                 let name = name.unwrap_or_default();
                 problems.push(format!("{}: app name '{name}' does not match metadata.name '{own}'", manifest.place));
@@ -116,7 +119,10 @@ impl Create {
             json::set(&mut app, &["metadata", "namespace"], json!(namespace));
         }
         if json::text(&app, &["metadata", "name"]).is_empty() {
-            return Err(Failure::usage("the Application has no metadata.name: set it in the file or pass NAME on the command line").into());
+            return Err(Failure::usage(
+                "the Application has no metadata.name: set it in the file or pass NAME on the command line",
+            )
+            .into());
         }
         if json::text(&app, &["metadata", "namespace"]).is_empty() {
             json::set(&mut app, &["metadata", "namespace"], json!(client.namespace()));
@@ -139,8 +145,11 @@ impl Create {
         if spec.get("sources").is_none() {
             self.spec.apply(&mut spec, None)?;
         } else if !self.spec.is_empty() {
-            return Err(Failure::usage("spec flags cannot be combined with a file that has spec.sources: create the Application first, \
-                 then change it with `windlass app set`").into());
+            return Err(Failure::usage(
+                "spec flags cannot be combined with a file that has spec.sources: create the Application first, \
+                 then change it with `windlass app set`",
+            )
+            .into());
         }
         if json::text(&spec, &["project"]).is_empty() {
             json::set(&mut spec, &["project"], json!("default"));
@@ -173,7 +182,8 @@ async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static s
     };
     let live = client.get(&super::app_path(&key)).await?;
     if super::is_deleting(&live) {
-        let message = format!("{} is being deleted: create it again after the deletion has finished", view::qualified(&live));
+        let message =
+            format!("{} is being deleted: create it again after the deletion has finished", view::qualified(&live));
         return Err(Failure::new(message).into());
     }
     if is_same(app, &live) {

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_protocol::{
-    json,
+    application_status::ApplicationStatus,
     resource::{RESOURCES_FINALIZER, RESOURCES_FINALIZER_BACKGROUND, RESOURCES_FINALIZER_FOREGROUND},
 };
 
@@ -103,9 +103,11 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
         } else {
             output.line(format!("application '{name}' deleted"))?;
         }
-        let silence = json::text(app, &["status", "health", "message"]);
+        let silence = ApplicationStatus::of(app).health().message();
         if options.finalizer().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {
-            output.say(format!("{name}: its resources cannot be deleted until its cluster is reachable again: {silence}"));
+            output.say(format!(
+                "{name}: its resources cannot be deleted until its cluster is reachable again: {silence}"
+            ));
         }
         deleted.push(key(app));
     }

@@ -11,9 +11,10 @@ use clap::Args;
 use serde_json::Value;
 use windlass_engine::hook;
 use windlass_protocol::{
+    application_status::{ApplicationStatus, ConditionView},
     json,
     manifest::{OWNER_LABEL, TRACKING_ANNOTATION},
-    status::conditions,
+    status::{SyncStatus, conditions},
     yaml,
 };
 
@@ -97,7 +98,7 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
         warn_unread(&app, output);
     }
     // The cluster is unreachable, and an empty diff would wrongly suggest that nothing differs.
-    let silence = json::text(&app, &["status", "health", "message"]);
+    let silence = ApplicationStatus::of(&app).health().message();
     if view::health(&app) == "Unknown" && view::sync_status(&app) == "Unknown" && !silence.is_empty() {
         return Err(Failure::new(silence).into());
     }
@@ -130,24 +131,25 @@ pub(super) fn warn_unread(app: &Value, output: &mut Output) {
 /// Fails with the Application's error conditions if its manifests could not be rendered.
 pub(super) fn unrendered(app: &Value) -> Result<()> {
     let problems = messages(app, &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR]);
-    if problems.is_empty() || json::text(app, &["status", "sync", "status"]) != "Unknown" {
+    if problems.is_empty() || ApplicationStatus::of(app).sync().status() != Some(SyncStatus::Unknown) {
         return Ok(());
     }
     Err(Failure::new(problems.join("\n")).into())
 }
 
 fn messages<'a>(app: &'a Value, types: &'a [&str]) -> Vec<&'a str> {
-    problems(app, types).map(|condition| json::text(condition, &["message"])).collect()
+    problems(app, types).map(ConditionView::message).collect()
 }
 
 /// Returns the Application's conditions of the given types, except the one that reports a disconnected agent. The agent
 /// may reconnect, so that condition is not a lasting error.
-pub(super) fn problems<'a>(app: &'a Value, types: &'a [&str]) -> impl Iterator<Item = &'a Value> {
-    let silence = json::text(app, &["status", "health", "message"]);
+pub(super) fn problems<'a>(app: &'a Value, types: &'a [&str]) -> impl Iterator<Item = ConditionView<'a>> {
+    let silence = ApplicationStatus::of(app).health().message();
     let is_silent = view::health(app) == "Unknown" && !silence.is_empty();
-    view::items(app, &["status", "conditions"])
-        .filter(|condition| types.contains(&json::text(condition, &["type"])))
-        .filter(move |condition| !is_silent || !json::text(condition, &["message"]).starts_with(silence))
+    ApplicationStatus::of(app)
+        .conditions()
+        .filter(|condition| types.contains(&condition.kind()))
+        .filter(move |condition| !is_silent || !condition.message().starts_with(silence))
 }
 
 /// Converts an item of the hub's `managedresources` response into a change. Returns `None` for hooks and unchanged
@@ -273,7 +275,10 @@ fn text(object: &Value) -> String {
 }
 
 fn external(program: &str, name: &str, live: &str, target: &str, output: &mut Output) -> Result<()> {
-    let folder = tempfile::Builder::new().prefix("windlass-diff-").tempdir().context("cannot create a temporary directory for KUBECTL_EXTERNAL_DIFF")?;
+    let folder = tempfile::Builder::new()
+        .prefix("windlass-diff-")
+        .tempdir()
+        .context("cannot create a temporary directory for KUBECTL_EXTERNAL_DIFF")?;
     let file = |suffix: &str| folder.path().join(format!("{}-{suffix}.yaml", name.replace(['/', ':'], "_")));
     for (suffix, text) in [("live", live), ("target", target)] {
         fs::write(file(suffix), text).context("cannot write the temporary files for KUBECTL_EXTERNAL_DIFF")?;

@@ -145,7 +145,10 @@ pub(super) async fn refresh(
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: kind}}});
     let asked = client.patch(address, &patch).await?;
     if is_deleting(&asked) {
-        output.say(format!("{} is being deleted and was not refreshed; showing its last known state", view::qualified(&asked)));
+        output.say(format!(
+            "{} is being deleted and was not refreshed; showing its last known state",
+            view::qualified(&asked)
+        ));
         return Ok(asked);
     }
     let wanted = key(&asked);

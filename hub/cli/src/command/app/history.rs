@@ -3,7 +3,9 @@
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
-use windlass_protocol::{json, resource::HISTORY_ID_INFO, sources};
+use windlass_protocol::{
+    application_status::ApplicationStatus, json, resource::HISTORY_ID_INFO, sources, status::OperationPhase,
+};
 
 use super::{
     app_path,
@@ -68,7 +70,7 @@ impl Rollback {
 
 pub(super) async fn history(client: &Client, options: History, output: &mut Output) -> Result<()> {
     let app = client.get(&app_path(&client.qualified(&options.name))).await?;
-    let entries: Vec<&Value> = view::items(&app, &["status", "history"]).collect();
+    let entries: Vec<&Value> = ApplicationStatus::of(&app).history().iter().collect();
     match options.output {
         HistoryFormat::Id => entries.iter().try_for_each(|entry| output.line(id(entry))),
         HistoryFormat::Json => output.document(Document::Json, &json!(entries)),
@@ -151,7 +153,7 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
 /// deployment is chosen.
 pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
     let name = view::qualified(app);
-    let entries: Vec<&Value> = view::items(app, &["status", "history"]).collect();
+    let entries: Vec<&Value> = ApplicationStatus::of(app).history().iter().collect();
     let Some(to) = to else {
         if let Some(last) = entries.last().filter(|last| is_left_halfway(app, last)) {
             return Ok(last);
@@ -186,16 +188,16 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
 /// Returns whether a sync to a revision other than the `last` history entry has failed or is still running. In that
 /// case `last` itself is the rollback target.
 fn is_left_halfway(app: &Value, last: &Value) -> bool {
-    let state = |path: &[&str]| json::at(app, &["status", "operationState"]).and_then(|state| json::at(state, path));
-    let revision = state(&["syncResult", "revision"]).and_then(Value::as_str).unwrap_or_default();
-    if state(&["operation", "sync", "dryRun"]) == Some(&Value::Bool(true)) {
+    let state = ApplicationStatus::of(app).operation_state();
+    let revision = state.sync_result().revision();
+    if state.is_dry_run() {
         return sync_failed(app).is_some();
     }
     // Reverting the commit in Git restores the previous state without adding a history entry.
-    let is_reverted = view::sync_status(app) == "Synced"
-        && ![revision, ""].contains(&json::text(app, &["status", "sync", "revision"]));
-    let phase = state(&["phase"]).and_then(Value::as_str).unwrap_or_default();
-    !matches!(phase, "" | "Succeeded") && revision != json::text(last, &["revision"]) && !is_reverted
+    let is_reverted =
+        view::sync_status(app) == "Synced" && ![revision, ""].contains(&ApplicationStatus::of(app).sync().revision());
+    let is_unfinished = !state.phase_text().is_empty() && state.phase() != Some(OperationPhase::Succeeded);
+    is_unfinished && revision != json::text(last, &["revision"]) && !is_reverted
 }
 
 #[cfg(test)]
@@ -216,7 +218,7 @@ mod tests {
     fn the_history_table_matches_argo_cd() {
         let app = app();
         let (mut output, data, _) = captured();
-        tables(&view::items(&app, &["status", "history"]).collect::<Vec<_>>(), &mut output).unwrap();
+        tables(&ApplicationStatus::of(&app).history().iter().collect::<Vec<_>>(), &mut output).unwrap();
         let expected = "\
 SOURCE  https://git/x
 ID  DATE                  REVISION

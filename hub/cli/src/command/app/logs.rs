@@ -69,7 +69,8 @@ pub(super) async fn run(client: &Client, options: Logs, output: &mut Output) -> 
     let mut parts = client.stream(&address).await?.into_data_stream();
     let mut rest: Vec<u8> = Vec::new();
     while let Some(part) = parts.next().await {
-        let part = part.map_err(|error| Failure::new(format!("the log stream from the hub was interrupted: {error}")))?;
+        let part =
+            part.map_err(|error| Failure::new(format!("the log stream from the hub was interrupted: {error}")))?;
         rest.extend_from_slice(&part);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
@@ -78,13 +79,21 @@ pub(super) async fn run(client: &Client, options: Logs, output: &mut Output) -> 
             }
         }
         if rest.len() > LINE_MAX {
-            return Err(Failure::new(format!("the hub sent a log entry larger than the limit of {} MiB", LINE_MAX >> 20)).into());
+            return Err(Failure::new(format!(
+                "the hub sent a log entry larger than the limit of {} MiB",
+                LINE_MAX >> 20
+            ))
+            .into());
         }
         // With --follow, each line must appear immediately.
         output.flush()?;
     }
-    let cut_off = || Failure::new("the log stream was cut off because the hub is shutting down or your permissions have changed: run the \
-         command again");
+    let cut_off = || {
+        Failure::new(
+            "the log stream was cut off because the hub is shutting down or your permissions have changed: run the \
+         command again",
+        )
+    };
     if options.print(&rest, output)? { Ok(()) } else { Err(cut_off().into()) }
 }
 

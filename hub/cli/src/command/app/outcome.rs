@@ -9,8 +9,9 @@ use anyhow::Result;
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_protocol::{
+    application_status::{ApplicationStatus, ConditionView},
     json,
-    resource::{Kind, OPERATION_INFO},
+    resource::Kind,
     status::UNFINISHED,
 };
 
@@ -107,7 +108,7 @@ fn absent(app: &Value, clusters: &[Value]) -> Option<String> {
 pub(super) struct Before {
     number: u64,
     started: String,
-    results: Option<Value>,
+    results: Vec<Value>,
     /// The number that the hub assigned to the requested operation, once it has been seen.
     ours: Option<u64>,
     /// The time at which the requested operation was first seen as finished.
@@ -118,7 +119,7 @@ impl Before {
     /// Records the operation state of an Application that was read before the request.
     pub(super) fn of(app: &Value) -> Self {
         let (number, started) = (number(app).unwrap_or_default(), started(app).to_owned());
-        Self { number, started, results: json::at(app, RESULTS).cloned(), ours: None, ended: None }
+        Self { number, started, results: results(app).to_vec(), ours: None, ended: None }
     }
 
     /// Returns whether the requested operation has finished.
@@ -138,28 +139,28 @@ impl Before {
     /// disappear shortly after the operation ends.
     fn is_settled(&mut self, app: &Value) -> bool {
         let ended = *self.ended.get_or_insert_with(Instant::now);
-        let synced = json::text(app, &["status", "operationState", "syncResult", "revision"]);
+        let synced = ApplicationStatus::of(app).operation_state().sync_result().revision();
         let is_due = failed(app).is_none()
             && view::sync_status(app) != "Synced"
-            && synced == json::text(app, &["status", "sync", "revision"])
+            && synced == ApplicationStatus::of(app).sync().revision()
             && skipped(app).next().is_none();
         !is_due || ended.elapsed() >= SETTLES
     }
 
     /// Returns whether the Application shows an operation that was requested after this snapshot was taken.
     fn is_newer(&self, app: &Value) -> bool {
-        let automated = json::at(app, &["status", "operationState", "operation", "initiatedBy", "automated"]);
+        let is_automated = ApplicationStatus::of(app).operation_state().is_automated();
         match number(app) {
             // The number of a rejected operation is reused once an automated sync has replaced it in the status.
             Some(number) => number > self.number || !is_operating(app) && started(app) > self.started.as_str(),
-            None => automated != Some(&Value::Bool(true)) && started(app) != self.started,
+            None => !is_automated && started(app) != self.started,
         }
     }
 
     /// Returns whether the per-resource results belong to the new operation. Until it has planned its tasks, the agent
     /// still reports the previous results.
     fn is_told(&self, app: &Value) -> bool {
-        self.is_newer(app) && (!is_operating(app) || json::at(app, RESULTS) != self.results.as_ref())
+        self.is_newer(app) && (!is_operating(app) || results(app) != self.results.as_slice())
     }
 
     /// Returns whether a later operation has replaced the requested one, which happens when one of its hooks cannot
@@ -172,17 +173,17 @@ impl Before {
 /// How long to wait for the sync status to catch up after an operation has finished.
 const SETTLES: Duration = Duration::from_secs(3);
 
-const RESULTS: &[&str] = &["status", "operationState", "syncResult", "resources"];
+fn results(app: &Value) -> &[Value] {
+    ApplicationStatus::of(app).operation_state().sync_result().resources()
+}
 
 /// Returns the number that the hub assigned to the Application's current operation. Automated syncs have none.
 fn number(app: &Value) -> Option<u64> {
-    let mut infos = view::items(app, &["status", "operationState", "operation", "info"]);
-    let info = infos.find(|info| json::text(info, &["name"]) == OPERATION_INFO)?;
-    json::text(info, &["value"]).parse().ok()
+    ApplicationStatus::of(app).operation_state().number()
 }
 
 fn started(app: &Value) -> &str {
-    json::text(app, &["status", "operationState", "startedAt"])
+    ApplicationStatus::of(app).operation_state().started_at()
 }
 
 /// Fails with exit code 1 if an operation did not succeed, or if a full sync left resources that require pruning.
@@ -191,9 +192,11 @@ fn verdict<'a>(apps: impl Iterator<Item = &'a Value>, overtaken: &BTreeSet<&Key>
     for app in apps {
         let name = view::qualified(app);
         if overtaken.contains(&key(app)) {
-            let phase = json::text(app, &["status", "operationState", "phase"]);
-            problems.push(format!("{name}: a later operation replaced this sync before it finished; the phase of the later \
-                 operation is {phase}"));
+            let phase = ApplicationStatus::of(app).operation_state().phase_text();
+            problems.push(format!(
+                "{name}: a later operation replaced this sync before it finished; the phase of the later \
+                 operation is {phase}"
+            ));
         } else if let Some(failure) = failed(app) {
             problems.push(format!("{name}: {failure}"));
         } else if let Some(again) = again
@@ -211,8 +214,8 @@ fn verdict<'a>(apps: impl Iterator<Item = &'a Value>, overtaken: &BTreeSet<&Key>
 /// Returns an error message if the last operation failed. Returns `None` if it succeeded, is still running or does not
 /// exist.
 pub(super) fn failed(app: &Value) -> Option<String> {
-    let text = |field: &str| json::text(app, &["status", "operationState", field]);
-    let (phase, message) = (text("phase"), text("message"));
+    let state = ApplicationStatus::of(app).operation_state();
+    let (phase, message) = (state.phase_text(), state.message());
     let colon = if message.is_empty() { "" } else { ": " };
     let has_failed = !is_operating(app) && matches!(phase, "Failed" | "Error");
     has_failed.then(|| {
@@ -227,21 +230,17 @@ pub(super) fn sync_failed(app: &Value) -> Option<String> {
     if is_operating(app) {
         return None;
     }
-    let is_dry_run =
-        json::at(app, &["status", "operationState", "operation", "sync", "dryRun"]) == Some(&Value::Bool(true));
-    let state = |path: &[&str]| json::text(app, &[&["status", "operationState"], path].concat()).to_owned();
-    let tried = state(&["syncResult", "revision"]);
+    let state = ApplicationStatus::of(app).operation_state();
+    let tried = state.sync_result().revision();
     // An operation without a revision was rejected because the latest commit could not be rendered at that time. That
     // no longer applies, unless the user requested a specific revision.
-    let is_outdated = tried.is_empty()
-        && state(&["operation", "sync", "revision"]).is_empty()
-        && app.pointer("/status/operationState/operation/sync/revisions").is_none();
-    let is_other = is_outdated || !tried.is_empty() && tried != json::text(app, &["status", "sync", "revision"]);
-    let tells_nothing = is_dry_run || is_other && view::sync_status(app) == "Synced";
+    let is_outdated = tried.is_empty() && state.requested_revision().is_empty() && !state.has_requested_revisions();
+    let is_other = is_outdated || !tried.is_empty() && tried != ApplicationStatus::of(app).sync().revision();
+    let tells_nothing = state.is_dry_run() || is_other && view::sync_status(app) == "Synced";
     if !tells_nothing {
         return failed(app);
     }
-    let mut conditions = view::items(app, &["status", "conditions"]).map(|one| json::text(one, &["message"]));
+    let mut conditions = ApplicationStatus::of(app).conditions().map(ConditionView::message);
     conditions.find(|message| message.starts_with(UNFINISHED)).map(str::to_owned)
 }
 
@@ -254,7 +253,7 @@ fn refused(app: &Value) -> String {
         let words: String = text(resource, "message").chars().take(WORDS_MAX).collect();
         format!("\n  {}/{}: {words}", text(resource, "kind"), text(resource, "name"))
     };
-    let resources = view::items(app, RESULTS).filter(has_failed);
+    let resources = results(app).iter().filter(has_failed);
     resources.take(REFUSED_MAX).map(line).collect()
 }
 
@@ -275,8 +274,10 @@ fn unpruned(app: &Value, again: &str) -> Option<String> {
         () if says("--approve-prune") => format!("require pruning: {again} --approve-prune"),
         () if says(INCOMPLETE) => {
             let name = view::qualified(app);
-            format!("were not pruned because a manifest in Git is invalid: run `windlass app get {name}` to see the \
-                 error")
+            format!(
+                "were not pruned because a manifest in Git is invalid: run `windlass app get {name}` to see the \
+                 error"
+            )
         }
         () => format!("require pruning: {again} --prune"),
     };
@@ -304,7 +305,8 @@ fn kept(app: &Value) -> Option<String> {
 
 /// Returns each resource that the operation did not prune, with the reason.
 fn skipped(app: &Value) -> impl Iterator<Item = (&Value, &str)> {
-    view::items(app, RESULTS)
+    results(app)
+        .iter()
         .filter(|result| json::text(result, &["status"]) == "PruneSkipped")
         .map(|result| (result, json::text(result, &["message"])))
 }
@@ -319,6 +321,7 @@ const NAMED_MAX: usize = 5;
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use windlass_protocol::resource::OPERATION_INFO;
 
     use super::*;
 

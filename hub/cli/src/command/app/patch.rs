@@ -109,7 +109,9 @@ async fn edit_with(
         };
         complaint = Some(format!("{refused:#}"));
         if refused.downcast_ref::<crate::client::ApiError>().is_some_and(crate::client::ApiError::is_conflict) {
-            return Err(file.kept("the Application was modified while you were editing it: run `windlass app edit` again"));
+            return Err(
+                file.kept("the Application was modified while you were editing it: run `windlass app edit` again")
+            );
         }
     }
     Err(file.kept(complaint.as_deref().unwrap_or_default()))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::Value;
 use tokio::time::Instant;
-use windlass_protocol::{json, status::conditions};
+use windlass_protocol::{application_status::ApplicationStatus, json, status::conditions};
 
 use super::now;
 use crate::{
@@ -66,9 +66,9 @@ impl Progress {
     /// Prints each lasting blocking condition once, such as a disconnected agent, so that a wait without a timeout does
     /// not hang silently.
     fn tell_holds(&mut self, app: &Value, name: &str, output: &mut Output) {
-        let conditions = view::items(app, &["status", "conditions"]);
+        let conditions = ApplicationStatus::of(app).conditions();
         let standing: BTreeMap<&str, &str> = conditions
-            .map(|condition| (json::text(condition, &["type"]), json::text(condition, &["message"])))
+            .map(|condition| (condition.kind(), condition.message()))
             .filter(|(kind, _)| HOLDS.contains(kind))
             .collect();
         self.holds.retain(|(of, kind), _| of != name || standing.contains_key(kind.as_str()));

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
-use windlass_protocol::{json, yaml};
+use windlass_protocol::{application_status::ApplicationStatus, json, yaml};
 
 use super::{
     actions::query,
@@ -85,7 +85,7 @@ pub(super) async fn resources(client: &Client, options: Resources, output: &mut 
     let address = app_path(&client.qualified(&options.name));
     let status = async || -> Result<Value> {
         let app = client.get(&address).await?;
-        Ok(json::at(&app, &["status", "resources"]).cloned().unwrap_or_else(|| json!([])))
+        Ok(Value::Array(ApplicationStatus::of(&app).resources().to_vec()))
     };
     let detailed = match options.output {
         Some(ResourcesFormat::Json) => return output.document(Document::Json, &status().await?),

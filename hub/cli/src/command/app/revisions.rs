@@ -31,21 +31,30 @@ impl Revisions {
     /// `targetRevision`.
     pub(super) fn of(&self, app: &Value) -> Result<Vec<String>> {
         if self.revisions.len() != self.source_positions.len() + self.source_names.len() {
-            return Err(Failure::usage("each --revisions value needs exactly one --source-positions or --source-names value").into());
+            return Err(Failure::usage(
+                "each --revisions value needs exactly one --source-positions or --source-names value",
+            )
+            .into());
         }
         let sources = sources::of_application(app);
         let mut positions = self.source_positions.clone();
         for name in &self.source_names {
             let index = sources.iter().position(|source| json::text(source, &["name"]) == name);
             positions.push(
-                1 + index.ok_or_else(|| Failure::usage(format!("--source-names {name}: the Application has no source with this name")))?,
+                1 + index.ok_or_else(|| {
+                    Failure::usage(format!("--source-names {name}: the Application has no source with this name"))
+                })?,
             );
         }
         let mut all: Vec<String> =
             sources.iter().map(|source| json::text(source, &["targetRevision"]).to_owned()).collect();
         for (revision, position) in self.revisions.iter().zip(positions) {
-            let message =
-                || Failure::usage(format!("--source-positions {position}: the Application has {} sources, numbered from 1", sources.len()));
+            let message = || {
+                Failure::usage(format!(
+                    "--source-positions {position}: the Application has {} sources, numbered from 1",
+                    sources.len()
+                ))
+            };
             position.checked_sub(1).and_then(|index| all.get_mut(index)).ok_or_else(message)?.clone_from(revision);
         }
         Ok(all)

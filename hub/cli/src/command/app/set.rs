@@ -212,7 +212,9 @@ async fn tell_sources(client: &Client, key: &(String, String), output: &mut Outp
     let path = super::app_path(key);
     let rendered = client.create(&format!("{path}/manifests"), &client.get(&path).await?).await;
     if let Err(crate::client::ApiError::Refused { code: 422, message, .. }) = rendered {
-        output.say(format!("Warning: the change was saved, but nothing is deployed until this error is fixed: {message}"));
+        output.say(format!(
+            "Warning: the change was saved, but nothing is deployed until this error is fixed: {message}"
+        ));
     }
     output.line(format!("Application '{}' updated successfully", key.1))
 }

@@ -253,9 +253,9 @@ impl KustomizeOptions {
         }
         for replica in &self.replicas {
             let (name, count) = pair(replica)?;
-            let count: u32 = count
-                .parse()
-                .map_err(|_| Failure::usage(format!("--kustomize-replica {replica}: the count must be a non-negative integer")))?;
+            let count: u32 = count.parse().map_err(|_| {
+                Failure::usage(format!("--kustomize-replica {replica}: the count must be a non-negative integer"))
+            })?;
             let same = |known: &Value| json::text(known, &["name"]) == name;
             merge(source, &["kustomize", "replicas"], same, json!({"name": name, "count": count}));
         }

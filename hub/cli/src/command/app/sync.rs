@@ -6,6 +6,7 @@ use anyhow::{Error, Result};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     json, manifest, percent,
     resource::{APPROVE_PRUNE_OPTION, HELD_FINALIZER, OVERRIDE_OPTION},
     status::conditions,
@@ -184,9 +185,9 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
 /// Warns about each Application that this manual sync updates before its rollout step.
 fn tell_early(apps: &[Value], output: &mut Output) {
     for app in apps {
-        let mut conditions = view::items(app, &["status", "conditions"]);
-        if let Some(waits) = conditions.find(|it| json::text(it, &["type"]) == conditions::ROLLOUT_PENDING) {
-            let (name, why) = (view::qualified(app), json::text(waits, &["message"]));
+        let mut conditions = ApplicationStatus::of(app).conditions();
+        if let Some(waits) = conditions.find(|it| it.kind() == conditions::ROLLOUT_PENDING) {
+            let (name, why) = (view::qualified(app), waits.message());
             output.say(format!("Warning: this manual sync of {name} bypasses its rollout: {why}"));
         }
     }
@@ -197,8 +198,10 @@ fn pass_over(app: &Value, output: &mut Output) {
     let is_held = manifest::finalizers(app).contains(&HELD_FINALIZER);
     let name = view::qualified(app);
     output.say(if is_held {
-        format!("Warning: skipping {name}: its ApplicationSet no longer generates it, and it is held for undelete \
-             (see `windlass appset undelete`)")
+        format!(
+            "Warning: skipping {name}: its ApplicationSet no longer generates it, and it is held for undelete \
+             (see `windlass appset undelete`)"
+        )
     } else {
         format!(
             "Warning: skipping {name}: it is being deleted. Run `windlass app get {name}` to see what the \
@@ -213,7 +216,7 @@ fn pass_over(app: &Value, output: &mut Output) {
 async fn seen_by_its_author(client: &Client, apps: Vec<Value>, output: &mut Output) -> Result<Vec<Value>> {
     let mut read = Vec::with_capacity(apps.len());
     for app in apps {
-        let revision = |app: &Value| json::text(app, &["status", "sync", "revision"]).to_owned();
+        let revision = |app: &Value| ApplicationStatus::of(app).sync().revision().to_owned();
         let (seen, address) = (revision(&app), app_path(&key(&app)));
         // Name the revision explicitly, because the hub may have found a newer one in the meantime.
         let known = manifests(client, &address, &seen).await;
@@ -253,7 +256,7 @@ impl Sync {
         let mut begun = Vec::with_capacity(apps.len());
         for app in apps {
             // Pin the approval to the revision that the user saw, even if a new commit arrives during the request.
-            let seen = Some(json::text(&app, &["status", "sync", "revision"]).to_owned());
+            let seen = Some(ApplicationStatus::of(&app).sync().revision().to_owned());
             let seen = seen.filter(|revision| self.approve_prune && !revision.is_empty());
             let operation = async |app: &Value| self.operation(client, app, seen.as_deref()).await;
             match begin(client, app.clone(), self.dry_run, operation).await {
@@ -355,7 +358,7 @@ impl Sync {
 
     /// Returns the resources selected by `--resource` and `--label`.
     async fn chosen(&self, client: &Client, app: &Value) -> Result<Vec<Value>> {
-        let mut listed: Vec<Value> = view::items(app, &["status", "resources"]).cloned().collect();
+        let mut listed: Vec<Value> = ApplicationStatus::of(app).resources().to_vec();
         if !self.labels.is_empty() {
             let labels = self.labels.iter().map(|text| pair(text)).collect::<Result<Vec<_>>>()?;
             let manifests = client.get(&format!("{}/manifests", app_path(&key(app)))).await?;

@@ -6,8 +6,9 @@ use anyhow::Result;
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     json,
-    status::{DRY_RUN, conditions},
+    status::{DRY_RUN, OperationPhase, conditions},
 };
 
 use super::{
@@ -116,7 +117,7 @@ fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
         return None;
     }
     if let Some(held) = problems(app, &[conditions::QUARANTINED]).next() {
-        return judge_held(app, json::text(held, &["message"]));
+        return judge_held(app, held.message());
     }
     if wait::has_next(app) {
         return None;
@@ -129,7 +130,7 @@ fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
         *degraded = None;
         return (view::sync_status(app) == "Synced" && health == "Healthy").then_some(Verdict::Well);
     }
-    let why = json::text(app, &["status", "health", "message"]);
+    let why = ApplicationStatus::of(app).health().message();
     let why = if why.is_empty() { health.to_owned() } else { format!("{health}: {why}") };
     (degraded.get_or_insert_with(Instant::now).elapsed() >= DEGRADED).then_some(Verdict::Failed(why))
 }
@@ -137,8 +138,8 @@ fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
 /// Returns the result for an Application whose latest revision is quarantined, or `None` while its rollback is in
 /// progress.
 fn judge_held(app: &Value, why: &str) -> Option<Verdict> {
-    let last = json::text(app, &["status", "operationState", "syncResult", "revision"]);
-    let is_of_held = last == json::text(app, &["status", "sync", "revision"]);
+    let last = ApplicationStatus::of(app).operation_state().sync_result().revision();
+    let is_of_held = last == ApplicationStatus::of(app).sync().revision();
     if is_of_held && view::sync_status(app) == "Synced" {
         return None;
     }
@@ -151,10 +152,8 @@ fn judge_held(app: &Value, why: &str) -> Option<Verdict> {
 /// Returns whether the failed sync may have changed the cluster, which is not the case if it was rejected or failed in
 /// its own dry run.
 fn has_changed(app: &Value) -> bool {
-    let state = |path: &[&str]| json::at(app, &["status", "operationState"]).and_then(|state| json::at(state, path));
-    let text = |field: &str| state(&[field]).and_then(Value::as_str).unwrap_or_default();
-    let is_rehearsal = state(&["operation", "sync", "dryRun"]) == Some(&Value::Bool(true));
-    is_rehearsal || text("phase") == "Failed" && !text("message").contains(DRY_RUN)
+    let state = ApplicationStatus::of(app).operation_state();
+    state.is_dry_run() || state.phase() == Some(OperationPhase::Failed) && !state.message().contains(DRY_RUN)
 }
 
 /// Rolls back to the previous deployment and returns the message and exit code for the command.
@@ -168,7 +167,10 @@ async fn undo(
     let path = app_path(&client.qualified(name));
     let app = client.get(&path).await?;
     let Ok(entry) = history::find(&app, None) else {
-        return Ok(Failure::with_code(NOTHING_BEFORE, format!("{name}: {why}; there is no earlier deployment to roll back to")));
+        return Ok(Failure::with_code(
+            NOTHING_BEFORE,
+            format!("{name}: {why}; there is no earlier deployment to roll back to"),
+        ));
     };
     let revision = json::text(entry, &["revision"]);
     output.say(format!("{name}: {why}; rolling back to {revision}"));
@@ -187,7 +189,6 @@ async fn undo(
 
 /// Returns whether the last operation successfully synced this revision.
 fn runs(app: &Value, revision: &str) -> bool {
-    let text = |path: &[&str]| json::text(app, path).to_owned();
-    text(&["status", "operationState", "phase"]) == "Succeeded"
-        && text(&["status", "operationState", "syncResult", "revision"]) == revision
+    let state = ApplicationStatus::of(app).operation_state();
+    state.phase() == Some(OperationPhase::Succeeded) && state.sync_result().revision() == revision
 }

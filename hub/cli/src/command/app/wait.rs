@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 use windlass_hub_core::status::RECONCILE_SKIPPED;
 use windlass_protocol::{
     application::is_skipped,
+    application_status::{ApplicationStatus, ConditionView, HealthView},
     json,
     resource::{Kind, REFRESH_ANNOTATION, SKIP_RECONCILE_ANNOTATION},
-    status::{UNREAD, conditions},
+    status::{SyncStatus, UNREAD, conditions},
 };
 
 use super::{
@@ -107,11 +108,11 @@ impl States {
             return self.fit(view::sync_status(app), view::health(app));
         }
         let mut chosen =
-            view::items(app, &["status", "resources"]).filter(|resource| picks(filters, resource)).peekable();
+            ApplicationStatus::of(app).resources().iter().filter(|resource| picks(filters, resource)).peekable();
         // Keep waiting if no matching resource exists yet.
         chosen.peek().is_some()
             && chosen.all(|resource| {
-                let health = json::text(resource, &["health", "status"]);
+                let health = HealthView::of_resource(resource).status_text();
                 // Kinds without a health check are treated as healthy.
                 self.fit(json::text(resource, &["status"]), if health.is_empty() { "Healthy" } else { health })
             })
@@ -159,7 +160,7 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
             if states.look()
                 && let Some(paused) = problems(app, &[RECONCILE_SKIPPED]).next() =>
         {
-            Err(Failure::new(json::text(paused, &["message"])))
+            Err(Failure::new(paused.message()))
         }
         Some(app) if states.sync && is_comparing(app) => Ok(false),
         Some(app) => match (hopeless(app), sync_failed(app)) {
@@ -168,7 +169,7 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
             // The latest revision is unknown, so a Synced status may be out of date.
             _ if states.sync && problems(app, &[conditions::COMPARISON_ERROR]).next().is_some() => Ok(false),
             _ => {
-                let mut resources = view::items(app, &["status", "resources"]);
+                let mut resources = ApplicationStatus::of(app).resources().iter();
                 is_unmatched.set(!filters.is_empty() && !resources.any(|resource| picks(filters, resource)));
                 Ok(states.hold(app, filters))
             }
@@ -204,16 +205,16 @@ async fn find(client: &Client, targets: &Targets, limit: Option<Duration>, outpu
 /// Only conditions with a transition time are considered, because those come from the hub. The agent's conditions have
 /// none and may be temporary, such as during an API server restart.
 pub(super) fn hopeless(app: &Value) -> Option<String> {
-    if json::text(app, &["status", "sync", "status"]) != "Unknown" {
+    if ApplicationStatus::of(app).sync().status() != Some(SyncStatus::Unknown) {
         return None;
     }
     // If a revision is set, the commit did render, and `InvalidSpecError` is only a warning.
-    let types: &[&str] = match json::text(app, &["status", "sync", "revision"]) {
+    let types: &[&str] = match ApplicationStatus::of(app).sync().revision() {
         "" => &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR],
         _ => &[conditions::COMPARISON_ERROR],
     };
-    let noted = problems(app, types).filter(|condition| condition.get("lastTransitionTime").is_some());
-    let problems: Vec<&str> = noted.map(|condition| json::text(condition, &["message"])).collect();
+    let noted = problems(app, types).filter(|condition| condition.last_transition_time().is_some());
+    let problems: Vec<&str> = noted.map(ConditionView::message).collect();
     // A repository that the hub cannot reach may still contain valid manifests.
     let is_known = !problems.iter().any(|problem| problem.contains(UNREAD));
     (is_known && !problems.is_empty()).then(|| problems.join("\n"))
@@ -233,7 +234,10 @@ pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Opt
             match answer {
                 Err(error) if error.is_not_found() => {
                     let seconds = APPEARS.as_secs();
-                    output.say(format!("{}/{} does not exist; waiting up to {seconds} s for it to be created", key.0, key.1));
+                    output.say(format!(
+                        "{}/{} does not exist; waiting up to {seconds} s for it to be created",
+                        key.0, key.1
+                    ));
                 }
                 Err(error) => unheard.push((key, error)),
                 Ok(()) => {}
@@ -249,7 +253,10 @@ pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Opt
             if is_borne && error.is_passing() {
                 left.push(key);
             } else {
-                output.say(format!("Warning: cannot refresh {}/{}, so its sync status may refer to an older commit: {error}", key.0, key.1));
+                output.say(format!(
+                    "Warning: cannot refresh {}/{}, so its sync status may refer to an older commit: {error}",
+                    key.0, key.1
+                ));
             }
         }
     }
@@ -259,9 +266,9 @@ pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Opt
 pub(super) fn has_next(app: &Value) -> bool {
     let automated = json::at(app, &["spec", "syncPolicy", "automated"]).filter(|automated| !automated.is_null());
     let is_on = automated.is_some_and(|automated| automated.get("enabled") != Some(&Value::Bool(false)));
-    let last = json::text(app, &["status", "operationState", "syncResult", "revision"]);
+    let last = ApplicationStatus::of(app).operation_state().sync_result().revision();
     // Unknown is treated like OutOfSync, because the agent has not compared the new revision yet.
-    is_on && view::sync_status(app) != "Synced" && last != json::text(app, &["status", "sync", "revision"])
+    is_on && view::sync_status(app) != "Synced" && last != ApplicationStatus::of(app).sync().revision()
 }
 
 pub(super) fn is_comparing(app: &Value) -> bool {
@@ -385,17 +392,18 @@ fn timed_out(waiting: &BTreeSet<Key>, last: &BTreeMap<Key, Option<Value>>, limit
         let state = match last.get(key) {
             Some(Some(app)) => {
                 let has_begun = !app.get("operation").is_some_and(Value::is_object);
-                let text = |field: &str| json::text(app, &["status", "operationState", field]);
-                let (phase, said) = match text("phase") {
+                let operation = ApplicationStatus::of(app).operation_state();
+                let (phase, said) = match operation.phase_text() {
                     _ if is_deleting(app) => ("cancelled by the deletion", ""),
                     _ if !has_begun => ("requested", "it starts when the hub has fetched the source"),
                     "" => ("none", ""),
-                    phase => (phase, text("message")),
+                    phase => (phase, operation.message()),
                 };
                 let said = if said.is_empty() { String::new() } else { format!(": {said}") };
-                let errors = view::items(app, &["status", "conditions"])
-                    .filter(|condition| HOLDS.contains(&json::text(condition, &["type"])))
-                    .map(|condition| format!("\n    {}", json::text(condition, &["message"])));
+                let errors = ApplicationStatus::of(app)
+                    .conditions()
+                    .filter(|condition| HOLDS.contains(&condition.kind()))
+                    .map(|condition| format!("\n    {}", condition.message()));
                 let errors: String = errors.collect();
                 format!(
                     "sync {}, health {}, operation {phase}{said}{errors}",

@@ -14,6 +14,7 @@ use windlass_hub_core::{
 };
 use windlass_protocol::{
     application,
+    application_status::ApplicationStatus,
     ids::NamespacedName,
     json,
     manifest::{self, Scope},
@@ -65,12 +66,16 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         let new = applications.iter().filter(|app| application::project(app) == name && is_to_create_namespace(app));
         for app in new.take_while(|_| at_hub.check("", "Namespace", Scope::Cluster, "").is_err()) {
             let app = view::qualified(app);
-            output.say(format!("warning: project {name} does not allow Namespace resources, so CreateNamespace=true in \
-                 Application {app} will fail unless the namespace already exists"));
+            output.say(format!(
+                "warning: project {name} does not allow Namespace resources, so CreateNamespace=true in \
+                 Application {app} will fail unless the namespace already exists"
+            ));
         }
         if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, CONTROL_NAMESPACE).is_ok() {
-            output.say(format!("warning: project {name} can deploy to the hub's own namespace {CONTROL_NAMESPACE}; grant access \
-                 to this project only to administrators"));
+            output.say(format!(
+                "warning: project {name} can deploy to the hub's own namespace {CONTROL_NAMESPACE}; grant access \
+                 to this project only to administrators"
+            ));
         }
     }
     if let Some(format) = options.output {
@@ -88,7 +93,7 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
 }
 
 fn is_to_create_namespace(app: &Value) -> bool {
-    json::at(app, &["status", "operationState"]).is_none()
+    ApplicationStatus::of(app).operation_state().as_json().is_none()
         && view::items(app, &["spec", "syncPolicy", "syncOptions"]).any(|it| it == "CreateNamespace=true")
 }
 
@@ -99,7 +104,8 @@ async fn chosen(client: &Client, options: &Lint, output: &mut Output) -> Result<
         projects.extend(
             read.manifests.into_iter().map(|one| one.object).filter(|object| manifest::kind(object) == "AppProject"),
         );
-        read.problems.extend(projects.is_empty().then(|| format!("{}: the file contains no AppProject", file.display())));
+        read.problems
+            .extend(projects.is_empty().then(|| format!("{}: the file contains no AppProject", file.display())));
         if !read.problems.is_empty() {
             return Err(Failure::usage(read.problems.join("\n")).into());
         }
@@ -141,7 +147,7 @@ fn denials(
     let permitted = projects::permitted(name, project, &destination);
     // Two violations show only in a sync's error message: a missing namespace with `CreateNamespace=true`, and a
     // forbidden write to the hub.
-    let last = json::text(app, &["status", "operationState", "message"]);
+    let last = ApplicationStatus::of(app).operation_state().message();
     let is_refused =
         permitted.check("", "Namespace", Scope::Cluster, "").is_err_and(|it| last.contains(&it.to_string()))
             || [HUB_OBJECTS, CHILD_PROJECTS].iter().any(|it| last.contains(it));
@@ -149,12 +155,11 @@ fn denials(
     if clusters.is_none() {
         // Without the cluster list, rely on the hub's conditions for the rules that depend on the destination.
         denials.retain(|denial| denial.rule != projects::Rule::Destination);
-        let said =
-            view::items(app, &["status", "conditions"]).map(|condition| json::text(condition, &["message"]).to_owned());
+        let said = ApplicationStatus::of(app).conditions().map(|condition| condition.message().to_owned());
         let said = said.filter(|message| message.contains(" in project "));
         return Ok(denials.into_iter().map(|denial| denial.message).chain(said).chain(refused).collect());
     }
-    let kinds = view::items(app, &["status", "resources"]).filter_map(|resource| {
+    let kinds = ApplicationStatus::of(app).resources().iter().filter_map(|resource| {
         let [group, kind, namespace] = ["group", "kind", "namespace"].map(|field| json::text(resource, &[field]));
         let scope = if namespace.is_empty() { Scope::Cluster } else { Scope::Namespaced };
         permitted.check(group, kind, scope, namespace).err().map(|denied| denied.to_string())
