@@ -6,7 +6,7 @@ import { attempt, dialog } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
 import { lazy, loadTheRest } from "./lib/lazy.js";
 import * as live from "./lib/live.js";
-import { answered, button, icon, notice, status } from "./lib/parts.js";
+import { answered, button, icon, loading, notice, status } from "./lib/parts.js";
 import { may } from "./lib/rights.js";
 import { isOver, withheld } from "./lib/status.js";
 import { define, redraw, View } from "./lib/view.js";
@@ -82,7 +82,7 @@ const PLACES = [
 /** @extends {View<{}>} */
 class Page extends View {
   render() {
-    if (!api.session) return h("main", {}, answered(this.ask("session", api.renewSession)));
+    if (!api.session) return h("main", {}, answered(this.ask("session", api.renewSession), loading));
     if (!api.session.loggedIn) return h("main.door", {}, login({}));
     live.follow();
     if (live.applications.isLoaded && live.clusters.isLoaded) loadTheRest();

@@ -1,18 +1,14 @@
-// Types that all modules share. Only the checker reads this file.
-
-/** A document of the API. Its schema is the hub's, and is not written down a second time. */
-// biome-ignore lint/suspicious/noExplicitAny: see above
-type Json = any;
+// Types that the modules of the web UI share. The types of API data are in api-types.d.ts. This file is not served.
 
 /** What `h` makes, and what may stand inside of it. */
-type Sketch = { tag: string; attributes: Record<string, Json>; children: Content[] };
+type Sketch = { tag: string; attributes: Record<string, unknown>; children: Content[] };
 type Content = Sketch | string | number | false | null | undefined | Content[];
 
 type Tone = "bad" | "silent" | "warn" | "busy" | "good" | "idle";
-type Kind = "applications" | "applicationsets" | "appprojects" | "clusters" | "configmaps" | "rolloutpolicies" | "rollouts";
+type Kind = keyof Api.Objects;
 type Named = { namespace?: string; name: string };
 /** Neither while the first answer is on its way. */
-type Answer = { value?: Json; error?: Error & { code?: number } };
+type Answer<Value> = { value?: Value; error?: Error & { code?: number } };
 type Column<Row> = [title: string, cell: (row: Row) => Content, classes?: string];
 type Cell = { name: string; href: string; tone: Tone; note: string };
 
@@ -23,15 +19,20 @@ interface Listed extends Named {
   labels: Record<string, string>;
 }
 
-interface Summary extends Listed {
-  object: Json;
+/** A row of a live list, with the summary of the object. */
+interface Summary<Fields> extends Listed {
+  object: Fields;
 }
+
+type ClusterRow = Summary<Api.ClusterSummary>;
+type RolloutRow = Summary<Api.RolloutSummary>;
+type ApplicationSetRow = Summary<Api.ApplicationSetSummary>;
 
 interface App extends Listed {
   project: string;
   cluster: string;
   /** The cluster as the spec names it. */
-  target: string;
+  target?: string;
   /** The namespace there. */
   destination: string;
   /** Name of the ApplicationSet that makes it. */
@@ -48,9 +49,10 @@ interface App extends Listed {
   tone: Tone;
 }
 
-/** A problem of a hub that needs an operator. */
-interface HubProblem {
-  reason: string;
-  node: number;
-  message: string;
+/** A node of the resource tree, merged with the resource's entry in the Application's status. */
+interface TreeNode extends Api.ResourceNode {
+  /** `GROUP/KIND/NAMESPACE/NAME` */
+  id: string;
+  sync?: string;
+  requiresPruning?: boolean;
 }

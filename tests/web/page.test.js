@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { after, before, test } from "node:test";
+import { APPLICATION_COLUMN } from "../../hub/ui/lib/status.js";
 import { ARGO, CONFIG_MAPS, Fleet, OWN, until, workload } from "./fleet.js";
 import { launch, Person } from "./person.js";
 
@@ -52,6 +53,15 @@ chapter("signing in leads where the link pointed", async () => {
   await me.signIn(fleet.token);
   await me.sees("No rollouts yet");
   assert.deepEqual(await me.page.evaluate(() => [document.cookie, localStorage.length, sessionStorage.length]), ["", 0, 0]);
+});
+
+chapter("the UI reads each Application column at the index that the hub uses", async () => {
+  const { columnDefinitions } = await me.page.evaluate(async (path) => {
+    const headers = { Accept: "application/json;as=Table;g=meta.k8s.io;v=v1" };
+    return (await fetch(path, { headers })).json();
+  }, `${ARGO}/applications?includeObject=Summary`);
+  const camelCase = (name) => name[0].toLowerCase() + name.slice(1).replaceAll(" ", "");
+  assert.deepEqual(APPLICATION_COLUMN, Object.fromEntries(columnDefinitions.map(({ name }, index) => [camelCase(name), index])));
 });
 
 chapter("the first cluster joins by the command that the page gives", async () => {

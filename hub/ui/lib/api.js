@@ -21,7 +21,7 @@ const GROUPS = {
 };
 
 /** @typedef {Record<string, string | number | boolean | undefined>} Query */
-/** @typedef {{query?: Query, body?: Json, type?: string, accept?: string, signal?: AbortSignal}} Options */
+/** @typedef {{query?: Query, body?: unknown, type?: string, accept?: string, signal?: AbortSignal}} Options */
 
 /** A refusal, in the hub's words; `code` is 0 where it did not answer. */
 export class ApiError extends Error {
@@ -35,7 +35,7 @@ export class ApiError extends Error {
 /** @param {unknown} error @param {number} code */
 export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
 
-/** @type {{loggedIn: boolean, username?: string, groups?: string[], csrfToken?: string, sso?: {name: string}, refusal?: string} | undefined} */
+/** @type {Api.Session | undefined} */
 export let session;
 
 /** @param {string} method @param {string} path @param {Options} options @returns {Promise<Response>} */
@@ -64,14 +64,15 @@ async function send(method, path, options) {
   if (isDoubted && path !== "/auth/session") await renewSession();
   const isSameAnew = session?.loggedIn && session.username === before?.username && session.csrfToken !== before?.csrfToken;
   if (isDoubted && isSameAnew) return send(method, path, options);
+  /** @type {Api.Status} */
   const status = await response.json().catch(() => ({}));
   throw new ApiError(response.status, status.message ?? `The hub answers with status ${response.status}.`);
 }
 
-/** @param {string} method @param {string} path @param {Options} options @returns {Promise<Json>} */
+/** @template [Body=unknown] @param {string} method @param {string} path @param {Options} options @returns {Promise<Body>} */
 const call = async (method, path, options = {}) => (await send(method, path, options)).json();
 
-/** The lines of a stream, as many at a time as have come. @param {Response} response @returns {AsyncGenerator<Json[]>} */
+/** The lines of a stream, as many at a time as have come. @template Line @param {Response} response @returns {AsyncGenerator<Line[]>} */
 async function* lines(response) {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
@@ -121,6 +122,7 @@ export async function signIn(body) {
 }
 
 export async function signOut() {
+  /** @type {{logoutURL: string | null}} */
   const { logoutURL } = await call("DELETE", "/auth/session");
   location.assign(logoutURL ?? "/");
 }
@@ -133,43 +135,81 @@ export async function review(verb, resource, { namespace, name }) {
   const group = resource === "auditrecords" ? "windlass.io" : GROUPS[resource];
   const spec = { resourceAttributes: { verb, group, resource, namespace, name } };
   const body = { apiVersion: "authorization.k8s.io/v1", kind: "SelfSubjectAccessReview", spec };
-  return (await call("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", { body })).status.allowed;
+  /** @type {{status: {allowed: boolean}}} */
+  const { status } = await call("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", { body });
+  return status.allowed;
 }
 
 /** In Argo CD's words. @param {string[]} words resource, action, and the parts of the object */
-export const canI = async (words) => (await argo("GET", ["account", "can-i", ...words])).value === "yes";
+export async function canI(words) {
+  /** @type {{value: "yes" | "no"}} */
+  const { value } = await argo("GET", ["account", "can-i", ...words]);
+  return value === "yes";
+}
 
 // The hub's objects.
 
-/** @param {Kind} kind @param {Partial<Named>} [named] */
+/** @template {Kind} K @param {K} kind @param {Named} named @returns {Promise<Api.Objects[K]>} */
 export const get = (kind, named) => call("GET", pathOf(kind, named));
 
-/** For writing it back: integers that a number cannot hold stay as they are written. @param {Kind} kind @param {Named} named */
+/** @template {Kind} K @param {K} kind @param {{namespace?: string}} [scope] @returns {Promise<Api.List<Api.Objects[K]>>} */
+export const getList = (kind, scope) => call("GET", pathOf(kind, scope));
+
+/**
+ * For writing it back: integers that a number cannot hold stay as they are written.
+ *  @param {Kind} kind  @param {Named} named  @returns {Promise<Api.Objects[Kind]>}
+ */
 export async function getExact(kind, named) {
-  /** @param {string} _ @param {Json} value @param {Json} [context] */
+  /** @param {string} _ @param {unknown} value @param {{source?: string}} [context] */
   const exact = (_, value, context) =>
-    Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value;
+    Number.isInteger(value) && !Number.isSafeInteger(value) && context?.source && /^-?\d+$/.test(context.source)
+      ? BigInt(context.source)
+      : value;
   return JSON.parse(await (await send("GET", pathOf(kind, named), {})).text(), exact);
 }
 
-/** @param {Kind} kind @param {Json} body */
+/** @param {Kind} kind @param {Api.Manifest} body */
 export function create(kind, body) {
   return call("POST", pathOf(kind, { namespace: body.metadata.namespace }), { body, query: { fieldValidation: "Strict" } });
 }
 
-/** Replaces an object, or creates one where there is no name. @param {Kind} kind @param {Partial<Named>} named @param {string} body @param {boolean} isDryRun */
+/**
+ * Replaces an object, or creates one where there is no name.
+ *
+ * @param {Kind} kind
+ *
+ * @param {Partial<Named>} named
+ *
+ * @param {string} body
+ *
+ * @param {boolean} isDryRun
+ *
+ * @returns {Promise<WithWarnings<Api.Objects[Kind]>>}
+ */
 export async function writeYaml(kind, named, body, isDryRun) {
   const query = { fieldValidation: "Strict", dryRun: isDryRun ? "All" : "" };
   return withWarnings(await send(named.name ? "PUT" : "POST", pathOf(kind, named), { body, query, type: "application/yaml" }));
 }
 
-/** @param {Response} response */
+/** @template Body @typedef {{object: Body, warnings: string[]}} WithWarnings a response body with its `Warning` headers */
+
+/** @template Body @param {Response} response @returns {Promise<WithWarnings<Body>>} */
 async function withWarnings(response) {
   const quoted = [...(response.headers.get("Warning") ?? "").matchAll(/"((?:[^"\\]|\\.)*)"/g)];
   return { object: await response.json(), warnings: quoted.map(([, text]) => text.replace(/\\(.)/g, "$1")) };
 }
 
-/** @param {Kind} kind @param {Named} named @param {Record<string, string>} annotations */
+/**
+ * @template {Kind} K
+ *
+ * @param {K} kind
+ *
+ * @param {Named} named
+ *
+ * @param {Record<string, string>} annotations
+ *
+ * @returns {Promise<Api.Objects[K]>}
+ */
 export function annotate(kind, named, annotations) {
   return call("PATCH", pathOf(kind, named), { body: { metadata: { annotations } }, type: "application/merge-patch+json" });
 }
@@ -177,19 +217,40 @@ export function annotate(kind, named, annotations) {
 /** @param {Kind} kind @param {Named} named */
 export const remove = (kind, named) => call("DELETE", pathOf(kind, named));
 
-/** What lies below an object, such as `explanation`. @param {string} method @param {Kind} kind @param {Named} named @param {string} part @param {Options} [options] */
+/**
+ * What lies below an object, such as `explanation`.
+ *
+ * @template {keyof Api.Subresources} Method
+ *
+ * @template {keyof Api.Subresources[Method] & string} Part
+ *
+ * @param {Method} method
+ *
+ * @param {Kind} kind
+ *
+ * @param {Named} named
+ *
+ * @param {Part} part
+ *
+ * @param {Options} [options]
+ *
+ * @returns {Promise<Api.Subresources[Method][Part]>}
+ */
 export const below = (method, kind, named, part, options) => call(method, `${pathOf(kind, named)}/${part}`, options);
 
-/** The Applications that a set would make. @param {Json} set */
-export const generate = (set) =>
-  send("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set }).then(withWarnings);
+/**
+ * The Applications that a set would make.
+ *  @param {Api.ApplicationSet} set  @returns {Promise<WithWarnings<Api.List<Pick<Api.Application, "metadata" | "spec">>>>}
+ */
+export const generate = async (set) =>
+  withWarnings(await send("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set }));
 
-/** @param {Kind} kind */
+/** @template {keyof Api.SummaryRows} K @param {K} kind @returns {Promise<Api.Table<Api.SummaryRows[K]>>} */
 export const summaries = (kind) => call("GET", pathOf(kind), { query: { includeObject: "Summary" }, accept: TABLE });
 
 /**
  * Changes of summaries; `watch` of an event is the index of its list. Events of the type `HUB` list the problems of the hubs.
- * @param {{kind: Kind, version: string}[]} lists @param {AbortSignal} signal
+ * @param {{kind: Kind, version: string}[]} lists @param {AbortSignal} signal @returns {Promise<AsyncGenerator<Api.WatchEvent[]>>}
  */
 export async function watch(lists, signal) {
   const paths = lists.map(({ kind, version }) => [
@@ -199,17 +260,40 @@ export async function watch(lists, signal) {
   return lines(await send("GET", `${OWN}/watches?${new URLSearchParams(paths)}`, { query: { hubProblems: true }, accept: TABLE, signal }));
 }
 
-/** @param {Named} app @param {Query} query @param {AbortSignal} signal */
+/** @param {Named} app @param {Query} query @param {AbortSignal} signal @returns {Promise<AsyncGenerator<Api.LogEntry[]>>} */
 export const logs = async (app, query, signal) => lines(await send("GET", `${pathOf("applications", app)}/logs`, { query, signal }));
 
-/** @param {Query} query */
+/** @param {Query} query @returns {Promise<Api.List<Api.AuditRecord>>} */
 export const auditRecords = (query) => call("GET", `${OWN}/auditrecords`, { query });
 
-/** Fails unless the repository answers. @param {Json} spec */
+/** Fails unless the repository answers. @param {Api.RepositoryCheckSpec} spec */
 export async function checkRepository(spec) {
+  /** @type {{status: {connection: string, message: string}}} */
   const { status } = await call("POST", `${OWN}/repositorychecks`, { body: { spec } });
   if (status.connection !== "Successful") throw new Error(status.message);
 }
 
-/** Argo CD's REST paths: operations, repositories without their secrets, accounts. @param {string} method @param {string[]} path @param {Options} [options] */
+/**
+ * Argo CD's REST paths: operations, repositories without their secrets, accounts.
+ *  @template [Body=unknown]  @param {string} method  @param {string[]} path  @param {Options} [options]  @returns {Promise<Body>}
+ */
 export const argo = (method, path, options) => call(method, `/api/v1/${path.map(encodeURIComponent).join("/")}`, options);
+
+/** @returns {Promise<Api.List<Api.Account>>} */
+export const accounts = () => argo("GET", ["account"]);
+
+/** @param {string} name @returns {Promise<Api.Account>} */
+export const account = (name) => argo("GET", ["account", name]);
+
+/** @param {{name: string, id: string, expiresIn: number}} body @returns {Promise<{token: string}>} */
+export const createToken = (body) => argo("POST", ["account", body.name, "token"], { body });
+
+/** @returns {Promise<Api.List<Api.Repository>>} */
+export const repositories = () => argo("GET", ["repositories"]);
+
+/** @returns {Promise<Api.List<Api.SettingWarning> & {truncated: boolean}>} */
+export const settingWarnings = () => argo("GET", ["settings", "warnings"]);
+
+/** @param {Named} app @param {string} revision @returns {Promise<Api.RevisionMetadata>} */
+export const revisionMetadata = ({ namespace, name }, revision) =>
+  argo("GET", ["applications", name, "revisions", revision, "metadata"], { query: { appNamespace: namespace } });

@@ -97,13 +97,16 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
   element.showModal();
 }
 
-/** Says what will happen, and does it after a yes. @param {string} verb @param {string} what @param {Content} effect @param {() => Promise<unknown>} work */
+/**
+ * Says what will happen, and does it after a yes.
+ *  @param {string} verb  @param {string} what  @param {Content} effect  @param {() => Promise<unknown>} work
+ */
 export function confirm(verb, what, effect, work, isDangerous = true) {
   const run = () => work().then(() => `${verb} ${what}: accepted.`);
   dialog({ title: `${verb} ${what}?`, body: h("p", {}, effect), verb, run, isDangerous });
 }
 
-/** @param {string} label @param {string} name @param {Record<string, Json>} more attributes; with `rows` it takes several lines */
+/** @param {string} label @param {string} name @param {Record<string, unknown>} more attributes; with `rows` it takes several lines */
 export function field(label, name, more = {}) {
   return h("label.field", {}, label, h(more.rows ? "textarea" : "input", { name, autocomplete: "off", spellcheck: "false", ...more }));
 }

@@ -12,7 +12,7 @@ const MARK = Symbol("sketch");
  * `h("a.button", {href}, "Text")`. An element is known by its `key`, or else by its place: what has the focus must not
  * become another row or button because something has come before it.
  * @param {string} tag with its classes
- * @param {Record<string, Json>} attributes
+ * @param {Record<string, unknown>} attributes
  * @param {Content[]} children
  * @returns {Sketch}
  */
@@ -86,10 +86,10 @@ function create(tag) {
   return SVG_TAGS.includes(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
 }
 
-/** @param {Element} node @param {string} name @param {Json} value */
+/** @param {Element} node @param {string} name @param {unknown} value */
 function set(node, name, value) {
   if (name.startsWith("on") || PROPERTIES.includes(name)) Reflect.set(node, name, value ?? "");
-  else if (name === "style" && node instanceof HTMLElement) node.style.cssText = value ?? "";
+  else if (name === "style" && node instanceof HTMLElement) node.style.cssText = String(value ?? "");
   else if (value === undefined || (value === false && !name.startsWith("aria-"))) node.removeAttribute(name);
-  else node.setAttribute(name, value);
+  else node.setAttribute(name, String(value));
 }

@@ -13,7 +13,7 @@ import { yaml } from "./yaml.js";
 /** Applications that a check names of those that come, and of those that go. */
 const NAMES_MAX = 12;
 
-/** What people write of an object. @param {Json} object */
+/** What people write of an object. @param {Api.Manifest} object */
 function written({ apiVersion, kind, metadata, status, ...rest }, resourceVersion = metadata.resourceVersion) {
   const { managedFields, uid, generation, creationTimestamp, ...own } = metadata;
   return yaml({ apiVersion, kind, metadata: { ...own, resourceVersion }, ...rest });
@@ -25,7 +25,7 @@ function some(title, names) {
   return names.length > 0 ? ` ${title}: ${names.slice(0, NAMES_MAX).join(", ")}${more}.` : "";
 }
 
-/** What a set would make, beside what it has now. @param {Json} set */
+/** What a set would make, beside what it has now. @param {Api.ApplicationSet} set */
 async function generated(set) {
   const { namespace, name } = set.metadata;
   const { object, warnings } = await api.generate(set);
@@ -50,7 +50,13 @@ async function generated(set) {
   };
 }
 
-/** @param {string} title @param {Json} object @param {(text: string, isDryRun: boolean) => Promise<Json>} write */
+/**
+ * @param {string} title
+ *
+ * @param {Api.Manifest} object
+ *
+ * @param {(text: string, isDryRun: boolean) => Promise<api.WithWarnings<Api.Objects[Kind]>>} write
+ */
 function editor(title, object, write) {
   const parent = object.metadata.annotations?.["argocd.argoproj.io/tracking-id"]?.split(":")[0];
   const owner = object.metadata.ownerReferences?.[0] ?? (parent && { kind: "Application", name: parent });
@@ -82,7 +88,7 @@ function editor(title, object, write) {
 async function edit(kind, named) {
   const opened = await api.getExact(kind, named);
   let known = opened;
-  /** @param {Json} object */
+  /** @param {Api.Manifest} object */
   const versionLine = ({ metadata }) => `resourceVersion: "${metadata.resourceVersion}"`;
   editor(`Edit ${named.name}`, opened, async (text, isDryRun) => {
     // A status that has moved on meanwhile is no conflict; what somebody else has written is.
@@ -102,10 +108,10 @@ async function edit(kind, named) {
 /** @param {Kind} kind @param {Named} named */
 export const editButton = (kind, named) => may("update", kind, named) && button("Edit", () => attempt(edit(kind, named), ""));
 
-/** @param {Json} object */
+/** @param {Api.Manifest} object */
 export const viewButton = (object) => button("View", () => dialog({ title: object.metadata.name, body: manifest(object) }));
 
-/** @param {string} label @param {Kind} kind @param {Json} example */
+/** @param {string} label @param {Kind} kind @param {Api.Manifest} example */
 export function newButton(label, kind, example) {
   const open = () => editor(label, example, (text, isDryRun) => api.writeYaml(kind, { namespace: namespaceOf(text) }, text, isDryRun));
   return may("create", kind) && button(label, open);

@@ -1,4 +1,5 @@
-// Beside the fleet, only the view of the address is loaded at first. The others follow once it shows, so that they are there when the hub is not.
+// Beside the fleet, only the view of the address is loaded at first. The others follow once it shows, so that they are there when the hub
+// is not.
 
 import { trouble } from "./live.js";
 import { button, loading, notice } from "./parts.js";

@@ -18,7 +18,7 @@ function sorted(keys) {
   return padded.sort().map((text) => text.slice(text.indexOf("\n") + 1));
 }
 
-/** @template {Listed} Row */
+/** @template {keyof Api.SummaryRows} K @template {Listed} Row */
 class LiveList {
   /** Where the watch goes on; empty where it has to be listed first. */
   version = "";
@@ -33,7 +33,7 @@ class LiveList {
   /** @type {Row[] | undefined} */
   #unsorted;
 
-  /** @param {Kind} kind @param {(row: Json) => Row} read */
+  /** @param {K} kind @param {(row: Api.SummaryRows[K]) => Row} read */
   constructor(kind, read) {
     this.kind = kind;
     this.read = read;
@@ -69,12 +69,12 @@ class LiveList {
     redraw();
   }
 
-  /** @param {string} type of an event @param {Json} table */
+  /** @param {string} type of an event @param {Api.Table<unknown>} table */
   take(type, table) {
     this.version = table.metadata.resourceVersion;
     if (type === "BOOKMARK") return;
     const size = this.#rows.size;
-    for (const row of table.rows.map(this.read)) {
+    for (const row of /** @type {Api.SummaryRows[K][]} */ (table.rows).map(this.read)) {
       if (type === "DELETED") this.#rows.delete(row.key);
       else this.#rows.set(row.key, row);
     }
@@ -91,7 +91,7 @@ const LISTS = [applications, clusters, rollouts, sets];
 
 /** Why the lists are not current; empty while they are. */
 export let trouble = "";
-/** The problems that the hub reports; undefined until its first report. @type {HubProblem[] | undefined} */
+/** The problems that the hub reports; undefined until its first report. @type {Api.HubProblem[] | undefined} */
 export let hubProblems;
 let isFollowing = false;
 let drawnAt = 0;
@@ -152,11 +152,11 @@ async function watch(lists) {
     for await (const events of stream) {
       clearTimeout(silence);
       silence = setTimeout(() => connection.abort(), SILENCE_MS);
-      for (const { watch: index, type, object } of events) {
+      for (const event of events) {
         // Too far behind, or the account's rights have changed.
-        if (type === "ERROR") return startOver();
-        if (type === "HUB") hubProblems = object.problems;
-        else lists[index].take(type, object);
+        if (event.type === "ERROR") return startOver();
+        if (event.type === "HUB") hubProblems = event.object.problems;
+        else lists[event.watch].take(event.type, event.object);
       }
       // A hub of an older version reports no problems.
       hubProblems ??= [];

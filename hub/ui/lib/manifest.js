@@ -11,7 +11,7 @@ const COLOURED_MAX = 2000;
 const CHANGES_MAX = 100;
 const TAGS = { " ": "span", "-": "del", "+": "ins", "…": "span.dim" };
 
-/** Without the bookkeeping that repeats the whole object. @param {Json} object */
+/** Without the bookkeeping that repeats the whole object. @param {Api.Manifest | null} [object] */
 function linesOf(object) {
   if (!object) return [];
   const { "kubectl.kubernetes.io/last-applied-configuration": _, ...rest } = object.metadata?.annotations ?? {};
@@ -19,7 +19,7 @@ function linesOf(object) {
   return yamlLines({ ...object, metadata: { ...object.metadata, managedFields: undefined, annotations } });
 }
 
-/** @param {Json} object */
+/** @param {Api.Manifest | null} object */
 export function manifest(object) {
   const lines = linesOf(object);
   const coloured = lines.slice(0, COLOURED_MAX).map((line) => {
@@ -29,7 +29,15 @@ export function manifest(object) {
   return h("pre", { tabindex: 0 }, coloured, lines.slice(COLOURED_MAX).join("\n"));
 }
 
-/** @param {{title: string, before: Json, after: Json}[]} versions @param {string} legend @param {string} same what is said where nothing differs @returns {Content} */
+/**
+ * @param {{title: string, before?: Api.Manifest | null, after?: Api.Manifest | null}[]} versions
+ *
+ * @param {string} legend
+ *
+ * @param {string} same what is said where nothing differs
+ *
+ * @returns {Content}
+ */
 export function differences(versions, legend, same) {
   const changed = versions
     .map(({ title, before, after }) => ({ title, lines: diff(linesOf(before), linesOf(after)) }))
@@ -49,14 +57,17 @@ export function differences(versions, legend, same) {
   ];
 }
 
-/** What a sync would change. @param {Json[]} resources as `managedresources` gives them */
+/** Parses one of the states in an `Api.ResourceDiff`. @param {string} state @returns {Api.Manifest | null} */
+export const parseState = (state) => JSON.parse(state);
+
+/** What a sync would change. @param {Api.ResourceDiff[]} resources as `managedresources` gives them */
 export function drift(resources) {
   const versions = resources
     .filter((one) => !one.hook && (one.modified || [one.targetState, one.liveState].includes("null")))
     .map((one) => ({
       title: `${one.kind} ${one.name}${one.withheld ? ` (live state not shown: ${one.withheld})` : ""}`,
-      before: JSON.parse(one.normalizedLiveState),
-      after: JSON.parse(one.targetState) && (JSON.parse(one.predictedLiveState) ?? JSON.parse(one.targetState)),
+      before: parseState(one.normalizedLiveState),
+      after: parseState(one.targetState) && (parseState(one.predictedLiveState) ?? parseState(one.targetState)),
     }));
   return differences(versions, "− is in the cluster, + is desired.", "The cluster has what is desired.");
 }

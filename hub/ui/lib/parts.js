@@ -34,7 +34,7 @@ export const button = (label, onclick, look = "") => h(`button.${look}`, { type:
 /** @param {Kind} kind @param {Named} named @param {Content} label */
 export const link = (kind, named, label = named.name) => h("a", { href: pageOf(kind, named) }, label);
 
-/** @param {string | number | undefined} at */
+/** @param {string | number | null | undefined} at */
 export const time = (at) => at && h("time", { title: new Date(at).toString() }, ago(at));
 
 /** @param {string[]} all */
@@ -77,13 +77,16 @@ export const empty = (title, next, action) => h("div.empty", {}, h("h2", {}, tit
 
 export const loading = () => h("p.quiet", { "aria-busy": true }, "Loading…");
 
-/** @param {Answer} answer @param {(value: Json) => Content} show @returns {Content} */
-export function answered({ value, error }, show = (content) => content) {
+/** @template Value @param {Answer<Value>} answer @param {(value: Value) => Content} show @returns {Content} */
+export function answered({ value, error }, show) {
   if (error?.code === 403)
     return notice("warn", "Your account may not see this", ["An administrator can give it a role. ", h("span.dim", {}, error.message)]);
   if (error) return notice("warn", "This cannot be shown now", error.message);
   return value === undefined ? loading() : show(value);
 }
+
+/** Renders the state of a request whose result is already rendered content. @param {Answer<Content>} answer */
+export const renderContent = (answer) => answered(answer, (content) => content);
 
 /** What stands for a live list that cannot be shown. @param {{kind: Kind, isLoaded: boolean, isForbidden: boolean}} list */
 export function unavailable({ kind, isLoaded, isForbidden }) {
@@ -134,8 +137,14 @@ export function paged(rows, show) {
 }
 
 /**
+ * Returns the key that identifies a table row across redraws, if the row has one.
+ * @param {object & {key?: string, metadata?: Api.ObjectMeta, id?: string | number}} row
+ */
+const rowKey = ({ key, metadata, id }) => key ?? metadata?.uid ?? id;
+
+/**
  * Columns of the class `minor` are left out on phones; `bare` ones have a title for screen readers only.
- * @template Row @param {Row[]} rows @param {Column<Row>[]} columns
+ * @template {object} Row @param {Row[]} rows @param {Column<Row>[]} columns
  */
 export function table(rows, columns, none = "Nothing matches.") {
   if (rows.length === 0) return h("p.quiet", {}, none);
@@ -144,11 +153,11 @@ export function table(rows, columns, none = "Nothing matches.") {
     {},
     columns.map(([title, , classes]) => h("th", { class: classes }, h("span", {}, title))),
   );
-  /** @param {Json} one */
+  /** @param {Row} one */
   const line = (one) =>
     h(
       "tr",
-      { key: one.key ?? one.metadata?.uid ?? one.id },
+      { key: rowKey(one) },
       columns.map(([, cell, classes]) => h("td", { class: classes }, cell(one))),
     );
   return paged(rows, (some) => h("div.table", { tabindex: 0 }, h("table", {}, h("thead", {}, head), h("tbody", {}, some.map(line)))));

@@ -30,7 +30,10 @@ export function forgetRights() {
   for (const answer of answers.values()) answer.until = 0;
 }
 
-/** In Kubernetes' words; without a name, of any object. @param {string} verb @param {Kind | "auditrecords"} kind @param {Partial<Named>} named */
+/**
+ * In Kubernetes' words; without a name, of any object.
+ *  @param {string} verb  @param {Kind | "auditrecords"} kind  @param {Partial<Named>} named
+ */
 export function may(verb, kind, named = {}) {
   const freshFor = named.namespace || named.name ? FRESH_MS : Infinity;
   return remembered([verb, kind, named.namespace, named.name].join(" "), () => api.review(verb, kind, named), freshFor);

@@ -30,66 +30,102 @@ export const worst = (tones) => TONES.find((tone) => tones.includes(tone)) ?? "i
 /** @param {{tone: Tone}} a @param {{tone: Tone}} b */
 export const worstFirst = (a, b) => TONES.indexOf(a.tone) - TONES.indexOf(b.tone);
 
-/** A list of the API, which leaves out empty ones. @param {Json} value @returns {Json[]} */
+/** A list of the API, which leaves out empty ones. @template Item @param {Item[] | undefined} value @returns {Item[]} */
 export const list = (value) => (Array.isArray(value) ? value : []);
 
-/** @param {Json} holder a sync status, or an entry of the history @returns {string[]} */
-export const revisionsOf = (holder) => (holder?.revisions?.length ? holder.revisions : [holder?.revision].filter(Boolean));
+/** @param {Api.RevisionFields | undefined} holder a sync status, or an entry of the history @returns {string[]} */
+export const revisionsOf = (holder) => (holder?.revisions?.length ? holder.revisions : holder?.revision ? [holder.revision] : []);
 
-/** @param {Json} holder a spec, or an entry of the history @returns {Json[]} */
-export const sourcesOf = (holder) => (holder?.sources?.length ? holder.sources : [holder?.source].filter(Boolean));
+/** @param {Api.SourceFields | undefined} holder a spec, or an entry of the history @returns {Api.Source[]} */
+export const sourcesOf = (holder) => (holder?.sources?.length ? holder.sources : holder?.source ? [holder.source] : []);
 
 /** @param {Named} named */
 export const keyOf = ({ namespace, name }) => `${name} ${namespace ?? ""}`;
 
-/** @param {Json} row of a table of summaries @returns {Summary} */
+/**
+ * Converts a row of a summary table.
+ *  @template {{metadata: Api.SummaryMeta}} Fields  @param {{object: Fields}} row  @returns {Summary<Fields>}
+ */
 export function summaryOf({ object }) {
   const { namespace, name, labels, resourceVersion: version } = object.metadata;
   return { key: keyOf(object.metadata), namespace, name, labels: labels ?? NO_LABELS, version, object };
 }
 
-/** By index: taking a list apart is slow in code that runs for the first time. @param {Json} row of their table @returns {App} */
+/** The index of each column in the Application summary table, keyed by the hub's column name in camel case. */
+export const APPLICATION_COLUMN = /** @type {const} */ ({
+  name: 0,
+  namespace: 1,
+  resourceVersion: 2,
+  labels: 3,
+  deletionTimestamp: 4,
+  applicationSet: 5,
+  project: 6,
+  destination: 7,
+  destinationNamespace: 8,
+  healthStatus: 9,
+  syncStatus: 10,
+  revision: 11,
+  revisions: 12,
+  operationPhase: 13,
+  operationFinished: 14,
+  dryRun: 15,
+  creationTimestamp: 16,
+  error: 17,
+  cluster: 18,
+});
+
+/**
+ * Converts a row of the Application summary table. It indexes the cells because array destructuring is slow until the JavaScript engine has
+ * optimized the function.
+ *  @param {Api.SummaryRows["applications"]} row  @returns {App}
+ */
 export function appOf({ cells }) {
-  const health = cells[9] || "Unknown";
-  const sync = cells[10] || "Unknown";
-  const activity = cells[4] ? "Deleting" : (ACTIVITIES.get(cells[13]) ?? cells[17] ?? "");
+  const column = APPLICATION_COLUMN;
+  const name = cells[column.name];
+  const namespace = cells[column.namespace];
+  const health = cells[column.healthStatus] || "Unknown";
+  const sync = cells[column.syncStatus] || "Unknown";
+  const revision = cells[column.revision];
+  const revisions = cells[column.revisions];
+  const operation = ACTIVITIES.get(cells[column.operationPhase] ?? "");
+  const activity = cells[column.deletionTimestamp] ? "Deleting" : (operation ?? cells[column.error] ?? "");
   return {
-    key: keyOf({ name: cells[0], namespace: cells[1] }),
-    name: cells[0],
-    namespace: cells[1],
-    version: cells[2],
-    labels: cells[3] ?? NO_LABELS,
-    set: cells[5] ?? undefined,
-    project: cells[6] || "default",
-    cluster: cells[18] || cells[7] || "",
-    target: cells[7],
-    destination: cells[8] ?? "",
+    key: keyOf({ name, namespace }),
+    name,
+    namespace,
+    version: cells[column.resourceVersion],
+    labels: cells[column.labels] ?? NO_LABELS,
+    set: cells[column.applicationSet] ?? undefined,
+    project: cells[column.project] || "default",
+    cluster: cells[column.cluster] || cells[column.destination] || "",
+    target: cells[column.destination] ?? undefined,
+    destination: cells[column.destinationNamespace] ?? "",
     health,
     sync,
-    revisions: cells[12]?.length ? cells[12] : cells[11] ? [cells[11]] : [],
+    revisions: revisions?.length ? revisions : revision ? [revision] : [],
     activity,
-    createdAt: cells[16],
-    finishedAt: cells[14],
-    isDryRun: cells[15],
+    createdAt: cells[column.creationTimestamp],
+    finishedAt: cells[column.operationFinished] ?? undefined,
+    isDryRun: cells[column.dryRun] ?? undefined,
     tone: worst([toneOf(health), toneOf(sync), toneOf(activity)]),
   };
 }
 
-/** @param {Summary} cluster @returns {string} */
+/** @param {ClusterRow} cluster @returns {string} */
 export function phaseOf({ object: { status } }) {
   return status?.silentSince && status.phase !== "Revoked" ? "Silent" : (status?.phase ?? "Pending");
 }
 
 /**
  * Returns the problems that the agent of a cluster reports, the worst first, in the words of `windlass cluster list`.
- * @param {Summary} cluster @returns {{tone: Tone, message: string}[]}
+ * @param {ClusterRow} cluster @returns {{tone: Tone, message: string}[]}
  */
 export function agentProblems({ object: { status } }) {
   const { diskError, apiServerError, writesBlocked, leaseWarning, clockSkewSeconds: skew } = status?.facts ?? {};
   const isConnected = status?.phase === "Connected";
   /** @type {{tone: Tone, message: string}[]} */
   const found = [];
-  if (diskError && (isConnected || status.phase === "Disconnected"))
+  if (diskError && (isConnected || status?.phase === "Disconnected"))
     found.push({ tone: "bad", message: `its agent cannot keep what it is to deploy: ${diskError}` });
   if (status?.message) found.push({ tone: "silent", message: status.message });
   if (!isConnected) return found;
@@ -103,18 +139,21 @@ export function agentProblems({ object: { status } }) {
   return found;
 }
 
-/** @param {Summary} rollout */
-export const isOver = (rollout) => ["Succeeded", "RolledBack", "Superseded", "Aborted"].includes(rollout.object.status?.phase);
+/** @param {RolloutRow} rollout */
+export const isOver = (rollout) => ["Succeeded", "RolledBack", "Superseded", "Aborted"].includes(rollout.object.status?.phase ?? "");
 
-/** On its way, or over and holding the next one. @param {Summary} rollout */
-export const isOpen = (rollout) => !isOver(rollout) || Boolean(rollout.object.status.pausedBy);
+/** On its way, or over and holding the next one. @param {RolloutRow} rollout */
+export const isOpen = (rollout) => !isOver(rollout) || Boolean(rollout.object.status?.pausedBy);
 
-/** One that has left all its members to a sync by hand says nothing of how that went. @param {Summary} rollout @returns {string} */
+/**
+ * One that has left all its members to a sync by hand says nothing of how that went.
+ *  @param {RolloutRow} rollout  @returns {string | undefined}
+ */
 export function outcomeOf(rollout) {
   const { status } = rollout.object;
   if (status?.pausedBy && isOver(rollout)) return `${status.phase}, paused`;
-  return status?.phase === "Succeeded" && status.manual > 0 && !status.proven ? "By hand" : status?.phase;
+  return status?.phase === "Succeeded" && (status.manual ?? 0) > 0 && !status.proven ? "By hand" : status?.phase;
 }
 
-/** The name of what a set's brake holds, if anything. @param {Json} set @returns {string | undefined} */
+/** The name of what a set's brake holds, if anything. @param {Api.ApplicationSetSummary} set @returns {string | undefined} */
 export const withheld = (set) => set.metadata.annotations?.["windlass.io/withheld"];

@@ -30,8 +30,9 @@ export const every = (seconds) => Math.floor(performance.now() / 1000 / seconds)
 /** @template Props */
 export class View extends HTMLElement {
   #props = /** @type {Props} */ ({});
-  /** @type {Map<string, Answer & {version?: string, isOpen?: boolean, retryAt?: number}>} */
+  /** @type {Map<string, Answer<unknown> & {version?: string, isOpen?: boolean, retryAt?: number}>} */
   #answers = new Map();
+  /** @type {Set<string>} */
   #asked = new Set();
 
   get props() {
@@ -60,7 +61,7 @@ export class View extends HTMLElement {
 
   /**
    * The newest answer to a question. It is asked again when `version` changes, one at a time, and forgotten when it is not drawn.
-   * @param {string} name @param {() => Promise<Json>} question @param {unknown} [version] @returns {Answer}
+   * @template Value @param {string} name @param {() => Promise<Value>} question @param {unknown} [version] @returns {Answer<Value>}
    */
   ask(name, question, version) {
     const answer = this.#answers.get(name) ?? {};
@@ -76,7 +77,7 @@ export class View extends HTMLElement {
         .catch((error) => Object.assign(answer, { isOpen: false, value: undefined, error, retryAt: Date.now() + RETRY_MS }))
         .finally(redraw);
     }
-    return answer;
+    return /** @type {Answer<Value>} */ (answer);
   }
 }
 

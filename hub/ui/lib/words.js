@@ -38,7 +38,10 @@ export function countdown(until) {
 /** @param {Record<string, string>} labels */
 export const pairs = (labels) => Object.entries(labels).map(([key, value]) => `${key}=${value}`);
 
-/** Those that hold every word of a search. @template Row @param {Row[]} rows @param {string} search @param {(row: Row) => unknown[]} texts */
+/**
+ * Those that hold every word of a search.
+ *  @template Row  @param {Row[]} rows  @param {string} search  @param {(row: Row) => unknown[]} texts
+ */
 export function matching(rows, search, texts) {
   const words = search.toLowerCase().split(" ").filter(Boolean);
   if (words.length === 0) return rows;

@@ -7,19 +7,19 @@ const BLOCK = /^[!-~][ -~\n]*[!-~]\n?$/;
 /** What JSON leaves bare, and YAML takes for a line break or refuses. */
 const UNPRINTABLE = /[\u007f-\u009f\u2028\u2029\ufeff]/g;
 
-/** @param {Json} value */
+/** @param {unknown} value */
 function scalar(value) {
   if (typeof value === "bigint") return String(value);
   if (typeof value === "string" && PLAIN.test(value)) return value;
   return JSON.stringify(value).replace(UNPRINTABLE, (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
-/** @param {Json} value */
+/** @param {unknown} value @returns {value is Record<string, unknown>} */
 const isNested = (value) => typeof value === "object" && value !== null && Object.keys(value).length > 0;
 /** @param {string} line */
 const indent = (line) => line && `  ${line}`;
 
-/** @param {Json} value @returns {string[]} */
+/** @param {unknown} value @returns {string[]} */
 export function yamlLines(value) {
   if (typeof value === "string" && value.includes("\n") && BLOCK.test(value)) {
     return [value.endsWith("\n") ? "|" : "|-", ...value.trimEnd().split("\n")];
@@ -34,5 +34,5 @@ export function yamlLines(value) {
   });
 }
 
-/** @param {Json} value */
+/** @param {unknown} value */
 export const yaml = (value) => `${yamlLines(value).join("\n")}\n`;

@@ -15,8 +15,8 @@ const mayChange = (name) => name === api.session?.username || canI("accounts", "
 
 /** Asks for no more than it gets: each refusal is a record of the audit. */
 async function visible() {
-  if (await api.canI(["accounts", "get", "*"])) return api.argo("GET", ["account"]);
-  return { items: [await api.argo("GET", ["account", api.session?.username ?? ""])] };
+  if (await api.canI(["accounts", "get", "*"])) return api.accounts();
+  return { items: [await api.account(api.session?.username ?? "")] };
 }
 
 /** @extends {View<{}>} */
@@ -47,7 +47,7 @@ class Accounts extends View {
 
 export const accounts = define("wl-accounts", Accounts);
 
-/** @param {Json} account */
+/** @param {Api.Account} account */
 function buttons({ name, capabilities }) {
   return (
     mayChange(name) &&
@@ -58,9 +58,11 @@ function buttons({ name, capabilities }) {
   );
 }
 
-/** @param {Json[]} all */
+/** @typedef {Api.AccountToken & {name: string}} OwnedToken a token with the name of its account */
+
+/** @param {OwnedToken[]} all */
 function tokens(all) {
-  /** @param {Json} token */
+  /** @param {OwnedToken} token */
   const revoke = ({ name, id }) =>
     confirm("Revoke", `token ${id}`, "Whoever uses it is refused from now on.", () => api.argo("DELETE", ["account", name, "token", id]));
   return table(
@@ -106,7 +108,7 @@ function newToken(name) {
     ],
     verb: "Create",
     async run({ id, days }) {
-      const { token } = await api.argo("POST", ["account", name, "token"], { body: { name, id, expiresIn: Number(days) * DAY_SECONDS } });
+      const { token } = await api.createToken({ name, id, expiresIn: Number(days) * DAY_SECONDS });
       dialog({ title: "Copy the token now", body: [h("p", {}, "It is not shown again."), copyable(token)] });
       return undefined;
     },

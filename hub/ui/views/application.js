@@ -16,6 +16,7 @@ import {
   link,
   missing,
   notice,
+  renderContent,
   revisions,
   status,
   table,
@@ -78,7 +79,7 @@ class Application extends View {
           Diff: () =>
             app.sync === "Unknown"
               ? h("p.quiet", {}, "Git and the cluster cannot be compared now.")
-              : answered(
+              : renderContent(
                   this.ask("diff", async () => drift((await api.below("GET", "applications", app, "managedresources")).items), [
                     app.version,
                     every(10),
@@ -97,14 +98,14 @@ class Application extends View {
 
 export const application = define("wl-application", Application);
 
-/** @param {App} app @param {Json} whole */
+/** @param {App} app @param {Api.Application} whole */
 function about(app, { spec, status: said }) {
   const automated = spec.syncPolicy?.automated;
   const policy =
     automated && automated.enabled !== false ? ["automated", automated.selfHeal && "self-heal", automated.prune && "prune"] : ["by hand"];
   const set = app.set && { namespace: app.namespace, name: app.set };
   const ofProject = rolloutsOf("AppProject", { namespace: api.CONTROL_NAMESPACE, name: app.project }).filter(({ object }) =>
-    app.revisions.includes(object.spec.revision),
+    app.revisions.includes(object.spec?.revision ?? ""),
   );
   const [rollout] = set ? rolloutsOf("ApplicationSet", set) : [...ofProject, ...rolloutsOf("Application", app)];
   const sources = sourcesOf(spec).map(({ repoURL, path, chart, ref, targetRevision }, index) => {
@@ -133,7 +134,7 @@ const linked = (text) => (/^https?:\/\/\S+$/.test(text) ? h("a", { href: text, t
 /** @param {string} text with commands between backticks */
 const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 
-/** One notice for each type, errors first; many of one type are folded. @param {Json} whole */
+/** One notice for each type, errors first; many of one type are folded. @param {Api.Application} whole */
 function conditions(whole) {
   const types = [...Map.groupBy(list(whole.status?.conditions), ({ type = "" }) => type)];
   types.sort(([a], [b]) => Number(b.endsWith("Error")) - Number(a.endsWith("Error")));
@@ -153,7 +154,7 @@ function away(app) {
   return isAway && notice("silent", `The agent of ${app.cluster} is not connected`, "This is what it said last. Pods cannot be shown.");
 }
 
-/** A sync that runs or has failed. @param {App} app @param {Json} whole */
+/** A sync that runs or has failed. @param {App} app @param {Api.Application} whole */
 function running(app, whole) {
   const message = sentence(whole.status?.operationState?.message ?? "");
   const details = h("a.button", { href: here({ tab: "operation" }) }, "Details");
@@ -166,19 +167,20 @@ function running(app, whole) {
   );
 }
 
-/** What `Prune=confirm` or `Delete=confirm` holds. @param {App} app @param {Json} whole */
+/** What `Prune=confirm` or `Delete=confirm` holds. @param {App} app @param {Api.Application} whole */
 function consent(app, { metadata, status: said }) {
-  const waits = [app.activity === "Syncing" && said?.operationState, ...list(said?.conditions)];
-  const held = waits.find((one) => /(pruning|needs) confirmation/.test(one?.message));
+  /** @type {({message?: string, startedAt?: string} | undefined)[]} */
+  const waits = [app.activity === "Syncing" ? said?.operationState : undefined, ...list(said?.conditions)];
+  const held = waits.find((one) => /(pruning|needs) confirmation/.test(one?.message ?? ""));
   if (!held || !mayApp("update", app)) return false;
   const agree = async () => {
     const { status: now } = await api.get("applications", app);
-    const isSame = [now?.operationState, ...list(now?.conditions)].some(
-      (one) => one?.message === held.message && one.startedAt === held.startedAt,
-    );
+    /** @type {typeof waits} */
+    const current = [now?.operationState, ...list(now?.conditions)];
+    const isSame = current.some((one) => one?.message === held.message && one?.startedAt === held.startedAt);
     if (!isSame) throw new Error("Something else waits by now, and nothing was confirmed. Look at it again.");
     // Only a yes from after the question counts, and this machine's clock may be behind.
-    const asked = Date.parse(metadata.deletionTimestamp ?? held.startedAt) || 0;
+    const asked = Date.parse(metadata.deletionTimestamp ?? held.startedAt ?? "") || 0;
     const at = new Date(Math.max(Date.now(), asked)).toISOString().replace(/\.\d+/, "");
     return api.annotate("applications", app, { "argocd.argoproj.io/deletion-approved": at });
   };
@@ -186,7 +188,7 @@ function consent(app, { metadata, status: said }) {
   return notice("warn", "Resources are deleted only when a person agrees", "", button("Confirm", ask, "danger"));
 }
 
-/** @param {Json} state */
+/** @param {Api.OperationState | undefined} state */
 function operation(state) {
   if (!state) return h("p.quiet", {}, "It has never been synced.");
   return [

@@ -28,10 +28,10 @@ const EXAMPLE = {
 
 const projects = memo((/** @type {App[]} */ apps) => [...new Set(apps.map((app) => app.project))].sort());
 
-const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /** @type {Summary[]} */ _clusters) => {
+const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /** @type {ClusterRow[]} */ _clusters) => {
   const { search: words = "", health, sync, proj, cluster, namespace, order } = Object.fromEntries(new URLSearchParams(query));
-  /** Argo CD's links name several, with commas. @param {string | undefined} wanted @param {string} value */
-  const fits = (wanted, value) => !wanted || wanted.split(",").includes(value);
+  /** Argo CD's links name several, with commas. @param {string | undefined} wanted @param {string} [value] */
+  const fits = (wanted, value) => !wanted || wanted.split(",").some((one) => one === value);
   const chosen = apps.filter(
     (app) =>
       fits(health, app.health) &&

@@ -10,7 +10,9 @@ import { short } from "../lib/words.js";
 
 const PAGE_RECORDS = 100;
 
-/** @type {Column<Json>[]} */
+/** @typedef {Omit<Api.AuditRecord["decision"], "inputs"> & {number: number, inputs: Record<string, string | undefined>}} AuditRow */
+
+/** @type {Column<AuditRow>[]} */
 const COLUMNS = [
   ["No.", (one) => one.number, "minor narrow"],
   ["When", (one) => time(one.at)],

@@ -17,8 +17,7 @@ const isCommit = (revision) => /^[0-9a-f]{40}$/.test(revision);
 class Commit extends View {
   render() {
     const { app, revision } = this.props;
-    const path = ["applications", app.name, "revisions", revision, "metadata"];
-    const { value, error } = this.ask(revision, () => api.argo("GET", path, { query: { appNamespace: app.namespace } }).catch(unknown));
+    const { value, error } = this.ask(revision, () => api.revisionMetadata(app, revision).catch(unknown));
     if (!value) return h("span.dim", {}, error ? "Its message cannot be had now." : "…");
     if (!value.author && !value.message) return h("span.dim", {}, "Its message cannot be had from Git.");
     const [first, ...more] = value.message.split("\n");
@@ -32,9 +31,9 @@ class Commit extends View {
   }
 }
 
-/** The Application has forgotten this commit: asking again does not help. @param {unknown} error */
+/** The Application has forgotten this commit: asking again does not help. @param {unknown} error @returns {Api.RevisionMetadata} */
 function unknown(error) {
-  if (api.hasCode(error, 404)) return {};
+  if (api.hasCode(error, 404)) return { author: "", date: null, message: "" };
   throw error;
 }
 

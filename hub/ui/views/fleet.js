@@ -32,7 +32,7 @@ const TITLES = {
 
 /** Address and words are made only for those few of thousands that somebody points at. */
 class ClusterCell {
-  /** @param {Summary} cluster @param {App[]} apps @param {boolean} isStale */
+  /** @param {ClusterRow} cluster @param {App[]} apps @param {boolean} isStale */
   constructor(cluster, apps, isStale) {
     this.name = cluster.name;
     this.labels = cluster.labels;
@@ -59,7 +59,7 @@ class ClusterCell {
   }
 }
 
-const survey = memo((/** @type {Summary[]} */ clusters, /** @type {App[]} */ apps, /** @type {boolean} */ isStale) => {
+const survey = memo((/** @type {ClusterRow[]} */ clusters, /** @type {App[]} */ apps, /** @type {boolean} */ isStale) => {
   const byCluster = Map.groupBy(apps, (app) => app.cluster);
   const cells = clusters.map((cluster) => new ClusterCell(cluster, byCluster.get(cluster.name) ?? [], isStale));
   return {

@@ -5,7 +5,7 @@ import * as api from "../lib/api.js";
 import { dialog, tick } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { differences } from "../lib/manifest.js";
-import { answered, button, revisions, section, table, time } from "../lib/parts.js";
+import { button, renderContent, revisions, section, table, time } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
 import { list, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
@@ -13,13 +13,13 @@ import { short } from "../lib/words.js";
 import { commits } from "./commit.js";
 import { stillThere } from "./operations.js";
 
-/** @param {Json} holder an operation, or an entry of the history */
+/** @param {{initiatedBy?: Api.Initiator} | undefined} holder an operation, or an entry of the history */
 export const initiator = (holder) => holder?.initiatedBy?.username || (holder?.initiatedBy?.automated && "automated sync");
 
-/** @param {Json} entry */
+/** @param {Api.HistoryEntry} entry */
 const nameOf = (entry) => short(revisionsOf(entry).join(", "));
 
-/** @typedef {{app: App, whole: Json}} Props */
+/** @typedef {{app: App, whole: Api.Application}} Props */
 
 /** @extends {View<Props>} */
 class History extends View {
@@ -30,7 +30,7 @@ class History extends View {
     const chosen = (side) => entries.find(({ id }) => String(id) === param(side));
     const to = chosen("to") ?? entries[0];
     const from = chosen("from") ?? entries[entries.indexOf(to) + 1];
-    /** @param {string} name @param {Json} entry @param {boolean} checked */
+    /** @param {string} name @param {Api.HistoryEntry} entry @param {boolean} checked */
     const radio = (name, { id }, checked) =>
       h("input", {
         type: "radio",
@@ -59,11 +59,12 @@ class History extends View {
         ],
         "Nothing has been deployed yet.",
       ),
-      from && section(`From ${nameOf(from)} to ${nameOf(to)}`, answered(this.ask(`${from.id} ${to.id}`, () => this.#compare(from, to)))),
+      from &&
+        section(`From ${nameOf(from)} to ${nameOf(to)}`, renderContent(this.ask(`${from.id} ${to.id}`, () => this.#compare(from, to)))),
     ];
   }
 
-  /** @param {Json[]} entries */
+  /** @param {Api.HistoryEntry[]} entries */
   async #compare(...entries) {
     const [before, after] = await Promise.all(entries.map((entry) => this.#manifests(entry)));
     const titles = [...new Set([...before.keys(), ...after.keys()])].sort();
@@ -75,7 +76,7 @@ class History extends View {
     );
   }
 
-  /** Rendered again, from the sources as they were then. @param {Json} entry */
+  /** Rendered again, from the sources as they were then. @param {Api.HistoryEntry} entry */
   async #manifests(entry) {
     const { app, whole } = this.props;
     const [sources, commits] = [sourcesOf(entry), revisionsOf(entry)];
@@ -87,7 +88,7 @@ class History extends View {
       ...(pinned.length > 1 ? { sources: pinned } : { source: pinned[0] }),
     };
     // Whoever may only read can have the present source rendered, but no other.
-    /** @param {Json[]} all */
+    /** @param {Api.Source[]} all */
     const place = (all) => JSON.stringify(all.map(({ targetRevision, ...rest }) => rest));
     const isPresent = sources.length === 1 && place(sources) === place(sourcesOf(whole.spec));
     const { items } = await (isPresent
@@ -104,7 +105,7 @@ class History extends View {
 
 export const history = define("wl-history", History);
 
-/** @param {App} app @param {Json} entry */
+/** @param {App} app @param {Api.HistoryEntry} entry */
 function rollBack(app, entry) {
   dialog({
     title: `Roll ${app.name} back to ${nameOf(entry)}?`,

@@ -17,9 +17,9 @@ const NEAR_END = 24;
 
 /** @extends {View<Props>} */
 class Logs extends View {
-  /** @type {Json[]} */
+  /** @type {Api.LogEntry[]} */
   #lines = [];
-  /** @type {Json[]} */
+  /** @type {Api.LogEntry[]} */
   #shown = [];
   #connection = new AbortController();
   /** Container and run that are followed. */

@@ -66,7 +66,13 @@ export async function stillThere(app) {
   return now;
 }
 
-/** @param {App[]} apps @param {Json} [whole] the Application, where it is one and at hand @param {Json} [resource] only this one */
+/**
+ * @param {App[]} apps
+ *
+ * @param {Api.Application} [whole] the Application, where it is one and at hand
+ *
+ * @param {Api.ResourceKey} [resource] only this one
+ */
 export function sync(apps, whole, resource) {
   const left = new Set(apps);
   const own = list(whole?.spec.syncPolicy?.syncOptions);
@@ -166,7 +172,7 @@ function remove(apps) {
 /** @param {App} app */
 const mayDelete = (app) => mayApp("delete", app);
 
-/** @param {App[]} apps @param {Json} [whole] @param {Content} [more] buttons before the last */
+/** @param {App[]} apps @param {Api.Application} [whole] @param {Content} [more] buttons before the last */
 export function operationButtons(apps, whole, more) {
   const asked = apps.slice(0, NAMED_MAX);
   // Of more, rights are not asked: the hub refuses those that it must.

@@ -14,7 +14,7 @@ const PROJECTS_MAX = 20;
 /** @extends {View<{}>} */
 class Repositories extends View {
   render() {
-    const projects = list(this.ask("projects", () => api.get("appprojects"), every(60)).value?.items).slice(0, PROJECTS_MAX);
+    const projects = list(this.ask("projects", () => api.getList("appprojects"), every(60)).value?.items).slice(0, PROJECTS_MAX);
     const mayAdd =
       canI("repositories", "create", "*") || projects.some(({ metadata }) => canI("repositories", "create", metadata.name, "*"));
     return [
@@ -22,20 +22,18 @@ class Repositories extends View {
         h("p.dim", {}, "Public repositories need no entry. Add those that ask for credentials."),
         actions(mayAdd && button("Add repository", () => edit())),
       ),
-      answered(
-        this.ask("all", () => api.argo("GET", ["repositories"]), every(10)),
-        ({ items }) =>
-          table(
-            list(items),
-            [
-              ["URL", (one) => one.repo, "name"],
-              ["Type", (one) => one.type || "git"],
-              ["Username", (one) => one.username, "minor"],
-              ["Project", (one) => one.project, "minor"],
-              ["Actions", buttons, "bare"],
-            ],
-            "None yet.",
-          ),
+      answered(this.ask("all", api.repositories, every(10)), ({ items }) =>
+        table(
+          list(items),
+          [
+            ["URL", (one) => one.repo, "name"],
+            ["Type", (one) => one.type || "git"],
+            ["Username", (one) => one.username, "minor"],
+            ["Project", (one) => one.project, "minor"],
+            ["Actions", buttons, "bare"],
+          ],
+          "None yet.",
+        ),
       ),
     ];
   }
@@ -43,7 +41,7 @@ class Repositories extends View {
 
 export const repositories = define("wl-repositories", Repositories);
 
-/** @param {Json} known */
+/** @param {Api.Repository} known */
 function buttons(known) {
   const { repo, project } = known;
   /** @param {string} action */
@@ -66,7 +64,7 @@ async function check({ repo, type, project, unchecked, ...credentials }) {
   return "The repository answers.";
 }
 
-/** @param {Json} [known] */
+/** @param {Api.Repository} [known] */
 function edit(known) {
   const [placeholder, readonly] = [known && "stays as it is", Boolean(known)];
   dialog({

@@ -4,8 +4,8 @@ import { setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { confirm, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { drift, manifest } from "../lib/manifest.js";
-import { actions, answered, button, row, status, table, tabs, tags, time } from "../lib/parts.js";
+import { drift, manifest, parseState } from "../lib/manifest.js";
+import { actions, answered, button, renderContent, row, status, table, tabs, tags, time } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
 import { list } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
@@ -21,7 +21,7 @@ export function closeResource() {
   requestAnimationFrame(() => node instanceof HTMLElement && node.focus());
 }
 
-/** @typedef {{app: App, whole: Json, node: Json}} Props */
+/** @typedef {{app: App, whole: Api.Application, node: TreeNode}} Props */
 
 /** @extends {View<Props>} */
 class Resource extends View {
@@ -40,7 +40,7 @@ class Resource extends View {
     const { app, node } = this.props;
     const isManaged = !node.parentRefs;
     /** @param {string} state @param {string} none */
-    const shown = (state = "null", none) => (state === "null" ? h("p.quiet", {}, none) : manifest(JSON.parse(state)));
+    const shown = (state = "null", none) => (state === "null" ? h("p.quiet", {}, none) : manifest(parseState(state)));
     const logQuery = node.kind === "Pod" ? { namespace: node.namespace, podName: node.name } : this.#query;
     return h(
       "section.card.stack",
@@ -59,12 +59,12 @@ class Resource extends View {
     );
   }
 
-  /** @param {string} part @param {(items: Json[]) => Content} show */
+  /** @param {string} part @param {(items: Api.ResourceDiff[]) => Content} show */
   #compared(part, show) {
     const { app, node } = this.props;
     const query = { ...this.#query, name: node.name };
     const question = async () => show((await api.below("GET", "applications", app, "managedresources", { query })).items);
-    return answered(this.ask(part, question, [app.version, every(part === "live" ? 2 : 10)]));
+    return renderContent(this.ask(part, question, [app.version, every(part === "live" ? 2 : 10)]));
   }
 
   /** @param {boolean} isManaged */
@@ -73,8 +73,10 @@ class Resource extends View {
     const { group = "", kind, namespace = "", name } = node;
     const query = this.#query;
     const offers =
-      isManaged && node.uid ? this.ask("actions", () => api.below("GET", "applications", app, "actions", { query }), app.version) : {};
-    const allowed = list(offers.value?.actions).filter(
+      isManaged && node.uid
+        ? this.ask("actions", () => api.below("GET", "applications", app, "actions", { query }), app.version)
+        : undefined;
+    const allowed = list(offers?.value?.actions).filter(
       (action) => !action.disabled && mayApp(`action/${group}/${kind}/${action.name}`, app),
     );
     const effect = `It is deleted in cluster ${app.cluster}, with all that it owns. ${isManaged ? "A sync or self-heal" : "Its owner"} may make it again.`;
@@ -87,7 +89,7 @@ class Resource extends View {
     ];
   }
 
-  /** @param {Json} action */
+  /** @param {Api.ResourceAction} action */
   #act({ name: action, params }) {
     const { app, node } = this.props;
     dialog({
@@ -107,10 +109,13 @@ class Resource extends View {
 
 export const resource = define("wl-resource", Resource);
 
-/** Events of a resource; with an empty query, of the Application. @param {Pick<View<unknown>, "ask">} view @param {App} app @param {api.Query} query */
+/**
+ * Events of a resource; with an empty query, of the Application.
+ *  @param {Pick<View<unknown>, "ask">} view  @param {App} app  @param {api.Query} query
+ */
 export function events(view, app, query) {
-  /** @param {Json} event */
-  const seen = (event) => Date.parse(event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp) || undefined;
+  /** @param {Api.Event} event */
+  const seen = (event) => Date.parse(event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp ?? "") || undefined;
   return answered(
     view.ask("events", () => api.below("GET", "applications", app, "events", { query }), every(2)),
     ({ items }) =>
@@ -118,7 +123,7 @@ export function events(view, app, query) {
         list(items).toSorted((a, b) => (seen(b) ?? 0) - (seen(a) ?? 0)),
         [
           ["Reason", (event) => status(event.reason, event.type === "Warning" ? "warn" : "idle")],
-          ["Message", (event) => [event.message, event.count > 1 && ` (${event.count} times)`], "prose"],
+          ["Message", (event) => [event.message, (event.count ?? 0) > 1 && ` (${event.count} times)`], "prose"],
           ["Seen", (event) => time(seen(event))],
         ],
         "No recent events.",

@@ -17,6 +17,7 @@ import {
   link,
   missing,
   notice,
+  renderContent,
   revisions,
   row,
   section,
@@ -70,7 +71,7 @@ class Rollout extends View {
       found.version,
       every(isOver(found) ? 10 : 1),
     ]);
-    const owner = OWNERS[spec.ownerKind];
+    const owner = OWNERS[spec.ownerKind ?? ""];
     return [
       heading(
         `Rollout of ${spec.owner?.name || found.name}`,
@@ -80,7 +81,7 @@ class Rollout extends View {
       facts([
         ["Commit", revisions(revisionsOf(spec))],
         ["Message", answer.value && told(answer.value.status, spec)],
-        [spec.ownerKind, owner ? link(owner, spec.owner) : spec.owner?.name],
+        [spec.ownerKind ?? "", owner && spec.owner ? link(owner, spec.owner) : spec.owner?.name],
         ["Proven", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
         ["Cause", spec.cause],
         ["Begun", time(metadata.creationTimestamp)],
@@ -109,13 +110,16 @@ class Rollout extends View {
 
 export const rollout = define("wl-rollout", Rollout);
 
-/** @param {Json} member @returns {Named} */
+/** @param {{application: string}} member @returns {Named} */
 function applicationOf(member) {
   const [namespace, name] = member.application.split("/");
   return { namespace, name };
 }
 
-/** Asked of a member that is compared with the commit, or else of one that was the first to deploy it. @param {Json} said @param {Json} spec */
+/**
+ * Asked of a member that is compared with the commit, or else of one that was the first to deploy it.
+ *  @param {Api.Explanation} said  @param {Api.RolloutSpec} spec
+ */
 function told(said, spec) {
   const [members, all] = [list(said.members), revisionsOf(spec).flatMap((joined) => joined.split(","))];
   const member =
@@ -124,17 +128,17 @@ function told(said, spec) {
   return member && commits(applicationOf(member), all);
 }
 
-/** @param {Json} said an explanation */
+/** @param {Api.Explanation} said */
 const currentStep = (said) => list(said.steps).find(({ state }) => state === "Current");
 
-/** @param {Json} said */
+/** @param {Api.Explanation} said */
 function leftOut(said) {
   const names = list(said.members).flatMap((member) => (member.stuck ? [applicationOf(member).name] : []));
   const more = names.length > SKIPPED_MAX ? ` and ${number(names.length - SKIPPED_MAX)}${said.more > 0 ? " or more" : ""} others` : "";
   return names.length > 0 ? ` Left out: ${names.slice(0, SKIPPED_MAX).join(", ")}${more}.` : "";
 }
 
-/** @param {Summary} found @param {Json} said */
+/** @param {RolloutRow} found @param {Api.Explanation} said */
 function decisions(found, said) {
   const step = currentStep(said);
   const where = step ? `It is at step ${step.name}, with ${count(step.members, "member")}. ` : "";
@@ -149,12 +153,12 @@ function decisions(found, said) {
       if (decision === "retry") go("/rollouts");
     };
     const words = where + effect + (decision === "skip" ? leftOut(said) : "");
-    const ask = () => confirm(label, `the rollout of ${found.object.spec.owner.name}`, words, decide, look === "danger");
+    const ask = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, words, decide, look === "danger");
     return list(said.decisions).includes(decision) && may(right, "rollouts", found) && button(label, ask, look);
   });
 }
 
-/** @param {Json} said */
+/** @param {Api.Explanation} said */
 function waiting(said) {
   const { why, until } = said.rollout;
   const next = list(said.steps).find(({ state }) => state === "Later");
@@ -163,7 +167,7 @@ function waiting(said) {
   return why && notice(toneOf(said.phase), words, then, until && h("span.clock", { role: "timer" }, countdown(until)));
 }
 
-/** @param {Json} said */
+/** @param {Api.Explanation} said */
 function steps(said) {
   const members = list(said.members).toSorted((a, b) => (a.application < b.application ? -1 : 1));
   const cards = list(said.steps).map(({ name, state, members: size, proven, onWay, failed, leftOut, gates, maxFailures }) => {
@@ -188,7 +192,7 @@ function steps(said) {
       row(h("h2", {}, name), actions(status(state))),
       bar({ good: proven, busy: onWay, bad: failed, silent: leftOut, idle: size - proven - onWay - failed - leftOut }),
       h("span.dim", {}, counts.filter(Boolean).join(" · ")),
-      tags([...gates.split(", "), budget].filter(Boolean)),
+      tags([...gates.split(", "), budget].flatMap((tag) => tag || [])),
     );
     return h(
       "li.card",
@@ -204,19 +208,22 @@ function steps(said) {
   ];
 }
 
-/** What an approval would change, by the example of one member. @param {View<Named>} view @param {Json} spec @param {Json} said */
+/**
+ * What an approval would change, by the example of one member.
+ *  @param {View<Named>} view  @param {Api.RolloutSpec} spec  @param {Api.Explanation} said
+ */
 function preview(view, spec, said) {
   const members = list(said.decisions).includes("approve") ? list(said.members).filter(({ step }) => step === currentStep(said)?.name) : [];
   // One that has a newer commit by now would show that.
   const app = members
     .map((member) => live.applications.find(applicationOf(member)))
-    .find((app) => app?.sync === "OutOfSync" && app.revisions.includes(spec.revision));
+    .find((app) => app?.sync === "OutOfSync" && app.revisions.includes(spec.revision ?? ""));
   if (!app) return false;
   const ask = async () => drift((await api.below("GET", "applications", app, "managedresources")).items);
-  return section(`What it changes for ${app.name}`, answered(view.ask("diff", ask, [app.name, app.version, every(10)])));
+  return section(`What it changes for ${app.name}`, renderContent(view.ask("diff", ask, [app.name, app.version, every(10)])));
 }
 
-/** @param {Json[]} all */
+/** @param {Api.CheckReport[]} all */
 function checks(all) {
   return (
     all.length > 0 &&
@@ -233,11 +240,11 @@ function checks(all) {
   );
 }
 
-/** Those that wait for the same stand together; what holds the whole rollout is not said again. @param {Json} said */
+/** Those that wait for the same stand together; what holds the whole rollout is not said again. @param {Api.Explanation} said */
 function standing(said) {
   const still = list(said.members).filter(({ why }) => why && why !== said.rollout.why);
   const groups = [...Map.groupBy(still, ({ state, why }) => `${state} ${why}`).values()];
-  /** @param {Json[]} same */
+  /** @param {Api.MemberReport[]} same */
   const names = (same) =>
     row(
       same.slice(0, SAME_MAX).map((one) => link("applications", applicationOf(one))),

@@ -10,9 +10,9 @@ import { matching, number, sentence } from "../lib/words.js";
 
 const PHASES = ["Progressing", "Paused", "Degraded", "Succeeded", "RolledBack", "Aborted", "Superseded"];
 
-/** @param {Summary} rollout */
+/** @param {RolloutRow} rollout */
 const begun = (rollout) => Date.parse(rollout.object.metadata.creationTimestamp);
-const ordered = memo((/** @type {Summary[]} */ all) =>
+const ordered = memo((/** @type {RolloutRow[]} */ all) =>
   all.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)) || begun(b) - begun(a) || Number(b.version) - Number(a.version)),
 );
 
@@ -23,22 +23,22 @@ export function rolloutsOf(kind, { namespace, name }) {
   );
 }
 
-/** @param {Summary} rollout */
+/** @param {RolloutRow} rollout */
 function progress({ object }) {
   const { members = 0, proven = 0, failed } = object.status ?? {};
   const bad = list(failed).length;
   return h("span.progress", {}, bar({ good: proven, bad, idle: members - proven - bad }), `${number(proven)} of ${number(members)}`);
 }
 
-/** Without the commands at its end: they are buttons on the rollout's page. @param {Summary} rollout */
+/** Without the commands at its end: they are buttons on the rollout's page. @param {RolloutRow} rollout */
 function message({ object }) {
-  const { message: words = "", manual } = object.status ?? {};
+  const { message: words = "", manual = 0 } = object.status ?? {};
   return (
     sentence(words.replace(/[:;,] `?windlass .*/, "")) || (manual > 0 && "Without automated sync: its Applications say how they stand")
   );
 }
 
-/** @param {Summary[]} rows @param {string} [none] */
+/** @param {RolloutRow[]} rows @param {string} [none] */
 export function rolloutTable(rows, none) {
   return table(
     rows,

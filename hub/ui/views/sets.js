@@ -65,11 +65,11 @@ const bySet = memo((/** @type {App[]} */ apps) => Map.groupBy(apps, (app) => `${
 /** @param {Named} set */
 const madeBy = ({ namespace, name }) => bySet(live.applications.all).get(`${namespace}/${name}`) ?? [];
 
-/** @param {Json} set */
+/** @param {Api.ApplicationSetSummary} set */
 const problems = (set) =>
   list(set.status?.conditions).filter((one) => one.status === "True" && ["ErrorOccurred", "InvalidRolloutConfig"].includes(one.type));
 
-/** @param {Summary} set */
+/** @param {ApplicationSetRow} set */
 function state({ object }) {
   if (object.metadata.deletionTimestamp) return status("Deleting");
   if (withheld(object)) return status("Waits for approval", "warn");
@@ -77,7 +77,7 @@ function state({ object }) {
   return object.status?.conditions ? status("Generated", "good") : status("Pending");
 }
 
-/** @param {Summary} set */
+/** @param {ApplicationSetRow} set */
 function made(set) {
   const counts = tally(madeBy(set));
   return h("span.progress", {}, bar(counts), `${number(counts.good)} of ${number(madeBy(set).length)}`);
@@ -152,7 +152,7 @@ class ApplicationSet extends View {
 
 export const set = define("wl-set", ApplicationSet);
 
-/** @param {Json} whole @param {Json} condition */
+/** @param {Api.ApplicationSet} whole @param {Api.ApplicationSetCondition} condition */
 function problem(whole, { type, message }) {
   const [held, named] = [withheld(whole), whole.metadata];
   if (!held || type !== "ErrorOccurred") return notice("bad", "The set cannot do its work", message);
@@ -172,9 +172,9 @@ function problem(whole, { type, message }) {
   );
 }
 
-/** @param {Named} named @param {Json[]} items */
+/** @param {Named} named @param {Api.DeletedApplication[]} items */
 function takenAway(named, items) {
-  /** @param {string} label @param {Json[]} some of one state */
+  /** @param {string} label @param {Api.DeletedApplication[]} some of one state */
   const offer = (label, some) => {
     const names = some.map((one) => one.application);
     const what = names.length === 1 ? names[0] : count(names.length, "application");
@@ -209,11 +209,12 @@ async function undelete(named, names) {
   if (left.length > 0) throw new Error(`Not brought back: ${left.map((one) => `${one.application} (${one.state})`).join(", ")}`);
 }
 
-/** @param {Json} whole */
+/** @param {Api.ApplicationSet} whole */
 function generators({ metadata, spec }) {
+  /** @type {Api.GeneratorCount[]} */
   let counts = [];
   try {
-    counts = list(JSON.parse(metadata.annotations["windlass.io/generators"]));
+    counts = list(JSON.parse(metadata.annotations?.["windlass.io/generators"] ?? "[]"));
   } catch {
     // Not written yet, or written over by a person: the hub writes it at the next run.
   }

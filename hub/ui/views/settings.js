@@ -50,11 +50,21 @@ class Settings extends View {
     ];
   }
 
-  /** @param {Kind} kind @param {Column<Json>[]} columns @param {string} effect of a deletion @param {Partial<Named>} [place] */
+  /**
+   * @template {Kind} K
+   *
+   * @param {K} kind
+   *
+   * @param {Column<Api.Objects[K]>[]} columns
+   *
+   * @param {string} effect of a deletion
+   *
+   * @param {Partial<Named>} [place]
+   */
   #objects(kind, columns, effect, place) {
     const words = kind === "appprojects" ? param("search") : "";
     return answered(
-      this.ask(kind, () => api.get(kind, place), every(10)),
+      this.ask(kind, () => api.getList(kind, place), every(10)),
       ({ items }) =>
         table(
           matching(list(items), words, ({ metadata }) => [metadata.name]),
@@ -97,7 +107,7 @@ class Settings extends View {
   }
 
   #policies() {
-    /** @param {Json} policy */
+    /** @param {Api.RolloutPolicy} policy */
     const steps = ({ spec }) =>
       list(spec?.steps)
         .map((step, index) => step.name || index + 1)
@@ -134,7 +144,7 @@ class Settings extends View {
   }
 }
 
-/** @param {string} summary @param {Json} value */
+/** @param {string} summary @param {unknown} value */
 const unfolding = (summary, value) => h("details", {}, h("summary", {}, summary), h("pre.lines", {}, yaml(value ?? {})));
 
 export const settings = define("wl-settings", Settings);

@@ -18,10 +18,10 @@ const NODES_A_SECOND = 100;
 const AT_REST = 5;
 const ZOOMS = ["50%", "75%", "125%"];
 
-/** @param {Json} node */
+/** @param {Api.ResourceKey} node */
 const idOf = ({ group = "", kind, namespace = "", name }) => [group, kind, namespace, name].join("/");
 
-/** @typedef {{app: App, whole: Json}} Props */
+/** @typedef {{app: App, whole: Api.Application}} Props */
 
 /** @extends {View<Props>} */
 class Tree extends View {
@@ -42,7 +42,7 @@ class Tree extends View {
         const reported = managed.get(id)?.health;
         const isStuck = node.health?.status === "Progressing" && app.health === "Degraded" && reported?.status === "Degraded";
         const health = isStuck ? reported : node.health;
-        return { ...node, id, sync, isLeft: managed.get(id)?.requiresPruning, health: hasCome ? undefined : health };
+        return { ...node, id, sync, requiresPruning: managed.get(id)?.requiresPruning, health: hasCome ? undefined : health };
       });
       this.#seconds = 1 + Math.floor(nodes.length / NODES_A_SECOND);
       if (nodes.length === 0) return h("p.quiet", {}, "No resources are reported yet.");
@@ -65,29 +65,30 @@ class Tree extends View {
 
 export const tree = define("wl-tree", Tree);
 
-/** What is owned comes last, and knows best what is wrong. @param {Json[]} nodes */
+/** What is owned comes last, and knows best what is wrong. @param {TreeNode[]} nodes */
 function complaint(nodes) {
   const sick = nodes.findLast(({ health }) => health?.status === "Degraded");
   const changes = h("a.button", { href: here({ tab: "history" }) }, "See what changed");
-  return sick && notice("bad", `${sick.kind} ${sick.name} is Degraded`, sick.health.message, changes);
+  return sick && notice("bad", `${sick.kind} ${sick.name} is Degraded`, sick.health?.message, changes);
 }
 
-/** Those that the filters take, each with its owners. @param {Json[]} nodes */
+/** Those that the filters take, each with its owners. @param {TreeNode[]} nodes */
 function forest(nodes) {
   const [kind, state] = [param("kind"), param("state")];
   const byUid = new Map(nodes.filter(({ uid }) => uid).map((node) => [node.uid, node]));
-  /** @param {Json} node */
+  /** @param {TreeNode} node */
   const ownerOf = (node) => byUid.get(node.parentRefs?.[0]?.uid);
+  /** @type {Set<TreeNode>} */
   const shown = new Set();
   for (const found of matching(nodes, param("search"), (node) => [node.kind, node.name])) {
     if (!["", found.kind].includes(kind) || !["", found.health?.status, found.sync].includes(state)) continue;
-    for (let node = found; node && !shown.has(node); node = ownerOf(node)) shown.add(node);
+    for (let /** @type {TreeNode | undefined} */ node = found; node && !shown.has(node); node = ownerOf(node)) shown.add(node);
   }
   const owned = Map.groupBy(
     nodes.filter((node) => shown.has(node)),
     ownerOf,
   );
-  /** @param {Json} node @param {Json} [child] the Application below this one that it belongs to @returns {Sketch} */
+  /** @param {TreeNode} node @param {App} [child] the Application below this one that it belongs to @returns {Sketch} */
   const branch = (node, child) => {
     const children = owned.get(node) ?? [];
     const inner = node.kind === "Application" && live.applications.find(node);
@@ -126,9 +127,9 @@ function forest(nodes) {
     : h("p.quiet", {}, "No resource matches.");
 }
 
-/** @param {Json} node @param {string} href */
-function card({ id, kind, name, health, sync, isLeft }, href) {
-  const words = [health?.status, (sync !== "Synced" || !health) && sync].filter(Boolean);
+/** @param {TreeNode} node @param {string} href */
+function card({ id, kind, name, health, sync, requiresPruning }, href) {
+  const words = [health?.status, (sync !== "Synced" || !health) && sync].flatMap((word) => word || []);
   return h(
     `a.node.${worst(words.map(toneOf))}`,
     { href, title: name, "aria-current": id === param("resource") },
@@ -137,7 +138,7 @@ function card({ id, kind, name, health, sync, isLeft }, href) {
       {},
       h("span", {}, kind),
       words.map((word) => status(word)),
-      isLeft && status("To prune", "warn"),
+      requiresPruning && status("To prune", "warn"),
     ),
     h("strong", {}, name),
   );

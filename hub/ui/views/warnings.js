@@ -12,16 +12,16 @@ const SHOWN = 3;
 /** @extends {View<{}>} */
 class SettingWarnings extends View {
   render() {
-    const { value } = this.ask("warnings", () => api.argo("GET", ["settings", "warnings"]), every(30));
+    const { value } = this.ask("warnings", api.settingWarnings, every(30));
     const lines = list(value?.items).map(line);
     if (lines.length === 0) return [];
-    const more = `${lines.length - SHOWN} more${value.truncated ? ", and others that windlass lint lists" : ""}`;
+    const more = `${lines.length - SHOWN} more${value?.truncated ? ", and others that windlass lint lists" : ""}`;
     const folded = lines.length > SHOWN && h("details", {}, h("summary", {}, more), lines.slice(SHOWN));
     return notice("warn", "Some settings have no effect", [lines.slice(0, SHOWN), folded]);
   }
 }
 
-/** @param {Json} warning */
+/** @param {Api.SettingWarning} warning */
 function line({ message, objects, count }) {
   const others = count > objects.length ? ` and ${count - objects.length} more` : "";
   return h("p", {}, message, " ", h("span.dim", {}, `(${objects.join(", ")}${others})`));

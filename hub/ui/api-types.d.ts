@@ -1,0 +1,555 @@
+// Types of the data that the hub's API returns, limited to the fields that the web UI reads. This file is not served.
+
+declare namespace Api {
+  // Kubernetes
+
+  interface ObjectMeta {
+    name: string;
+    namespace?: string;
+    generateName?: string;
+    uid?: string;
+    resourceVersion?: string;
+    generation?: number;
+    creationTimestamp?: string;
+    deletionTimestamp?: string;
+    labels?: Record<string, string>;
+    annotations?: Record<string, string | undefined>;
+    ownerReferences?: { kind: string; name: string }[];
+    managedFields?: unknown[];
+  }
+
+  /** The metadata of an object that the hub has stored. */
+  interface StoredMeta extends ObjectMeta {
+    uid: string;
+    resourceVersion: string;
+    creationTimestamp: string;
+  }
+
+  /** A Kubernetes object of any kind. */
+  interface Manifest {
+    apiVersion: string;
+    kind: string;
+    metadata: ObjectMeta;
+    spec?: unknown;
+    status?: unknown;
+  }
+
+  /** An object that the hub has stored. */
+  interface StoredObject<KindName extends string> extends Manifest {
+    kind: KindName;
+    metadata: StoredMeta;
+  }
+
+  interface List<Item> {
+    items: Item[];
+  }
+
+  /** The body of an error response. */
+  interface Status {
+    code?: number;
+    message?: string;
+  }
+
+  interface Event {
+    metadata: ObjectMeta;
+    type?: string;
+    reason?: string;
+    message?: string;
+    count?: number;
+    lastTimestamp?: string | null;
+    eventTime?: string | null;
+  }
+
+  interface ConfigMap extends StoredObject<"ConfigMap"> {
+    data?: Record<string, string>;
+  }
+
+  /** The object type of each resource, keyed by the plural name in its URL. */
+  interface Objects {
+    applications: Application;
+    applicationsets: ApplicationSet;
+    appprojects: AppProject;
+    clusters: Cluster;
+    configmaps: ConfigMap;
+    rolloutpolicies: RolloutPolicy;
+    rollouts: Rollout;
+  }
+
+  /** The response type of each subresource, keyed by HTTP method. A response that the web UI ignores is `unknown`. */
+  interface Subresources {
+    GET: {
+      actions: { actions?: ResourceAction[] };
+      events: List<Event>;
+      explanation: { status: Explanation };
+      managedresources: List<ResourceDiff>;
+      manifests: List<Manifest>;
+      resourcetree: { nodes: ResourceNode[] };
+      undelete: List<DeletedApplication>;
+    };
+    POST: {
+      actions: unknown;
+      manifests: List<Manifest>;
+      token: { status: JoinToken };
+      undelete: List<UndeleteResult>;
+    };
+    DELETE: { managedresources: unknown };
+  }
+
+  // Applications
+
+  interface Application extends StoredObject<"Application"> {
+    spec: ApplicationSpec;
+    status?: ApplicationStatus;
+  }
+
+  /** The source fields of a spec or a history entry. Multi-source Applications use `sources`. */
+  interface SourceFields {
+    source?: Source;
+    sources?: Source[];
+  }
+
+  /** The revision fields of a status or a history entry. Multi-source Applications use `revisions`. */
+  interface RevisionFields {
+    revision?: string;
+    revisions?: string[];
+  }
+
+  interface Source {
+    repoURL: string;
+    path?: string;
+    chart?: string;
+    ref?: string;
+    targetRevision?: string;
+  }
+
+  interface Destination {
+    name?: string;
+    server?: string;
+    namespace?: string;
+  }
+
+  interface ApplicationSpec extends SourceFields {
+    project?: string;
+    destination?: Destination;
+    syncPolicy?: { automated?: { enabled?: boolean; prune?: boolean; selfHeal?: boolean }; syncOptions?: string[] };
+    info?: { name: string; value: string }[];
+  }
+
+  interface ApplicationStatus {
+    sync?: RevisionFields & { status: string };
+    health?: Health;
+    conditions?: ApplicationCondition[];
+    operationState?: OperationState;
+    history?: HistoryEntry[];
+    resources?: ResourceStatus[];
+    summary?: { images?: string[] };
+  }
+
+  interface Health {
+    status?: string;
+    message?: string;
+  }
+
+  interface ApplicationCondition {
+    type: string;
+    message?: string;
+  }
+
+  interface Initiator {
+    username?: string;
+    automated?: boolean;
+  }
+
+  interface OperationState {
+    phase: string;
+    message?: string;
+    startedAt?: string;
+    finishedAt?: string;
+    operation?: { initiatedBy?: Initiator; sync?: { dryRun?: boolean } };
+    syncResult?: RevisionFields & { resources?: ResourceResult[] };
+  }
+
+  interface HistoryEntry extends SourceFields, RevisionFields {
+    id: number;
+    deployedAt: string;
+    initiatedBy?: Initiator;
+  }
+
+  interface RevisionMetadata {
+    /** `NAME <EMAIL>`. Empty, like `message`, if the hub cannot read the commit. */
+    author: string;
+    date: string | null;
+    message: string;
+  }
+
+  // Resources of an Application
+
+  interface ResourceKey {
+    group?: string;
+    kind: string;
+    namespace?: string;
+    name: string;
+  }
+
+  interface ResourceStatus extends ResourceKey {
+    /** The sync status. */
+    status?: string;
+    health?: Health;
+    requiresPruning?: boolean;
+  }
+
+  /** The result of a sync for one resource. */
+  interface ResourceResult extends ResourceKey {
+    status?: string;
+    hookPhase?: string;
+    syncPhase?: string;
+    message?: string;
+  }
+
+  interface ResourceNode extends ResourceKey {
+    /** Absent unless the resource is known to exist. */
+    uid?: string;
+    parentRefs?: { uid?: string }[];
+    health?: Health;
+    createdAt?: string;
+    images?: string[];
+  }
+
+  /** The desired and live state of a resource. Each state is a `Manifest` encoded as JSON, or the string `null`. */
+  interface ResourceDiff extends ResourceKey {
+    targetState: string;
+    liveState: string;
+    normalizedLiveState: string;
+    predictedLiveState: string;
+    hook: boolean;
+    modified: boolean;
+    /** The reason why the live state is omitted. */
+    withheld?: string;
+  }
+
+  interface ResourceAction {
+    name: string;
+    disabled?: boolean;
+    params?: { name: string }[];
+  }
+
+  /** One line of a log stream. The final line has `last` or `error` and no log content. */
+  interface LogEntry {
+    podName?: string;
+    content?: string;
+    last?: boolean;
+    error?: Status;
+  }
+
+  // ApplicationSets
+
+  interface ApplicationSet extends StoredObject<"ApplicationSet"> {
+    spec: {
+      generators?: unknown[];
+      template?: { metadata?: Partial<ObjectMeta>; spec?: ApplicationSpec };
+      strategy?: { type?: string };
+    };
+    status?: { conditions?: ApplicationSetCondition[] };
+  }
+
+  interface ApplicationSetCondition {
+    type: string;
+    status: string;
+    message: string;
+  }
+
+  /** An entry of the annotation `windlass.io/generators`. */
+  interface GeneratorCount {
+    /** The generator's path in the spec, such as `generators[0].git`. */
+    generator: string;
+    /** The number of parameter sets that the generator produced. */
+    count: number;
+    /** The time at which `count` last changed. */
+    since: string;
+  }
+
+  /** An Application that its ApplicationSet deleted in the last day. */
+  interface DeletedApplication {
+    application: string;
+    state: "Held" | "Deleting" | "Deleted" | "Replaced";
+    /** The time until which the Application's resources keep running. */
+    heldUntil?: string;
+  }
+
+  interface UndeleteResult {
+    application: string;
+    state: "Restored" | "Recreated" | "Deleting" | "Unknown";
+  }
+
+  // Clusters
+
+  interface Cluster extends StoredObject<"Cluster"> {
+    spec?: { project?: string; servers?: string[] };
+    status?: ClusterStatus;
+  }
+
+  interface ClusterStatus {
+    phase?: "Pending" | "Connected" | "Disconnected" | "Revoked";
+    message?: string;
+    lastTransitionTime?: string;
+    /** The time since which the agent has been unreachable. Set once the heartbeat timeout has expired. */
+    silentSince?: string;
+    /** The node ID of the hub that the agent is connected to. */
+    hub?: number;
+    facts?: AgentFacts;
+  }
+
+  /** The versions and problems that an agent reports. */
+  interface AgentFacts {
+    agentVersion?: string;
+    kubernetesVersion?: string;
+    platform?: string;
+    apiServerError?: string;
+    diskError?: string;
+    writesBlocked?: string;
+    leaseWarning?: string;
+    /** Positive if the agent's clock is ahead of the hub's. */
+    clockSkewSeconds?: number;
+  }
+
+  interface JoinToken {
+    token: string;
+    expirationTimestamp: string;
+    rootPin: string;
+    hubs: string[];
+  }
+
+  // Rollouts
+
+  /** A Rollout object. The fields that the hub writes are absent if a user created the object manually. */
+  interface Rollout extends StoredObject<"Rollout"> {
+    spec?: RolloutSpec;
+    status?: RolloutStatus;
+  }
+
+  interface RolloutSpec {
+    ownerKind?: string;
+    owner?: { namespace: string; name: string };
+    cause?: string;
+    /** The revisions of several sources are joined by commas. */
+    revision?: string;
+  }
+
+  interface RolloutStatus {
+    phase?: string;
+    message?: string;
+    members?: number;
+    /** The number of members that are synced and healthy at the new revision. */
+    proven?: number;
+    /** The number of members that do not have automated sync. */
+    manual?: number;
+    /** The failed Applications, as `NAMESPACE/NAME`. */
+    failed?: string[];
+    pausedBy?: string;
+    finishedAt?: string;
+    decisions?: { decision: string; by: string; at: string }[];
+  }
+
+  interface RolloutPolicy extends StoredObject<"RolloutPolicy"> {
+    spec?: { steps?: { name?: string }[] };
+  }
+
+  /** The progress of a rollout, with the reasons why it and its members are waiting. */
+  interface Explanation {
+    phase: string;
+    rollout: WaitReason;
+    steps: StepReport[];
+    members: MemberReport[];
+    /** The number of members that were omitted from `members` because of its size limit. */
+    more: number;
+    checks: CheckReport[];
+    /** The decisions that are currently available, such as `approve`. */
+    decisions: string[];
+  }
+
+  interface WaitReason {
+    why: string;
+    /** The time at which the wait ends automatically. Empty if unknown. */
+    until: string;
+  }
+
+  interface StepReport {
+    name: string;
+    state: "Done" | "Current" | "Later" | "Stopped" | "Dropped";
+    members: number;
+    /** The number of members that are synced and healthy at the new revision. */
+    proven: number;
+    /** The number of members that were given the new revision and are not yet verified. */
+    onWay: number;
+    failed: number;
+    /** The number of members that were skipped or are unreachable. */
+    leftOut: number;
+    /** A description of the step's gates, separated by commas. */
+    gates: string;
+    maxFailures: number | null;
+  }
+
+  interface MemberReport extends WaitReason {
+    /** `NAMESPACE/NAME` */
+    application: string;
+    step: string;
+    state: "Failed" | "Progressing" | "Unreachable" | "Skipped" | "Waiting" | "Superseded" | "Returned" | "Proven";
+    /** True if the decision `skip` would skip this member. */
+    stuck?: boolean;
+  }
+
+  interface CheckReport {
+    check: string;
+    /** `NAMESPACE/NAME` */
+    application: string;
+    /** The latest result. Empty until the first result arrives. */
+    value: string;
+    limits: string;
+    state: "Failed" | "Outside" | "Waiting" | "Within";
+  }
+
+  // Settings, accounts and the audit log
+
+  interface AppProject extends StoredObject<"AppProject"> {
+    spec?: {
+      description?: string;
+      sourceRepos?: string[];
+      destinations?: Destination[];
+      syncWindows?: { kind?: string; schedule?: string; duration?: string }[];
+      roles?: { name: string }[];
+    };
+  }
+
+  interface Repository {
+    /** The repository URL. */
+    repo: string;
+    type?: string;
+    username?: string;
+    project?: string;
+  }
+
+  interface RepositoryCheckSpec {
+    url: string;
+    type?: string;
+    project?: string;
+    credentials?: Record<string, string>;
+  }
+
+  /** A warning about a stored setting that has no effect. */
+  interface SettingWarning {
+    message: string;
+    /** The first few affected objects. */
+    objects: string[];
+    /** The total number of affected objects. */
+    count: number;
+  }
+
+  interface Session {
+    loggedIn: boolean;
+    username: string;
+    groups: string[];
+    csrfToken: string;
+    sso: { name: string } | null;
+    /** The reason why the last single sign-on attempt failed. */
+    refusal?: string;
+  }
+
+  interface Account {
+    name: string;
+    enabled: boolean;
+    capabilities?: string[];
+    tokens?: AccountToken[];
+  }
+
+  interface AccountToken {
+    id: string;
+    /** Seconds since the Unix epoch. */
+    issuedAt: number;
+    /** Seconds since the Unix epoch, or 0 if the token never expires. */
+    expiresAt: number;
+  }
+
+  interface AuditRecord {
+    number: number;
+    decision: {
+      /** Milliseconds since the Unix epoch. */
+      at: number;
+      by: string;
+      verdict: string;
+      reason: string;
+      /** The name is empty if the record is not about a rollout. */
+      rollout: { namespace: string; name: string };
+      inputs: [name: string, value: string][];
+    };
+  }
+
+  // Summary tables (`includeObject=Summary`) and watches
+
+  interface Table<Row> {
+    metadata: { resourceVersion: string };
+    rows: Row[];
+  }
+
+  /** The metadata in a summary. Only the summaries of ApplicationSets have an annotation, `windlass.io/withheld`. */
+  type SummaryMeta = Pick<
+    StoredMeta,
+    "name" | "namespace" | "labels" | "annotations" | "resourceVersion" | "creationTimestamp" | "deletionTimestamp"
+  >;
+
+  interface ClusterSummary {
+    metadata: SummaryMeta;
+    status?: Omit<ClusterStatus, "lastTransitionTime" | "facts"> & { facts?: Omit<AgentFacts, "agentVersion" | "platform"> };
+  }
+
+  interface RolloutSummary extends Pick<Rollout, "spec" | "status"> {
+    metadata: SummaryMeta;
+  }
+
+  interface ApplicationSetSummary extends Pick<ApplicationSet, "status"> {
+    metadata: SummaryMeta;
+  }
+
+  /** The cells of an Application's summary row. Read them with `APPLICATION_COLUMN` from lib/status.js. */
+  type ApplicationCells = [
+    name: string,
+    namespace: string,
+    resourceVersion: string,
+    labels: Record<string, string> | null,
+    deletionTimestamp: string | null,
+    applicationSet: string | null,
+    project: string | null,
+    destination: string | null,
+    destinationNamespace: string | null,
+    healthStatus: string | null,
+    syncStatus: string | null,
+    revision: string | null,
+    revisions: string[] | null,
+    operationPhase: string | null,
+    operationFinished: string | null,
+    dryRun: boolean | null,
+    creationTimestamp: string,
+    error: string | null,
+    cluster: string | null,
+  ];
+
+  /** The row type of each resource that has a summary table. */
+  interface SummaryRows {
+    applications: { cells: ApplicationCells };
+    applicationsets: { object: ApplicationSetSummary };
+    clusters: { object: ClusterSummary };
+    rollouts: { object: RolloutSummary };
+  }
+
+  /** A hub problem that requires action from an operator. */
+  interface HubProblem {
+    reason: string;
+    node: number;
+    message: string;
+  }
+
+  /** An event of the combined watch. `watch` is the index of the watched list, which determines the type of the rows. */
+  type WatchEvent =
+    | { type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK"; watch: number; object: Table<unknown> }
+    | { type: "ERROR"; object: Status }
+    | { type: "HUB"; object: { problems: HubProblem[] } };
+}
