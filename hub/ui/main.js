@@ -1,25 +1,25 @@
-// The frame of the page: who is signed in, the navigation, which view an address means, and the keys.
+// The application shell: session handling, sidebar, routing and keyboard shortcuts.
 
-import { go, param } from "./lib/address.js";
+import { navigate, param } from "./lib/address.js";
 import * as api from "./lib/api.js";
-import { attempt, dialog } from "./lib/dialog.js";
+import { dialog, reportOutcome } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
-import { lazy, loadTheRest } from "./lib/lazy.js";
+import { lazy, preloadViews } from "./lib/lazy.js";
 import * as live from "./lib/live.js";
-import { answered, button, icon, loading, notice, status } from "./lib/parts.js";
+import { button, icon, loading, notice, renderResult, status } from "./lib/parts.js";
 import { may } from "./lib/rights.js";
-import { isOver, withheld } from "./lib/status.js";
+import { isFinished, pendingApprovalId } from "./lib/status.js";
 import { define, redraw, View } from "./lib/view.js";
 import { number } from "./lib/words.js";
 import { fleet } from "./views/fleet.js";
 
-/** Well within the life of the cookie. */
+/** The interval between session renewals. It is much shorter than the lifetime of the session cookie. */
 const RENEW_MS = 120_000;
-/** Clocks move, and views ask again for what no watch tells. */
+/** The interval between periodic redraws, which update timers and poll data that has no watch. */
 const TICK_MS = 500;
 /** @type {Record<string, string | undefined>} */
 const PROBLEM_TITLES = {
-  MajorityLost: "The hubs have no majority: this data is stale",
+  MajorityLost: "The hubs have lost their majority, so this data is stale",
   OperatorKeyFile: "An operator key is missing from its file",
 };
 
@@ -35,65 +35,70 @@ const settings = lazy(async () => (await import("./views/settings.js")).settings
 const audit = lazy(async () => (await import("./views/audit.js")).audit);
 
 /**
- * @typedef {object} Place
+ * A top-level section of the UI, with an entry in the sidebar.
+ * @typedef {object} Section
  * @property {string} path
  * @property {string} title
- * @property {string} key leads there after `g`
- * @property {Sketch} sign
- * @property {(props: {}) => Content} all
- * @property {(named: Named) => Content} [one]
- * @property {[Tone, string, () => unknown[]]} [urgent] what is counted beside its title
+ * @property {string} key the key that opens the section when pressed after `g`
+ * @property {VNode} icon
+ * @property {(props: {}) => Content} listView
+ * @property {(name: ObjectName) => Content} [detailView]
+ * @property {{tone: Tone, title: string, items: () => unknown[]}} [badge] the counter next to the section's title
  */
 
-/** @type {Place[]} */
-const PLACES = [
-  { path: "clusters", title: "Fleet", key: "f", sign: icon("fleet"), all: fleet, one: ({ name }) => cluster({ name }) },
+/** @type {Section[]} */
+const SECTIONS = [
+  { path: "clusters", title: "Fleet", key: "f", icon: icon("fleet"), listView: fleet, detailView: ({ name }) => cluster({ name }) },
   {
     path: "rollouts",
     title: "Rollouts",
     key: "r",
-    sign: icon("rollouts"),
-    all: rollouts,
-    one: rollout,
-    urgent: ["busy", "on their way", () => live.rollouts.all.filter((one) => !isOver(one))],
+    icon: icon("rollouts"),
+    listView: rollouts,
+    detailView: rollout,
+    badge: { tone: "busy", title: "Rollouts in progress", items: () => live.rollouts.all.filter((one) => !isFinished(one)) },
   },
   {
     path: "applications",
     title: "Applications",
     key: "a",
-    sign: icon("applications"),
-    all: applications,
-    one: application,
-    urgent: ["bad", "failing", () => live.applications.unsorted.filter(({ tone }) => tone === "bad")],
+    icon: icon("applications"),
+    listView: applications,
+    detailView: application,
+    badge: { tone: "bad", title: "Failing Applications", items: () => live.applications.unsorted.filter(({ tone }) => tone === "bad") },
   },
   {
     path: "applicationsets",
     title: "ApplicationSets",
     key: "s",
-    sign: icon("sets"),
-    all: sets,
-    one: set,
-    urgent: ["warn", "at the brake", () => live.sets.all.filter(({ object }) => withheld(object))],
+    icon: icon("sets"),
+    listView: sets,
+    detailView: set,
+    badge: {
+      tone: "warn",
+      title: "ApplicationSets waiting for approval",
+      items: () => live.sets.all.filter(({ object }) => pendingApprovalId(object)),
+    },
   },
-  { path: "settings", title: "Settings", key: "c", sign: icon("settings"), all: settings },
-  { path: "audit", title: "Audit", key: "u", sign: icon("audit"), all: audit },
+  { path: "settings", title: "Settings", key: "c", icon: icon("settings"), listView: settings },
+  { path: "audit", title: "Audit", key: "u", icon: icon("audit"), listView: audit },
 ];
 
 /** @extends {View<{}>} */
 class Page extends View {
   render() {
-    if (!api.session) return h("main", {}, answered(this.ask("session", api.renewSession), loading));
-    if (!api.session.loggedIn) return h("main.door", {}, login({}));
+    if (!api.session) return h("main", {}, renderResult(this.request("session", api.renewSession), loading));
+    if (!api.session.loggedIn) return h("main.login", {}, login({}));
     live.follow();
-    if (live.applications.isLoaded && live.clusters.isLoaded) loadTheRest();
+    if (live.applications.isLoaded && live.clusters.isLoaded) preloadViews();
     const [first, ...rest] = location.pathname.split("/").filter(Boolean);
-    const home = live.clusters.isForbidden ? PLACES[2] : PLACES[0];
-    const place = PLACES.find(({ path }) => path === first) ?? home;
+    const home = live.clusters.isForbidden ? SECTIONS[2] : SECTIONS[0];
+    const section = SECTIONS.find(({ path }) => path === first) ?? home;
     const [name, namespace = api.CONTROL_NAMESPACE] = rest.reverse();
-    const view = name && place.one ? place.one({ namespace, name }) : place.all({});
+    const view = name && section.detailView ? section.detailView({ namespace, name }) : section.listView({});
     return [
-      h("a.skip", { href: "#main" }, "Skip to the content"),
-      sidebar(place),
+      h("a.skip", { href: "#main" }, "Skip to content"),
+      sidebar(section),
       h("main", { id: "main", tabindex: -1 }, h("div", { role: "alert" }, banners()), h("div.view", { key: location.pathname }, view)),
     ];
   }
@@ -101,49 +106,49 @@ class Page extends View {
 
 /** Returns the warnings that appear above every view. */
 function banners() {
-  const trouble = live.trouble && notice("warn", "What you see may be old", `${live.trouble} The page keeps trying.`);
+  const offline = live.connectionError && notice("warn", "This data may be out of date", `${live.connectionError} Reconnecting…`);
   const problems = (live.hubProblems ?? []).map(({ reason, message }) =>
     notice("bad", PROBLEM_TITLES[reason] ?? "A hub has a problem", message),
   );
-  return [trouble, problems];
+  return [offline, problems];
 }
 
 function connection() {
-  if (live.trouble) return status("Offline", "warn");
+  if (live.connectionError) return status("Offline", "warn");
   if (live.isMajorityLost()) return status("No majority", "bad");
   return live.hubProblems ? status("Live", "good") : status("Connecting", "idle");
 }
 
-/** @param {Place} place */
-function isOffered({ path }) {
+/** Returns whether the user has permission to open a section. @param {Section} section */
+function isPermitted({ path }) {
   const shown = [live.clusters, live.rollouts, live.sets].find(({ kind }) => kind === path);
   return path === "audit" ? may("list", "auditrecords") : !shown?.isForbidden;
 }
 
-/** @param {Place} open */
+/** @param {Section} open */
 function sidebar(open) {
-  const links = PLACES.filter(isOffered).map((place) => {
-    const [tone, title, find] = place.urgent ?? [];
-    const count = find?.().length ?? 0;
-    const mark = count > 0 && h(`span.count.${tone}`, { title }, number(count));
-    return h("a", { href: `/${place.path}`, "aria-current": place === open }, place.sign, place.title, mark);
+  const links = SECTIONS.filter(isPermitted).map((section) => {
+    const { badge } = section;
+    const count = badge?.items().length ?? 0;
+    const counter = badge && count > 0 && h(`span.count.${badge.tone}`, { title: badge.title }, number(count));
+    return h("a", { href: `/${section.path}`, "aria-current": section === open }, section.icon, section.title, counter);
   });
-  const who = h("div.who", {}, h("strong", { title: api.session?.username }, api.session?.username), connection());
+  const user = h("div.user", {}, h("strong", { title: api.session?.username }, api.session?.username), connection());
   const tools = [
     button("Theme", switchTheme, "plain"),
-    button("Keys", explainKeys, "plain"),
-    button("Sign out", () => attempt(api.signOut(), ""), "plain"),
+    button("Shortcuts", showShortcuts, "plain"),
+    button("Sign out", () => reportOutcome(api.signOut(), ""), "plain"),
   ];
   return h(
     "header.sidebar",
     {},
     h("a.brand", { href: "/" }, h("img", { src: "/ui/icon.svg", alt: "" }), "Windlass"),
     h("nav", { "aria-label": "Views" }, links),
-    h("div.account", {}, who, tools),
+    h("div.account", {}, user, tools),
   );
 }
 
-/** Between the system's theme and the other one. */
+/** Toggles between the system colour scheme and its opposite, and saves the choice. */
 function switchTheme() {
   const other = matchMedia("(prefers-color-scheme: dark)").matches ? "light" : "dark";
   const { style } = document.documentElement;
@@ -151,14 +156,14 @@ function switchTheme() {
   localStorage.setItem("theme", style.colorScheme);
 }
 
-function explainKeys() {
+function showShortcuts() {
   const keys = [
     ["/", "Search"],
-    ["j k", "Next and previous row, cell or resource"],
-    ["Esc", "Close"],
-    ...PLACES.map(({ key, title }) => [`g ${key}`, `Go to ${title}`]),
-    ["t", "Dark or light"],
-    ["?", "This list"],
+    ["j k", "Select the next or previous row, cell or resource"],
+    ["Esc", "Close the dialog or resource panel"],
+    ...SECTIONS.map(({ key, title }) => [`g ${key}`, `Go to ${title}`]),
+    ["t", "Toggle the dark theme"],
+    ["?", "Show keyboard shortcuts"],
   ];
   const lines = keys.map(([strokes, effect]) => [
     h(
@@ -168,30 +173,30 @@ function explainKeys() {
     ),
     h("dd", {}, effect),
   ]);
-  dialog({ title: "Keys", body: h("dl.keys", {}, lines) });
+  dialog({ title: "Keyboard shortcuts", body: h("dl.keys", {}, lines) });
 }
 
 function focusSearch() {
   const field = () => /** @type {HTMLElement | null} */ (document.querySelector("input[type=search]"));
   if (field()) return field()?.focus();
-  go("/applications");
+  navigate("/applications");
   requestAnimationFrame(() => field()?.focus());
 }
 
-/** @param {number} step */
-function walk(step) {
-  const stops = [...document.querySelectorAll("td.name a, .tile strong a, a.cell, a.node, canvas")];
-  const next = stops[Math.max(0, stops.findIndex((stop) => stop.matches(":focus")) + step)];
+/** Moves the keyboard focus by `step` rows, cells or resources. @param {number} step */
+function moveFocus(step) {
+  const targets = [...document.querySelectorAll("td.name a, .tile strong a, a.cell, a.node, canvas")];
+  const next = targets[Math.max(0, targets.findIndex((target) => target.matches(":focus")) + step)];
   if (next instanceof HTMLElement) next.focus();
 }
 
 /** @type {Record<string, (() => unknown) | undefined>} */
-const KEYS = {
+const SHORTCUTS = {
   "/": focusSearch,
-  "?": explainKeys,
+  "?": showShortcuts,
   t: switchTheme,
-  j: () => walk(1),
-  k: () => walk(-1),
+  j: () => moveFocus(1),
+  k: () => moveFocus(-1),
   Escape: async () => param("resource") && (await import("./views/resource.js")).closeResource(),
 };
 let lastKey = "";
@@ -201,19 +206,19 @@ addEventListener("keydown", (event) => {
   if (event.target instanceof Element && event.target.matches("input:not([type=checkbox]), textarea, select")) {
     if (event.key === "Enter" && event.target.matches("[type=search]")) {
       event.preventDefault();
-      walk(1);
+      moveFocus(1);
     }
     return;
   }
-  const place = lastKey === "g" && PLACES.find(({ key }) => key === event.key);
-  const act = place ? () => go(`/${place.path}`) : KEYS[event.key];
+  const section = lastKey === "g" && SECTIONS.find(({ key }) => key === event.key);
+  const action = section ? () => navigate(`/${section.path}`) : SHORTCUTS[event.key];
   lastKey = event.key;
-  if (act) event.preventDefault();
-  act?.();
+  if (action) event.preventDefault();
+  action?.();
 });
 
 document.documentElement.style.colorScheme = localStorage.getItem("theme") ?? "";
 define("wl-page", Page);
 setInterval(redraw, TICK_MS);
-// A hub that is away shows in the live lists already.
+// Errors are ignored because the live lists already report an unreachable hub.
 setInterval(() => api.renewSession().catch(() => {}), RENEW_MS);

@@ -1,26 +1,31 @@
 // Types that the modules of the web UI share. The types of API data are in api-types.d.ts. This file is not served.
 
-/** What `h` makes, and what may stand inside of it. */
-type Sketch = { tag: string; attributes: Record<string, unknown>; children: Content[] };
-type Content = Sketch | string | number | false | null | undefined | Content[];
+/** A virtual DOM element, as created by `h`. */
+type VNode = { tag: string; attributes: Record<string, unknown>; children: Content[] };
+/** A value that can be rendered as the child of an element. `false`, `null` and `undefined` render nothing. */
+type Content = VNode | string | number | false | null | undefined | Content[];
 
-type Tone = "bad" | "silent" | "warn" | "busy" | "good" | "idle";
+/** The severity of a status, which determines its colour and icon. Each value is also a CSS class. */
+type Tone = "bad" | "unknown" | "warn" | "busy" | "good" | "idle";
+/** A resource type that the hub stores, by its plural name in API paths. */
 type Kind = keyof Api.Objects;
-type Named = { namespace?: string; name: string };
-/** Neither while the first answer is on its way. */
-type Answer<Value> = { value?: Value; error?: Error & { code?: number } };
+type ObjectName = { namespace?: string; name: string };
+/** The latest result of an API request. Both fields are absent until the first response arrives. */
+type RequestResult<Value> = { value?: Value; error?: Error & { code?: number } };
+/** A table column: its header, a function that renders a row's cell, and optional CSS classes. */
 type Column<Row> = [title: string, cell: (row: Row) => Content, classes?: string];
+/** One cluster or rollout member in a status grid. */
 type Cell = { name: string; href: string; tone: Tone; note: string };
 
-/** A row of a live list. */
-interface Listed extends Named {
+/** A row of a list that the watch keeps up to date (see lib/live.js). */
+interface ListRow extends ObjectName {
   key: string;
   version: string;
   labels: Record<string, string>;
 }
 
 /** A row of a live list, with the summary of the object. */
-interface Summary<Fields> extends Listed {
+interface Summary<Fields> extends ListRow {
   object: Fields;
 }
 
@@ -28,22 +33,23 @@ type ClusterRow = Summary<Api.ClusterSummary>;
 type RolloutRow = Summary<Api.RolloutSummary>;
 type ApplicationSetRow = Summary<Api.ApplicationSetSummary>;
 
-interface App extends Listed {
+/** The summary of an Application, as shown in lists. */
+interface ApplicationRow extends ListRow {
   project: string;
   cluster: string;
-  /** The cluster as the spec names it. */
+  /** The destination cluster as written in the spec: a cluster name or a server URL. */
   target?: string;
-  /** The namespace there. */
+  /** The destination namespace in the cluster. */
   destination: string;
-  /** Name of the ApplicationSet that makes it. */
+  /** The name of the ApplicationSet that owns the Application. */
   set?: string;
   health: string;
   sync: string;
   revisions: string[];
-  /** What happens to it or has gone wrong, besides health and sync; mostly empty. */
+  /** `Syncing`, `SyncFailed`, `Deleting` or the type of an error condition. Empty if none applies. */
   activity: string;
   createdAt: string;
-  /** Of its last operation. */
+  /** The time at which the last operation finished. */
   finishedAt?: string;
   isDryRun?: boolean;
   tone: Tone;

@@ -1,10 +1,10 @@
-// The difference of two texts gives both of them back, and is as small as can be.
+// Unit tests of the line diff.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { diff, folded } from "../../hub/ui/lib/diff.js";
 
-test("both texts can be read from their difference", () => {
+test("both inputs can be reconstructed from their diff", () => {
   const texts = Array.from({ length: 127 }, (_, index) => [...(index + 1).toString(2).slice(1)]);
   const long = (letter) => Array.from({ length: 2100 }, (_, index) => letter + index);
   for (const [before, after] of [...texts.flatMap((one) => texts.map((other) => [one, other])), [long("a"), long("b")]]) {
@@ -13,7 +13,7 @@ test("both texts can be read from their difference", () => {
   }
 });
 
-test("what is far from a change is folded", () => {
+test("lines far from any change are folded", () => {
   const lines = folded(diff([..."abcdefghijk"], [..."Abcdefghij"]));
   assert.equal(lines.map(({ sign, text }) => sign + text).join(""), "-a+A b c d… h i j-k");
 });

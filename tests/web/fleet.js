@@ -1,4 +1,4 @@
-// A real hub, agents with embedded clusters and a Git repository, in a temporary directory and on loopback.
+// A test fixture: a real hub, agents with embedded clusters and a Git repository, in a temporary directory and on loopback.
 
 import { execFileSync, spawn } from "node:child_process";
 import { hash } from "node:crypto";
@@ -11,20 +11,21 @@ import { dirname, join } from "node:path";
 import { json } from "node:stream/consumers";
 import { setTimeout } from "node:timers/promises";
 
-/** A bound on what would otherwise hang when it fails. */
-export const PATIENCE_MS = Number(process.env.WINDLASS_WEB_PATIENCE_MS ?? 90_000);
+/** The timeout of every wait, so that a failing test does not hang. */
+export const TIMEOUT_MS = Number(process.env.WINDLASS_WEB_TIMEOUT_MS ?? 90_000);
 export const ARGO = "/apis/argoproj.io/v1alpha1/namespaces/argocd";
-export const OWN = "/apis/windlass.io/v1alpha1";
+export const WINDLASS_API = "/apis/windlass.io/v1alpha1";
 export const CONFIG_MAPS = "/api/v1/namespaces/argocd/configmaps";
-const AT_ONCE = 32;
-/** Of a unit of processor time in /proc. */
+const CONCURRENCY = 32;
+/** The length of the clock tick in which /proc reports CPU time. */
 const TICK_MS = 10;
-const PROGRAMS = process.env.WINDLASS_BIN_DIR ?? join(import.meta.dirname, "../../target/debug");
-const env = { ...process.env, PATH: `${PROGRAMS}:${process.env.PATH}`, GIT_CONFIG_GLOBAL: "/dev/null", GIT_CONFIG_SYSTEM: "/dev/null" };
+const BIN_DIR = process.env.WINDLASS_BIN_DIR ?? join(import.meta.dirname, "../../target/debug");
+const env = { ...process.env, PATH: `${BIN_DIR}:${process.env.PATH}`, GIT_CONFIG_GLOBAL: "/dev/null", GIT_CONFIG_SYSTEM: "/dev/null" };
 
-export async function until(holds) {
-  for (const begun = Date.now(); !(await holds()); await setTimeout(100)) {
-    if (Date.now() - begun > PATIENCE_MS) throw new Error(`it never held: ${holds}`);
+/** Polls until `condition` returns a truthy value. */
+export async function until(condition) {
+  for (const startedAt = Date.now(); !(await condition()); await setTimeout(100)) {
+    if (Date.now() - startedAt > TIMEOUT_MS) throw new Error(`timed out waiting for ${condition}`);
   }
 }
 
@@ -36,16 +37,16 @@ async function freeAddress() {
   return `127.0.0.1:${port}`;
 }
 
-async function many(count, make) {
+async function runConcurrently(count, make) {
   const queue = Array(count).keys();
   await Promise.all(
-    Array.from({ length: AT_ONCE }, async () => {
+    Array.from({ length: CONCURRENCY }, async () => {
       for (const index of queue) await make(index);
     }),
   );
 }
 
-/** One in fifty is degraded. */
+/** Returns the status of an Application that was synced ten times. Every fiftieth Application is Degraded. */
 function statusAfterTenSyncs({ source, destination }, index) {
   const at = "2026-01-01T00:00:00Z";
   const deployment = (id) => ({ id, revision: hash("sha1", String(id)), source, deployedAt: at, deployStartedAt: at });
@@ -60,7 +61,7 @@ function statusAfterTenSyncs({ source, destination }, index) {
   };
 }
 
-async function end(child) {
+async function kill(child) {
   if (child.kill("SIGKILL")) await once(child, "exit");
 }
 
@@ -84,37 +85,37 @@ export class Fleet {
   async startHub() {
     this.hub = this.#spawn("windlass-hub serve --config hub.toml");
     await until(() =>
-      this.api("GET", `${OWN}/hubstatus`).then(
+      this.api("GET", `${WINDLASS_API}/hubstatus`).then(
         ({ status }) => status.leader,
         () => false,
       ),
     );
   }
 
-  killHub = () => end(this.hub);
+  killHub = () => kill(this.hub);
 
   /** Joins a second voter and kills it, which leaves the first hub without a majority. */
   async loseMajority() {
-    const { status } = await this.api("POST", `${OWN}/hubtokens`, {});
+    const { status } = await this.api("POST", `${WINDLASS_API}/hubtokens`, {});
     const [address, peers] = [await freeAddress(), await freeAddress()];
     const listen = `--listen-api ${address} --listen-agents ${address} --listen-peers ${peers}`;
     const flags = `--operator-key-file hub/operator.key --join ${status.hubs[0]} --token ${status.token}`;
     const second = this.#spawn(`windlass-hub serve --data ${this.folder}/second ${listen} ${flags}`);
     try {
-      await until(async () => (await this.api("GET", `${OWN}/hubstatus`)).status.voters.length === 2);
+      await until(async () => (await this.api("GET", `${WINDLASS_API}/hubstatus`)).status.voters.length === 2);
     } finally {
-      await end(second);
+      await kill(second);
     }
   }
 
-  /** Processor time and memory of the hub. */
+  /** Returns the hub's CPU time and resident memory. */
   usage() {
     const fields = readFileSync(`/proc/${this.hub.pid}/stat`, "utf8").split(" ");
     const kibibytes = /VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${this.hub.pid}/status`, "utf8"))[1];
     return { seconds: ((Number(fields[13]) + Number(fields[14])) * TICK_MS) / 1000, mebibytes: Math.round(kibibytes / 1024) };
   }
 
-  /** Until the hub takes less than a tenth of a core. */
+  /** Waits until the hub uses less than a tenth of a CPU core. */
   untilIdle() {
     return until(async () => {
       const before = this.usage().seconds;
@@ -124,12 +125,12 @@ export class Fleet {
   }
 
   async stop() {
-    await Promise.all([this.hub, ...this.agents].filter(Boolean).map(end));
+    await Promise.all([this.hub, ...this.agents].filter(Boolean).map(kill));
     if (!process.env.WINDLASS_KEEP) rmSync(this.folder, { recursive: true });
   }
 
-  #run(program, ...words) {
-    return execFileSync(program, words, { cwd: this.folder, env, encoding: "utf8", stdio: "pipe" }).trim();
+  #run(binary, ...args) {
+    return execFileSync(binary, args, { cwd: this.folder, env, encoding: "utf8", stdio: "pipe" }).trim();
   }
 
   #spawn(command) {
@@ -137,16 +138,16 @@ export class Fleet {
     return spawn("sh", ["-c", `exec ${command}`], { cwd: this.folder, env, stdio: ["ignore", log, log] });
   }
 
-  /** A request of the admin that has to succeed. */
+  /** Sends an API request as the admin, and throws unless it succeeds. */
   async api(method, path, body) {
     const headers = {
       Authorization: `Bearer ${this.token}`,
       "Content-Type": method === "PATCH" ? "application/merge-patch+json" : "application/json",
     };
     const [response] = await once(request(this.url + path, { method, headers, ca: this.ca }).end(JSON.stringify(body)), "response");
-    const answer = await json(response);
-    if (response.statusCode >= 300) throw new Error(`${method} ${path}: ${answer.message}`);
-    return answer;
+    const reply = await json(response);
+    if (response.statusCode >= 300) throw new Error(`${method} ${path}: ${reply.message}`);
+    return reply;
   }
 
   create(path, kind, metadata, rest) {
@@ -154,13 +155,13 @@ export class Fleet {
     return this.api("POST", path, { apiVersion, kind, metadata, ...rest });
   }
 
-  /** Clusters without agents, and Applications that are not deployed but have the status of such as are. */
+  /** Creates Clusters without agents, and Applications that have a realistic status but are never reconciled. */
   async fill(applications, clusters) {
     this.commit("empty", []);
-    await many(clusters, (index) =>
-      this.create(`${OWN}/clusters`, "Cluster", { name: `c-${index}`, labels: { region: `r-${index % 6}` } }, { spec: {} }),
+    await runConcurrently(clusters, (index) =>
+      this.create(`${WINDLASS_API}/clusters`, "Cluster", { name: `c-${index}`, labels: { region: `r-${index % 6}` } }, { spec: {} }),
     );
-    await many(applications, async (index) => {
+    await runConcurrently(applications, async (index) => {
       const metadata = { name: `app-${index}`, annotations: { "argocd.argoproj.io/skip-reconcile": "true" } };
       const spec = this.spec("empty", `c-${index % clusters}`);
       await this.create(`${ARGO}/applications`, "Application", metadata, { spec });
@@ -168,42 +169,42 @@ export class Fleet {
     });
   }
 
-  /** Changes one of those that `fill` has made. */
+  /** Changes the region label of a Cluster or Application that `fill` created. */
   relabel(kind, index, region) {
-    const path = kind === "clusters" ? `${OWN}/clusters/c-${index}` : `${ARGO}/applications/app-${index}`;
+    const path = kind === "clusters" ? `${WINDLASS_API}/clusters/c-${index}` : `${ARGO}/applications/app-${index}`;
     return this.api("PATCH", path, { metadata: { labels: { region } } });
   }
 
-  /** Runs a join command with an embedded cluster in the place of the user's own. */
+  /** Runs a join command, with an embedded cluster instead of the user's kubeconfig. */
   startAgent(command) {
     this.agents.push(this.#spawn(`${command.replace(/ --kubeconfig .*/, "")} --cluster embedded`));
   }
 
   async join(name, labels, flags = "") {
-    await this.create(`${OWN}/clusters`, "Cluster", { name, labels }, { spec: {} });
-    const { status } = await this.api("POST", `${OWN}/clusters/${name}/token`, {});
+    await this.create(`${WINDLASS_API}/clusters`, "Cluster", { name, labels }, { spec: {} });
+    const { status } = await this.api("POST", `${WINDLASS_API}/clusters/${name}/token`, {});
     this.startAgent(`windlass-agent --hub ${status.hubs[0]} --root-pin ${status.rootPin} --token ${status.token} --data ${name} ${flags}`);
   }
 
-  /** Commits objects as the content of a folder; gives the commit as the page shows it. */
+  /** Commits `objects` as the content of a directory, and returns the short SHA that the UI displays. */
   commit(path, objects, message = path) {
     const file = join(this.folder, "gitops", path, "all.yaml");
     mkdirSync(dirname(file), { recursive: true });
     writeFileSync(file, objects.map((object) => JSON.stringify(object)).join("\n---\n"));
-    const git = (...words) => this.#run("git", "-C", "gitops", "-c", "user.name=Test", "-c", "user.email=test@windlass.invalid", ...words);
+    const git = (...args) => this.#run("git", "-C", "gitops", "-c", "user.name=Test", "-c", "user.email=test@windlass.invalid", ...args);
     git("add", ".");
     git("commit", "--message", message);
     return git("rev-parse", "HEAD").slice(0, 7);
   }
 
-  /** The spec of an Application that deploys a folder by itself. */
+  /** Returns the spec of an Application that deploys a directory with automated sync. */
   spec(path, cluster, namespace = path) {
     const syncPolicy = { automated: { prune: true, selfHeal: true }, syncOptions: ["CreateNamespace=true"] };
     return { project: "default", source: { repoURL: this.repoURL, path }, destination: { name: cluster, namespace }, syncPolicy };
   }
 }
 
-/** A small service. In embedded clusters, pods with the tag `bad` never start. */
+/** Returns a Deployment and a Service. In embedded clusters, Pods with the image tag `bad` never start. */
 export function workload(name, tag) {
   const labels = { app: name };
   const template = { metadata: { labels }, spec: { containers: [{ name, image: `registry.example.com/${name}:${tag}` }] } };

@@ -1,12 +1,12 @@
-// Somebody at a browser, who finds things by their roles and words.
+// A simulated user, who finds elements in the browser by their ARIA roles and labels.
 
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
-import { PATIENCE_MS } from "./fleet.js";
+import { TIMEOUT_MS } from "./fleet.js";
 
-const DESK = { width: 1360, height: 820 };
+const DESKTOP = { width: 1360, height: 820 };
 const PHONE = { width: 390, height: 820 };
 
 export function launch() {
@@ -17,13 +17,13 @@ export function launch() {
   });
 }
 
-export class Person {
-  /** Exceptions of the page, and what its content security policy has refused. */
+export class BrowserUser {
+  /** Uncaught exceptions, content security policy violations and accessibility violations. */
   errors = [];
 
-  async arrive(browser, fleet) {
-    const context = await browser.newContext({ baseURL: fleet.url, ignoreHTTPSErrors: true, viewport: DESK });
-    context.setDefaultTimeout(PATIENCE_MS);
+  async openTab(browser, fleet) {
+    const context = await browser.newContext({ baseURL: fleet.url, ignoreHTTPSErrors: true, viewport: DESKTOP });
+    context.setDefaultTimeout(TIMEOUT_MS);
     this.page = await context.newPage();
     this.page.on("pageerror", (error) => this.errors.push(error.stack));
     this.page.on("console", (line) => /Content Security|Trusted/.test(line.text()) && this.errors.push(line.text()));
@@ -36,16 +36,16 @@ export class Person {
   press = (name, within) => this.find("button", name, within).click();
   follow = (name, within) => this.find("link", name, within).first().click();
   choose = (name, value) => this.find("combobox", name).selectOption(value);
-  sees = (text, where = "body") => this.page.locator(where).getByText(text).filter({ visible: true }).first().waitFor();
-  /** A word beside the title of the view. */
-  seesState = (word) => this.sees(new RegExp(`^${word}$`), "main header");
+  waitForText = (text, where = "body") => this.page.locator(where).getByText(text).filter({ visible: true }).first().waitFor();
+  /** Waits for a status to appear in the header of the view. */
+  waitForStatus = (word) => this.waitForText(new RegExp(`^${word}$`), "main header");
 
   async fill(fields) {
     for (const [label, value] of Object.entries(fields)) await this.page.getByLabel(label, { exact: true }).fill(value);
   }
 
-  /** Presses a button of the open dialog, and waits until the hub has agreed. */
-  async agree(verb) {
+  /** Clicks a button in the open dialog, and waits until the dialog closes. */
+  async clickInDialog(verb) {
     const button = this.find("button", verb, this.page.getByRole("dialog"));
     await button.click();
     await button.waitFor({ state: "detached" });
@@ -55,11 +55,11 @@ export class Person {
     await this.press("Use a token");
     await this.fill({ Token: token });
     await this.press("Sign in");
-    await this.sees("Sign out");
+    await this.waitForText("Sign out");
   }
 
-  /** What holds for every view: axe finds nothing, in light or dark, and a phone need not scroll sideways. */
-  async inspect(name) {
+  /** Checks that the current view passes axe in both themes and needs no horizontal scrolling on a phone. */
+  async checkAccessibility(name) {
     const { page } = this;
     await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
     if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
@@ -68,7 +68,7 @@ export class Person {
       ["light", {}],
     ]) {
       await page.emulateMedia({ colorScheme });
-      await this.picture(`${name}-${colorScheme}`);
+      await this.saveScreenshot(`${name}-${colorScheme}`);
       const found = await page.evaluate(async (rules) => {
         const { violations } = await window.axe.run({ ...rules, resultTypes: ["violations"], preload: false });
         return violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}: ${nodes[0].failureSummary}`);
@@ -76,13 +76,14 @@ export class Person {
       this.errors.push(...found.map((one) => `${name}, ${colorScheme}: ${one}`));
     }
     await page.setViewportSize(PHONE);
-    await this.picture(`${name}-phone`);
+    await this.saveScreenshot(`${name}-phone`);
     const width = await page.evaluate(() => document.documentElement.scrollWidth);
-    await page.setViewportSize(DESK);
+    await page.setViewportSize(DESKTOP);
     assert.equal(width, PHONE.width, `${name} is wider than a phone`);
   }
 
-  async picture(name) {
+  /** Saves a screenshot if WINDLASS_WEB_PICTURES names a directory. */
+  async saveScreenshot(name) {
     const folder = process.env.WINDLASS_WEB_PICTURES;
     if (folder) await this.page.screenshot({ path: `${folder}/${name}.png`, caret: "initial" });
   }

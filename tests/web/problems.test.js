@@ -1,22 +1,22 @@
-// The web UI shows the problems of hubs and agents instead of an all-clear.
+// Tests that the web UI shows the problems of hubs and agents instead of reporting that all is healthy.
 
 import assert from "node:assert/strict";
 import { renameSync } from "node:fs";
 import { after, before, test } from "node:test";
-import { Fleet, OWN } from "./fleet.js";
-import { launch, Person } from "./person.js";
+import { Fleet, WINDLASS_API } from "./fleet.js";
+import { BrowserUser, launch } from "./person.js";
 
 const fleet = new Fleet();
-const me = new Person();
+const admin = new BrowserUser();
 let browser;
 
 before(async () => {
   await fleet.start();
   await fleet.join("edge", {});
   browser = await launch();
-  await me.arrive(browser, fleet);
-  await me.open("/clusters/edge");
-  await me.signIn(fleet.token);
+  await admin.openTab(browser, fleet);
+  await admin.open("/clusters/edge");
+  await admin.signIn(fleet.token);
 });
 
 after(async () => {
@@ -26,33 +26,35 @@ after(async () => {
 
 test("a cluster shows the problems that its agent reports", async () => {
   // The agent sends its facts again only when they change.
-  await me.sees("simulated");
+  await admin.waitForText("simulated");
   const facts = { apiServerError: "connection refused", clockSkewSeconds: -7200 };
-  await fleet.api("PATCH", `${OWN}/clusters/edge/status`, { status: { facts } });
-  await me.sees("its agent cannot reach the API server: connection refused");
-  await me.sees("7,200 s behind");
-  await me.follow("Fleet");
-  await me.sees("its agent cannot reach the API server", "a.cell");
+  await fleet.api("PATCH", `${WINDLASS_API}/clusters/edge/status`, { status: { facts } });
+  await admin.waitForText("the agent cannot reach the API server: connection refused");
+  await admin.waitForText("7,200 s behind");
+  await admin.follow("Fleet");
+  await admin.waitForText("the agent cannot reach the API server", "a.cell");
 });
 
-test("a missing operator key file is shown until it is back", async () => {
+test("a missing operator key file is reported until it is restored", async () => {
   const file = `${fleet.folder}/hub/operator.key`;
   renameSync(file, `${file}.moved`);
-  await me.sees("is missing. Do not stop the hub", "[role=alert]");
+  await admin.waitForText("An operator key is missing from its file", "[role=alert]");
+  await admin.waitForText(/hub \d+/, "[role=alert]");
   renameSync(`${file}.moved`, file);
-  await me.page.getByText("Do not stop the hub").waitFor({ state: "detached" });
+  await admin.page.getByText("An operator key is missing from its file").waitFor({ state: "detached" });
 });
 
-test("a lost majority replaces Live by a banner on every view", async () => {
-  await me.sees(/^Live$/, ".sidebar");
+test("a lost majority shows a banner on every view and replaces the Live status", async () => {
+  await admin.waitForText(/^Live$/, ".sidebar");
   await fleet.loseMajority();
-  await me.sees("cannot reach a majority", "[role=alert]");
+  await admin.waitForText("The hubs have lost their majority", "[role=alert]");
+  await admin.waitForText("windlass hub members", "[role=alert]");
   for (const path of ["/", "/applications", "/settings", "/clusters/edge"]) {
-    await me.open(path);
-    await me.sees("cannot reach a majority", "[role=alert]");
-    await me.sees("No majority", ".sidebar");
+    await admin.open(path);
+    await admin.waitForText("The hubs have lost their majority", "[role=alert]");
+    await admin.waitForText("No majority", ".sidebar");
   }
-  await me.sees("(stale)", "main header");
-  await me.inspect("no-majority");
-  assert.deepEqual(me.errors, []);
+  await admin.waitForText("(stale)", "main header");
+  await admin.checkAccessibility("no-majority");
+  assert.deepEqual(admin.errors, []);
 });

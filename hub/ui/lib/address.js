@@ -1,12 +1,15 @@
-// The address holds what a person looks at: view, filters, tab, chosen resource. So every picture can be sent as a link.
+// Routing. The URL stores the view, filters, tab and selected resource, so that every screen can be shared as a link.
 
 import { redraw } from "./view.js";
 
-/** @param {string} name */
+/** Returns a query parameter of the current URL, or an empty string. @param {string} name */
 export const param = (name) => new URLSearchParams(location.search).get(name) ?? "";
 
-/** This address with other parameters; empty ones go, and lists begin at their first page. @param {Record<string, string>} changes */
-export function here(changes) {
+/**
+ * Returns the current URL with changed query parameters. Empty values remove a parameter, and paging is reset unless `page` is given.
+ * @param {Record<string, string>} changes
+ */
+export function urlWith(changes) {
   const url = new URL(location.href);
   for (const [name, value] of Object.entries({ page: "", ...changes })) {
     if (value) url.searchParams.set(name, value);
@@ -15,14 +18,14 @@ export function here(changes) {
   return url.pathname + url.search;
 }
 
-/** Changes parameters without a step in the browser's history. @param {Record<string, string>} changes */
+/** Changes query parameters without adding an entry to the browser history. @param {Record<string, string>} changes */
 export function setParams(changes) {
-  history.replaceState(null, "", here(changes));
+  history.replaceState(null, "", urlWith(changes));
   redraw();
 }
 
-/** @param {string} href */
-export function go(href) {
+/** Opens a URL of the web UI without reloading the page. @param {string} href */
+export function navigate(href) {
   const before = location.pathname;
   history.pushState(null, "", href);
   if (location.pathname !== before) {
@@ -32,17 +35,17 @@ export function go(href) {
   redraw();
 }
 
-/** The page of an object. @param {Kind} kind @param {Named} named */
+/** Returns the URL path of an object's detail view. @param {Kind} kind @param {ObjectName} objectName */
 export function pageOf(kind, { namespace, name }) {
   return `/${(namespace ? [kind, namespace, name] : [kind, name]).map(encodeURIComponent).join("/")}`;
 }
 
-/** Turns a link of Argo CD into ours. */
-function translate() {
-  const back = URL.parse(param("return_url"), location.origin);
-  if (location.pathname === "/login" && back?.origin === location.origin) history.replaceState(null, "", back);
+/** Rewrites a URL of the Argo CD UI to the equivalent Windlass URL. */
+function rewriteArgoLink() {
+  const returnUrl = URL.parse(param("return_url"), location.origin);
+  if (location.pathname === "/login" && returnUrl?.origin === location.origin) history.replaceState(null, "", returnUrl);
   /** @type {Record<string, string | undefined>} */
-  const moved = {
+  const redirects = {
     "/settings/accounts": "/settings?tab=accounts",
     "/settings/certs": "/settings?tab=configuration",
     "/settings/clusters": "/clusters",
@@ -51,17 +54,17 @@ function translate() {
   };
   const project = /^\/settings\/projects\/([^/]+)/.exec(location.pathname)?.[1];
   if (project) history.replaceState(null, "", `/settings?search=${project}`);
-  history.replaceState(null, "", moved[location.pathname.split("/").slice(0, 3).join("/")]);
+  history.replaceState(null, "", redirects[location.pathname.split("/").slice(0, 3).join("/")]);
   if (param("operation") === "true") setParams({ operation: "", tab: "operation" });
   if (param("rollback")) setParams({ rollback: "", tab: "history" });
   if (param("node")) {
-    // Its last part is the number of a container, and its tabs are those of the node.
+    // Argo CD's `node` ends with a container index, which is ignored. Its `tab` selects a tab of that resource.
     const [group, kind, namespace, name] = param("node").split("/");
     const tab = param("tab") === "manifest" ? "" : param("tab");
     if (group === "argoproj.io" && kind === "Application" && location.pathname.endsWith(`/${name}`)) setParams({ node: "" });
     else setParams({ node: "", resource: [group, kind, namespace, name].join("/"), tab: "", part: tab });
   } else if (/^(kind|name|health|sync):/.test(param("resource"))) {
-    // There it is a filter.
+    // In Argo CD, `resource` is a filter, not a selection.
     const {
       kind = "",
       name = "",
@@ -75,20 +78,22 @@ function translate() {
     setParams({ resource: "", kind, search: name, state: health ?? sync });
   }
   if (!["", "tiles"].includes(param("view"))) setParams({ view: "" });
-  // Its labels are encoded twice.
+  // Bookmarks may use `silent` for the tone `unknown`.
+  if (param("tone") === "silent") setParams({ tone: "unknown", page: param("page") });
+  // Argo CD URL-encodes `labels` twice.
   const labels = new URLSearchParams(`labels=${param("labels")}`).get("labels");
   if (labels) setParams({ labels: "", search: `${param("search")} ${labels.replaceAll(",", " ")}`.trim() });
-  // So are its clusters, each as `NAME (URL)` or one of the two.
+  // `cluster` is also encoded twice. Each entry is `NAME (URL)`, `NAME` or `URL`.
   const clusters = new URLSearchParams(`all=${param("cluster")}`).get("all");
   if (clusters) setParams({ cluster: clusters.replace(/ \(.*?\)/g, "") });
 }
 
-translate();
+rewriteArgoLink();
 addEventListener("popstate", redraw);
 addEventListener("click", (event) => {
   const link = event.target instanceof Element && event.target.closest("a");
   const isPlain = !(event.metaKey || event.ctrlKey || event.shiftKey || event.altKey);
   if (!link || !isPlain || link.target || link.hash || link.origin !== location.origin) return;
   event.preventDefault();
-  go(link.href);
+  navigate(link.href);
 });

@@ -1,14 +1,14 @@
-// The one place that talks to the hub: its public API, and nothing else.
+// The client for the hub's public API. All requests of the web UI go through this module.
 
 import { redraw } from "./view.js";
 
 export const CONTROL_NAMESPACE = "argocd";
-const OWN = "/apis/windlass.io/v1alpha1";
+const WINDLASS_API = "/apis/windlass.io/v1alpha1";
 const TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
-/** The hub gives a request up after a minute. */
+/** The request timeout. It is slightly longer than the hub's own timeout of one minute. */
 const REQUEST_MS = 65_000;
-/** Changes of this time are sent, and drawn, together. */
-export const GATHER_MS = 250;
+/** The interval in which watch events are batched, both by the hub and for redrawing. */
+export const BATCH_MS = 250;
 /** @type {Record<Kind, string>} */
 const GROUPS = {
   applications: "argoproj.io",
@@ -23,7 +23,7 @@ const GROUPS = {
 /** @typedef {Record<string, string | number | boolean | undefined>} Query */
 /** @typedef {{query?: Query, body?: unknown, type?: string, accept?: string, signal?: AbortSignal}} Options */
 
-/** A refusal, in the hub's words; `code` is 0 where it did not answer. */
+/** A failed request, with the hub's error message. `code` is the HTTP status, or 0 if the hub did not respond. */
 export class ApiError extends Error {
   /** @param {number} code @param {string} message */
   constructor(code, message) {
@@ -35,10 +35,13 @@ export class ApiError extends Error {
 /** @param {unknown} error @param {number} code */
 export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
 
-/** @type {Api.Session | undefined} */
+/** The current session. Undefined until the hub has responded. @type {Api.Session | undefined} */
 export let session;
 
-/** @param {string} method @param {string} path @param {Options} options @returns {Promise<Response>} */
+/**
+ * Sends a request, and throws an `ApiError` unless it succeeds.
+ * @param {string} method @param {string} path @param {Options} options @returns {Promise<Response>}
+ */
 async function send(method, path, options) {
   const { query = {}, body, type = "application/json", accept = "application/json", signal } = options;
   const before = session;
@@ -55,48 +58,56 @@ async function send(method, path, options) {
   }).catch(() => {
     throw new ApiError(
       0,
-      method === "GET" ? "The hub does not answer." : "The hub did not answer. Look whether it has happened before you try again.",
+      method === "GET"
+        ? "The hub is not responding."
+        : "The hub did not respond. Check whether the change was applied before you try again.",
     );
   });
   if (response.ok) return response;
-  // The session may be over, or another tab may have begun a new one.
-  const isDoubted = response.status === 401 || (response.status === 403 && method !== "GET");
-  if (isDoubted && path !== "/auth/session") await renewSession();
-  const isSameAnew = session?.loggedIn && session.username === before?.username && session.csrfToken !== before?.csrfToken;
-  if (isDoubted && isSameAnew) return send(method, path, options);
+  // The session may have expired, or another tab may have started a new session with a new CSRF token.
+  const isAuthError = response.status === 401 || (response.status === 403 && method !== "GET");
+  if (isAuthError && path !== "/auth/session") await renewSession();
+  const hasNewCsrfToken = session?.loggedIn && session.username === before?.username && session.csrfToken !== before?.csrfToken;
+  if (isAuthError && hasNewCsrfToken) return send(method, path, options);
   /** @type {Api.Status} */
   const status = await response.json().catch(() => ({}));
-  throw new ApiError(response.status, status.message ?? `The hub answers with status ${response.status}.`);
+  throw new ApiError(response.status, status.message ?? `The hub responded with HTTP status ${response.status}.`);
 }
 
-/** @template [Body=unknown] @param {string} method @param {string} path @param {Options} options @returns {Promise<Body>} */
+/**
+ * Sends a request and returns its JSON response, which is assumed to have the type `Body`.
+ * @template [Body=unknown] @param {string} method @param {string} path @param {Options} options @returns {Promise<Body>}
+ */
 const call = async (method, path, options = {}) => (await send(method, path, options)).json();
 
-/** The lines of a stream, as many at a time as have come. @template Line @param {Response} response @returns {AsyncGenerator<Line[]>} */
+/**
+ * Parses a stream of JSON lines, and yields the complete lines of each received chunk.
+ * @template Line @param {Response} response @returns {AsyncGenerator<Line[]>}
+ */
 async function* lines(response) {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   while (reader) {
     const { done, value } = await reader.read();
     if (done) return;
-    const whole = (rest + value).split("\n");
-    rest = whole.pop() ?? "";
-    yield whole.map((line) => JSON.parse(line));
+    const complete = (rest + value).split("\n");
+    rest = complete.pop() ?? "";
+    yield complete.map((line) => JSON.parse(line));
   }
 }
 
-/** @param {Kind} kind @param {Partial<Named>} named */
+/** @param {Kind} kind @param {Partial<ObjectName>} objectName */
 function pathOf(kind, { namespace, name } = {}) {
   const parts = [...(namespace ? ["namespaces", namespace] : []), kind, ...(name ? [name] : [])];
   return [GROUPS[kind] ? `/apis/${GROUPS[kind]}/v1alpha1` : "/api/v1", ...parts.map(encodeURIComponent)].join("/");
 }
 
-// Who asks, and what they may do.
+// Sessions and permissions
 
 /** @type {Promise<void> | undefined} */
 let renewal;
 
-/** One at a time: a refusal is told only once. */
+/** Renews the session. Concurrent calls share one request, because the hub reports a single sign-on error only once. */
 export function renewSession() {
   renewal ??= renew().finally(() => {
     renewal = undefined;
@@ -109,9 +120,9 @@ async function renew() {
   session = await call("GET", "/auth/session");
   if (before?.loggedIn && !session?.loggedIn && document.querySelector("dialog[open] textarea")) {
     session = before;
-    throw new ApiError(401, "Your session is over. Sign in in another tab, and try again here.");
+    throw new ApiError(401, "Your session has expired. Sign in again in another tab, then retry here.");
   }
-  // Nothing that one person has seen stays for the next.
+  // Reload after a sign-out or a change of user, so that the previous user's data does not remain in the tab.
   if (before?.loggedIn && (!session?.loggedIn || session.username !== before.username)) location.reload();
   redraw();
 }
@@ -127,10 +138,13 @@ export async function signOut() {
   location.assign(logoutURL ?? "/");
 }
 
-/** @param {string} back */
-export const ssoAddress = (back) => `/auth/login?return_url=${encodeURIComponent(back)}`;
+/** Returns the URL that starts single sign-on and then redirects to `returnUrl`. @param {string} returnUrl */
+export const ssoAddress = (returnUrl) => `/auth/login?return_url=${encodeURIComponent(returnUrl)}`;
 
-/** @param {string} verb @param {Kind | "auditrecords"} resource @param {Partial<Named>} named @returns {Promise<boolean>} */
+/**
+ * Returns whether the user may perform a Kubernetes verb on a resource.
+ * @param {string} verb @param {Kind | "auditrecords"} resource @param {Partial<ObjectName>} objectName @returns {Promise<boolean>}
+ */
 export async function review(verb, resource, { namespace, name }) {
   const group = resource === "auditrecords" ? "windlass.io" : GROUPS[resource];
   const spec = { resourceAttributes: { verb, group, resource, namespace, name } };
@@ -140,32 +154,35 @@ export async function review(verb, resource, { namespace, name }) {
   return status.allowed;
 }
 
-/** In Argo CD's words. @param {string[]} words resource, action, and the parts of the object */
-export async function canI(words) {
+/**
+ * Returns whether Argo CD RBAC allows the user an action.
+ * @param {string[]} segments resource, action, and the segments of the object name
+ */
+export async function canI(segments) {
   /** @type {{value: "yes" | "no"}} */
-  const { value } = await argo("GET", ["account", "can-i", ...words]);
+  const { value } = await argo("GET", ["account", "can-i", ...segments]);
   return value === "yes";
 }
 
-// The hub's objects.
+// Objects stored on the hub
 
-/** @template {Kind} K @param {K} kind @param {Named} named @returns {Promise<Api.Objects[K]>} */
-export const get = (kind, named) => call("GET", pathOf(kind, named));
+/** @template {Kind} K @param {K} kind @param {ObjectName} objectName @returns {Promise<Api.Objects[K]>} */
+export const get = (kind, objectName) => call("GET", pathOf(kind, objectName));
 
 /** @template {Kind} K @param {K} kind @param {{namespace?: string}} [scope] @returns {Promise<Api.List<Api.Objects[K]>>} */
 export const getList = (kind, scope) => call("GET", pathOf(kind, scope));
 
 /**
- * For writing it back: integers that a number cannot hold stay as they are written.
- *  @param {Kind} kind  @param {Named} named  @returns {Promise<Api.Objects[Kind]>}
+ * Fetches an object for editing. Integers that are too large for a `number` are parsed as `BigInt`, so that saving preserves them.
+ * @param {Kind} kind @param {ObjectName} objectName @returns {Promise<Api.Objects[Kind]>}
  */
-export async function getExact(kind, named) {
+export async function getExact(kind, objectName) {
   /** @param {string} _ @param {unknown} value @param {{source?: string}} [context] */
   const exact = (_, value, context) =>
     Number.isInteger(value) && !Number.isSafeInteger(value) && context?.source && /^-?\d+$/.test(context.source)
       ? BigInt(context.source)
       : value;
-  return JSON.parse(await (await send("GET", pathOf(kind, named), {})).text(), exact);
+  return JSON.parse(await (await send("GET", pathOf(kind, objectName), {})).text(), exact);
 }
 
 /** @param {Kind} kind @param {Api.Manifest} body */
@@ -174,21 +191,16 @@ export function create(kind, body) {
 }
 
 /**
- * Replaces an object, or creates one where there is no name.
- *
+ * Replaces an object with a YAML manifest, or creates the object if `objectName` has no name.
  * @param {Kind} kind
- *
- * @param {Partial<Named>} named
- *
+ * @param {Partial<ObjectName>} objectName
  * @param {string} body
- *
  * @param {boolean} isDryRun
- *
  * @returns {Promise<WithWarnings<Api.Objects[Kind]>>}
  */
-export async function writeYaml(kind, named, body, isDryRun) {
+export async function writeYaml(kind, objectName, body, isDryRun) {
   const query = { fieldValidation: "Strict", dryRun: isDryRun ? "All" : "" };
-  return withWarnings(await send(named.name ? "PUT" : "POST", pathOf(kind, named), { body, query, type: "application/yaml" }));
+  return withWarnings(await send(objectName.name ? "PUT" : "POST", pathOf(kind, objectName), { body, query, type: "application/yaml" }));
 }
 
 /** @template Body @typedef {{object: Body, warnings: string[]}} WithWarnings a response body with its `Warning` headers */
@@ -201,81 +213,74 @@ async function withWarnings(response) {
 
 /**
  * @template {Kind} K
- *
  * @param {K} kind
- *
- * @param {Named} named
- *
+ * @param {ObjectName} objectName
  * @param {Record<string, string>} annotations
- *
  * @returns {Promise<Api.Objects[K]>}
  */
-export function annotate(kind, named, annotations) {
-  return call("PATCH", pathOf(kind, named), { body: { metadata: { annotations } }, type: "application/merge-patch+json" });
+export function annotate(kind, objectName, annotations) {
+  return call("PATCH", pathOf(kind, objectName), { body: { metadata: { annotations } }, type: "application/merge-patch+json" });
 }
 
-/** @param {Kind} kind @param {Named} named */
-export const remove = (kind, named) => call("DELETE", pathOf(kind, named));
+/** @param {Kind} kind @param {ObjectName} objectName */
+export const remove = (kind, objectName) => call("DELETE", pathOf(kind, objectName));
 
 /**
- * What lies below an object, such as `explanation`.
- *
+ * Requests a subresource of an object, such as the `explanation` of a Rollout.
  * @template {keyof Api.Subresources} Method
- *
  * @template {keyof Api.Subresources[Method] & string} Part
- *
  * @param {Method} method
- *
  * @param {Kind} kind
- *
- * @param {Named} named
- *
+ * @param {ObjectName} objectName
  * @param {Part} part
- *
  * @param {Options} [options]
- *
  * @returns {Promise<Api.Subresources[Method][Part]>}
  */
-export const below = (method, kind, named, part, options) => call(method, `${pathOf(kind, named)}/${part}`, options);
+export const subresource = (method, kind, objectName, part, options) => call(method, `${pathOf(kind, objectName)}/${part}`, options);
 
 /**
- * The Applications that a set would make.
- *  @param {Api.ApplicationSet} set  @returns {Promise<WithWarnings<Api.List<Pick<Api.Application, "metadata" | "spec">>>>}
+ * Returns the Applications that an ApplicationSet would generate.
+ * @param {Api.ApplicationSet} set @returns {Promise<WithWarnings<Api.List<Pick<Api.Application, "metadata" | "spec">>>>}
  */
 export const generate = async (set) =>
   withWarnings(await send("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set }));
 
-/** @template {keyof Api.SummaryRows} K @param {K} kind @returns {Promise<Api.Table<Api.SummaryRows[K]>>} */
+/**
+ * Lists the summaries of all objects of a kind.
+ * @template {keyof Api.SummaryRows} K @param {K} kind @returns {Promise<Api.Table<Api.SummaryRows[K]>>}
+ */
 export const summaries = (kind) => call("GET", pathOf(kind), { query: { includeObject: "Summary" }, accept: TABLE });
 
 /**
- * Changes of summaries; `watch` of an event is the index of its list. Events of the type `HUB` list the problems of the hubs.
+ * Watches several summary lists over one connection. Events of the type `HUB` report hub problems.
  * @param {{kind: Kind, version: string}[]} lists @param {AbortSignal} signal @returns {Promise<AsyncGenerator<Api.WatchEvent[]>>}
  */
 export async function watch(lists, signal) {
   const paths = lists.map(({ kind, version }) => [
     "path",
-    `${pathOf(kind)}?includeObject=Summary&allowWatchBookmarks=true&gatherMilliseconds=${GATHER_MS}&resourceVersion=${version}`,
+    `${pathOf(kind)}?includeObject=Summary&allowWatchBookmarks=true&gatherMilliseconds=${BATCH_MS}&resourceVersion=${version}`,
   ]);
-  return lines(await send("GET", `${OWN}/watches?${new URLSearchParams(paths)}`, { query: { hubProblems: true }, accept: TABLE, signal }));
+  return lines(
+    await send("GET", `${WINDLASS_API}/watches?${new URLSearchParams(paths)}`, { query: { hubProblems: true }, accept: TABLE, signal }),
+  );
 }
 
-/** @param {Named} app @param {Query} query @param {AbortSignal} signal @returns {Promise<AsyncGenerator<Api.LogEntry[]>>} */
+/** @param {ObjectName} app @param {Query} query @param {AbortSignal} signal @returns {Promise<AsyncGenerator<Api.LogEntry[]>>} */
 export const logs = async (app, query, signal) => lines(await send("GET", `${pathOf("applications", app)}/logs`, { query, signal }));
 
 /** @param {Query} query @returns {Promise<Api.List<Api.AuditRecord>>} */
-export const auditRecords = (query) => call("GET", `${OWN}/auditrecords`, { query });
+export const auditRecords = (query) => call("GET", `${WINDLASS_API}/auditrecords`, { query });
 
-/** Fails unless the repository answers. @param {Api.RepositoryCheckSpec} spec */
+/** Tests the connection to a repository, and throws if it fails. @param {Api.RepositoryCheckSpec} spec */
 export async function checkRepository(spec) {
   /** @type {{status: {connection: string, message: string}}} */
-  const { status } = await call("POST", `${OWN}/repositorychecks`, { body: { spec } });
+  const { status } = await call("POST", `${WINDLASS_API}/repositorychecks`, { body: { spec } });
   if (status.connection !== "Successful") throw new Error(status.message);
 }
 
 /**
- * Argo CD's REST paths: operations, repositories without their secrets, accounts.
- *  @template [Body=unknown]  @param {string} method  @param {string[]} path  @param {Options} [options]  @returns {Promise<Body>}
+ * Calls Argo CD's REST API, which the UI uses for operations, accounts and repositories (returned without credentials).
+ * @template [Body=unknown] @param {string} method @param {string[]} path @param {Options} [options] @returns {Promise<Body>}
  */
 export const argo = (method, path, options) => call(method, `/api/v1/${path.map(encodeURIComponent).join("/")}`, options);
 
@@ -294,6 +299,6 @@ export const repositories = () => argo("GET", ["repositories"]);
 /** @returns {Promise<Api.List<Api.SettingWarning> & {truncated: boolean}>} */
 export const settingWarnings = () => argo("GET", ["settings", "warnings"]);
 
-/** @param {Named} app @param {string} revision @returns {Promise<Api.RevisionMetadata>} */
+/** @param {ObjectName} app @param {string} revision @returns {Promise<Api.RevisionMetadata>} */
 export const revisionMetadata = ({ namespace, name }, revision) =>
   argo("GET", ["applications", name, "revisions", revision, "metadata"], { query: { appNamespace: namespace } });

@@ -1,31 +1,32 @@
-// A cell for each of many. Few are links with their names; thousands are painted on a canvas, where arrow keys walk them.
+// A status grid with one cell per cluster or rollout member. Small grids are labelled links. Large grids are drawn on a canvas and support
+// the arrow keys.
 
-import { go } from "./address.js";
+import { navigate } from "./address.js";
 import { h } from "./dom.js";
 import { icon } from "./parts.js";
 import { TONES } from "./status.js";
 import { define, memo, View } from "./view.js";
 
-/** Cells of a whole view that still get their names. */
-const NAMED_MAX = 72;
-/** So few keep their names beside thousands, as a canary does. */
-const FEW = 4;
-/** Pixels that all cells of a view share, and the least and the most from one cell to the next. */
+/** The maximum number of cells in a view for which all cells are labelled links. */
+const LABELLED_MAX = 72;
+/** A group with at most this many cells, such as a canary step, is labelled even in a large view. */
+const SMALL_GROUP_MAX = 4;
+/** The area in pixels that all cells of a view share, and the minimum and maximum distance between cell origins. */
 const [AREA, PITCH_MIN, PITCH_MAX] = [380_000, 6, 22];
 
 /** @typedef {{cells: Cell[], total: number, label: string}} Props */
 
 /** @extends {View<Props>} */
 class Cells extends View {
-  /** Index of the cell under the pointer or the keys. */
-  #at = -1;
+  /** The index of the cell selected with the pointer or keyboard, or -1. */
+  #selected = -1;
   #width = 0;
   #observer = new ResizeObserver(() => requestAnimationFrame(() => this.#fit()));
 
   connectedCallback() {
     this.#observer.observe(this);
     this.draw();
-    // Once its neighbours are there, and before the frame is shown: nothing jumps.
+    // Measure after the sibling elements are inserted but before the browser paints, to avoid a layout shift.
     if (this.querySelector("canvas")) queueMicrotask(() => this.#fit());
   }
 
@@ -41,30 +42,30 @@ class Cells extends View {
 
   get #grid() {
     const pitch = Math.max(PITCH_MIN, Math.min(PITCH_MAX, Math.floor(Math.sqrt(AREA / this.props.total))));
-    return { pitch, across: Math.max(1, Math.floor(this.#width / pitch)) };
+    return { pitch, columns: Math.max(1, Math.floor(this.#width / pitch)) };
   }
 
   render() {
     const { cells, total, label } = this.props;
-    if (total <= NAMED_MAX || cells.length <= FEW) return h("div.cells", {}, cells.map(namedCell));
-    const { pitch, across } = this.#grid;
-    const cell = cells[this.#at];
+    if (total <= LABELLED_MAX || cells.length <= SMALL_GROUP_MAX) return h("div.cells", {}, cells.map(labelledCell));
+    const { pitch, columns } = this.#grid;
+    const cell = cells[this.#selected];
     /** @param {MouseEvent} event */
-    const under = ({ offsetX, offsetY }) => Math.floor(offsetY / pitch) * across + Math.floor(offsetX / pitch);
-    const place = `left: ${(this.#at % across) * pitch}px; top: ${Math.floor(this.#at / across) * pitch}px; width: ${pitch}px`;
+    const indexAt = ({ offsetX, offsetY }) => Math.floor(offsetY / pitch) * columns + Math.floor(offsetX / pitch);
+    const cursorStyle = `left: ${(this.#selected % columns) * pitch}px; top: ${Math.floor(this.#selected / columns) * pitch}px; width: ${pitch}px`;
     return [
       h("canvas", {
         tabindex: 0,
         role: "application",
-        "aria-label": `${label}: arrow keys choose, Enter opens`,
-        onmousemove: (/** @type {MouseEvent} */ event) => this.#point(under(event)),
-        onclick: (/** @type {MouseEvent} */ event) => cells[under(event)] && go(cells[under(event)].href),
-        onkeydown: (/** @type {KeyboardEvent} */ event) => this.#press(event),
-        onfocus: () => this.#point(Math.max(0, this.#at)),
-        onmouseleave: () => this.#point(-1),
-        onblur: () => this.#point(-1),
+        "aria-label": `${label}: use the arrow keys to select a cell and Enter to open it`,
+        onmousemove: (/** @type {MouseEvent} */ event) => this.#select(indexAt(event)),
+        onclick: (/** @type {MouseEvent} */ event) => cells[indexAt(event)] && navigate(cells[indexAt(event)].href),
+        onkeydown: (/** @type {KeyboardEvent} */ event) => this.#onKeyDown(event),
+        onfocus: () => this.#select(Math.max(0, this.#selected)),
+        onmouseleave: () => this.#select(-1),
+        onblur: () => this.#select(-1),
       }),
-      cell && h("span.cursor", { style: place }),
+      cell && h("span.cursor", { style: cursorStyle }),
       h("small", { "aria-live": "polite" }, cell && `${cell.name}: ${cell.note}`),
     ];
   }
@@ -72,55 +73,55 @@ class Cells extends View {
   draw() {
     super.draw();
     const canvas = this.querySelector("canvas");
-    const { pitch, across } = this.#grid;
-    // As a text, so that only a group in which a tone has changed is painted again.
-    if (canvas && this.#width) this.#paint(canvas, this.props.cells.map(({ tone }) => tone).join(), pitch, across, devicePixelRatio);
+    const { pitch, columns } = this.#grid;
+    // The tones are joined into a string so that `memo` repaints a group only when one of its tones has changed.
+    if (canvas && this.#width) this.#paint(canvas, this.props.cells.map(({ tone }) => tone).join(), pitch, columns, devicePixelRatio);
   }
 
   #paint = memo(paint);
 
-  /** @param {number} at */
-  #point(at) {
-    this.#at = at;
+  /** @param {number} index */
+  #select(index) {
+    this.#selected = index;
     this.draw();
   }
 
   /** @param {KeyboardEvent} event */
-  #press(event) {
+  #onKeyDown(event) {
     const { cells } = this.props;
-    const { across } = this.#grid;
-    const step = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -across, ArrowDown: across }[event.key];
-    if (event.key === "Enter" && cells[this.#at]) go(cells[this.#at].href);
+    const { columns } = this.#grid;
+    const step = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns }[event.key];
+    if (event.key === "Enter" && cells[this.#selected]) navigate(cells[this.#selected].href);
     if (!step) return;
     event.preventDefault();
-    this.#point(Math.max(0, Math.min(cells.length - 1, this.#at + step)));
+    this.#select(Math.max(0, Math.min(cells.length - 1, this.#selected + step)));
   }
 }
 
 /** @param {Cell} cell */
-function namedCell({ name, href, tone, note }) {
+function labelledCell({ name, href, tone, note }) {
   return h(`a.cell.${tone}`, { key: href, href, title: `${name}: ${note}` }, h("strong", {}, icon(tone), name), h("small", {}, note));
 }
 
-/** @param {HTMLCanvasElement} canvas @param {string} tones @param {number} pitch @param {number} across @param {number} scale */
-function paint(canvas, tones, pitch, across, scale) {
+/** @param {HTMLCanvasElement} canvas @param {string} tones @param {number} pitch @param {number} columns @param {number} scale */
+function paint(canvas, tones, pitch, columns, scale) {
   const cells = tones.split(",");
-  canvas.width = across * pitch * scale;
-  canvas.height = Math.ceil(cells.length / across) * pitch * scale;
-  canvas.style.width = `${across * pitch}px`;
-  const pen = canvas.getContext("2d");
-  if (!pen) return;
-  pen.scale(scale, scale);
+  canvas.width = columns * pitch * scale;
+  canvas.height = Math.ceil(cells.length / columns) * pitch * scale;
+  canvas.style.width = `${columns * pitch}px`;
+  const context = canvas.getContext("2d");
+  if (!context) return;
+  context.scale(scale, scale);
   const [style, side] = [getComputedStyle(canvas), pitch - Math.ceil(pitch / 8)];
   for (const tone of TONES) {
-    pen.fillStyle = style.getPropertyValue(`--fill-${tone}`);
-    // What is well steps back, and what is silent is hollow: neither needs an eye for colours.
-    pen.globalAlpha = tone === "good" ? 0.5 : 1;
+    context.fillStyle = style.getPropertyValue(`--fill-${tone}`);
+    // Healthy cells are faded and unknown cells are hollow, so that both can be recognized without colour vision.
+    context.globalAlpha = tone === "good" ? 0.5 : 1;
     cells.forEach((cell, index) => {
       if (cell !== tone) return;
-      const [x, y] = [(index % across) * pitch, Math.floor(index / across) * pitch];
-      pen.fillRect(x, y, side, side);
-      if (tone === "silent") pen.clearRect(x + side / 4, y + side / 4, side / 2, side / 2);
+      const [x, y] = [(index % columns) * pitch, Math.floor(index / columns) * pitch];
+      context.fillRect(x, y, side, side);
+      if (tone === "unknown") context.clearRect(x + side / 4, y + side / 4, side / 2, side / 2);
     });
   }
 }

@@ -1,25 +1,25 @@
-// Dialogs and their fields. One stays open until the hub has agreed, and shows a refusal in the hub's own words.
+// Modal dialogs, form fields and toasts. A dialog stays open until its request succeeds, and shows the hub's error message if it fails.
 
 import { h, patch } from "./dom.js";
 import { actions, button, notice } from "./parts.js";
-import { askAgain } from "./view.js";
+import { refetchAll } from "./view.js";
 import { messageOf } from "./words.js";
 
 const TOAST_MS = 6000;
 let toastTimer = 0;
 
-/** @typedef {Record<string, string>} Values what the fields hold, by name; a box without a tick is absent */
-/** @typedef {(values: Values) => Promise<string | undefined>} Run gives what to tell the person */
+/** @typedef {Record<string, string>} Values the form's values by field name; unchecked checkboxes are absent */
+/** @typedef {(values: Values) => Promise<string | undefined>} Run a form handler that returns the success message */
 
 /** @param {string} text */
 export function toast(text) {
-  const place = document.getElementById("toast");
-  place?.replaceChildren(text);
+  const container = document.getElementById("toast");
+  container?.replaceChildren(text);
   clearTimeout(toastTimer);
-  toastTimer = setTimeout(() => place?.replaceChildren(), TOAST_MS);
+  toastTimer = setTimeout(() => container?.replaceChildren(), TOAST_MS);
 }
 
-// A question is about the view behind it; a text that somebody has typed stays.
+// Close dialogs on back or forward navigation, except those with unsaved input (which have `oncancel` set).
 addEventListener("popstate", () => {
   for (const open of document.querySelectorAll("dialog")) if (!open.oncancel) open.close();
 });
@@ -28,11 +28,14 @@ addEventListener("beforeunload", (event) => {
   if ([...document.querySelectorAll("dialog")].some((open) => open.oncancel)) event.preventDefault();
 });
 
-/** For what needs no confirmation. @param {Promise<unknown>} work @param {string} done */
-export function attempt(work, done) {
+/**
+ * Reports the outcome of an action that has no dialog: a toast on success, an error dialog on failure.
+ * @param {Promise<unknown>} work @param {string} done
+ */
+export function reportOutcome(work, done) {
   work.then(
     () => toast(done),
-    (error) => dialog({ title: "That did not work", body: h("p.lines", {}, messageOf(error)) }),
+    (error) => dialog({ title: "The action failed", body: h("p.lines", {}, messageOf(error)) }),
   );
 }
 
@@ -40,7 +43,8 @@ export function attempt(work, done) {
 export const valuesOf = (form) => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)]));
 
 /**
- * Without `run` it only tells something. `check` tries what `run` would do, and leaves the dialog open.
+ * Opens a dialog. `run` handles the submit button; without it, the dialog only shows information. `check` adds a Check button, which
+ * validates the input and leaves the dialog open.
  * @param {{title: string, body: Content, verb?: string, run?: Run, check?: Run, isDangerous?: boolean}} options
  */
 export function dialog({ title, body, verb, run, check, isDangerous }) {
@@ -51,42 +55,42 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
   /** @param {Content} [outcome] */
   function draw(outcome) {
     const submit = h(isDangerous ? "button.primary.danger" : "button.primary", { "aria-disabled": isBusy }, verb);
-    // What is on its way cannot be called back.
+    // A request in progress cannot be cancelled, so the button reads Close.
     const close = button(run && !isBusy ? "Cancel" : "Close", () => element.close());
-    const buttons = actions(close, check && button("Check", () => carryOut(check)), run && submit);
+    const buttons = actions(close, check && button("Check", () => runHandler(check)), run && submit);
     patch(form, [h("h2", {}, title), h("div.stack", {}, body), h("div", { role: "alert" }, outcome), buttons]);
   }
 
   /** @param {Run} work */
-  async function carryOut(work) {
+  async function runHandler(work) {
     if (isBusy) return;
     isBusy = true;
     draw();
     try {
-      const said = await work(valuesOf(form)).finally(() => {
+      const message = await work(valuesOf(form)).finally(() => {
         isBusy = false;
       });
-      if (work === check) return draw(notice("good", said, ""));
+      if (work === check) return draw(notice("good", message, ""));
       element.close();
-      if (said) toast(said);
+      if (message) toast(message);
     } catch (error) {
-      if (element.open) draw(notice("bad", "That did not work", messageOf(error)));
-      else dialog({ title: "That did not work", body: h("p.lines", {}, messageOf(error)) });
+      if (element.open) draw(notice("bad", "The action failed", messageOf(error)));
+      else dialog({ title: "The action failed", body: h("p.lines", {}, messageOf(error)) });
     }
-    askAgain();
+    refetchAll();
   }
 
   form.onsubmit = (event) => {
     event.preventDefault();
-    if (run) carryOut(run);
+    if (run) runHandler(run);
   };
   form.oninput = ({ target }) => {
     if (!(target instanceof Element) || !target.matches("textarea, .field input:not([name=typed])")) return;
     element.oncancel = (event) => {
       event.preventDefault();
-      draw(notice("warn", "Your text is not saved", "Cancel throws it away."));
+      draw(notice("warn", "You have unsaved changes", "Click Cancel to discard them."));
     };
-    // A browser lets a dialog refuse to be cancelled only twice.
+    // Browsers allow the `cancel` event to be prevented only twice, so Escape is also intercepted here.
     element.onkeydown = (event) => {
       if (event.key === "Escape") element.oncancel?.(event);
     };
@@ -98,15 +102,18 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
 }
 
 /**
- * Says what will happen, and does it after a yes.
- *  @param {string} verb  @param {string} what  @param {Content} effect  @param {() => Promise<unknown>} work
+ * Opens a confirmation dialog that describes `effect`, and calls `work` if the user confirms.
+ * @param {string} verb @param {string} subject @param {Content} effect @param {() => Promise<unknown>} work
  */
-export function confirm(verb, what, effect, work, isDangerous = true) {
-  const run = () => work().then(() => `${verb} ${what}: accepted.`);
-  dialog({ title: `${verb} ${what}?`, body: h("p", {}, effect), verb, run, isDangerous });
+export function confirm(verb, subject, effect, work, isDangerous = true) {
+  const run = () => work().then(() => `${verb} ${subject}: request accepted.`);
+  dialog({ title: `${verb} ${subject}?`, body: h("p", {}, effect), verb, run, isDangerous });
 }
 
-/** @param {string} label @param {string} name @param {Record<string, unknown>} more attributes; with `rows` it takes several lines */
+/**
+ * Renders a labelled input, or a text area if `more` has `rows`.
+ * @param {string} label @param {string} name @param {Record<string, unknown>} more HTML attributes
+ */
 export function field(label, name, more = {}) {
   return h("label.field", {}, label, h(more.rows ? "textarea" : "input", { name, autocomplete: "off", spellcheck: "false", ...more }));
 }
@@ -126,21 +133,21 @@ export function select(label, name, values, value = values[0]) {
 }
 
 /** @param {string} label @param {string} name */
-export function tick(label, name, checked = false, hint = "") {
-  return h("label.tick", {}, h("input", { type: "checkbox", name, checked }), h("span", {}, label, hint && h("small", {}, hint)));
+export function checkbox(label, name, checked = false, hint = "") {
+  return h("label.checkbox", {}, h("input", { type: "checkbox", name, checked }), h("span", {}, label, hint && h("small", {}, hint)));
 }
 
 /** @param {Content[]} fields */
 export const columns = (...fields) => h("div.columns", {}, fields);
 
-/** @param {string} text */
+/** Renders text with a Copy button. @param {string} text */
 export function copyable(text) {
   return [
     h("pre.lines", {}, text),
     h(
       "div",
       {},
-      button("Copy", () => attempt(navigator.clipboard.writeText(text), "Copied.")),
+      button("Copy", () => reportOutcome(navigator.clipboard.writeText(text), "Copied.")),
     ),
   ];
 }

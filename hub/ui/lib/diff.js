@@ -1,12 +1,16 @@
-// The difference of two texts, line by line.
+// A line-based diff.
 
-/** Pairs of lines that are compared. Beyond it, all between the first and the last change counts as replaced. */
+/** The maximum number of line pairs to compare. For larger inputs, all lines between the first and last change are shown as replaced. */
 const PAIRS_MAX = 4_000_000;
+/** The number of unchanged lines shown before and after a change. */
 const CONTEXT = 3;
 
 /** @typedef {{sign: " " | "-" | "+" | "…", text: string}} Line */
 
-/** By the longest common subsequence. @param {string[]} before @param {string[]} after @returns {Line[]} */
+/**
+ * Returns the diff of two lists of lines, based on their longest common subsequence.
+ * @param {string[]} before @param {string[]} after @returns {Line[]}
+ */
 export function diff(before, after) {
   const shorter = Math.min(before.length, after.length);
   let [head, tail] = [0, 0];
@@ -22,7 +26,7 @@ const signed = (sign, texts) => texts.map((text) => ({ sign, text }));
 /** @param {string[]} a @param {string[]} b */
 function changes(a, b) {
   if (a.length * b.length > PAIRS_MAX) return [...signed("-", a), ...signed("+", b)];
-  // common[i][j]: how many lines `a` from i on and `b` from j on have in common.
+  // common[i][j] is the length of the longest common subsequence of a[i..] and b[j..].
   const common = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1));
   for (let i = a.length - 1; i >= 0; i--) {
     for (let j = b.length - 1; j >= 0; j--) {
@@ -41,7 +45,10 @@ function changes(a, b) {
   return [...lines, ...signed("-", a.slice(i)), ...signed("+", b.slice(j))];
 }
 
-/** Leaves out what is far from any change. @param {Line[]} lines @returns {Line[]} */
+/**
+ * Replaces each run of unchanged lines that is outside the context of any change with one `…` line.
+ * @param {Line[]} lines @returns {Line[]}
+ */
 export function folded(lines) {
   const isNear = lines.map((_, at) => lines.slice(Math.max(0, at - CONTEXT), at + CONTEXT + 1).some(({ sign }) => sign !== " "));
   return lines.flatMap((line, at) => (isNear[at] ? [line] : at === 0 || isNear[at - 1] ? signed("…", [""]) : []));

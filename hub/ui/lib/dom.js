@@ -1,36 +1,37 @@
-// Views sketch what they show with `h`; `patch` changes the document where it differs, so that focus, selection and scrolling stay.
-// Strings only ever become text nodes and values of attributes.
+// A minimal virtual DOM. Views build elements with `h`, and `patch` updates only the DOM nodes that differ, which preserves focus,
+// selection and scroll position.
+// Strings become text nodes or attribute values and are never parsed as HTML.
 
 const SVG_TAGS = ["svg", "path"];
-/** Set as properties: attributes of these names say only how an element begins. */
+/** Names that are set as DOM properties, because the attributes `value` and `checked` only set an element's initial state. */
 const PROPERTIES = ["value", "checked", "props"];
-/** @type {WeakMap<Node, Sketch>} */
-const drawn = new WeakMap();
-const MARK = Symbol("sketch");
+/** @type {WeakMap<Node, VNode>} */
+const rendered = new WeakMap();
+const MARK = Symbol("vnode");
 
 /**
- * `h("a.button", {href}, "Text")`. An element is known by its `key`, or else by its place: what has the focus must not
- * become another row or button because something has come before it.
- * @param {string} tag with its classes
+ * Creates a virtual element, for example `h("a.button", {href}, "Text")`. Across redraws, an element is identified by its `key` attribute,
+ * or else by its position. Give rows and buttons a key, so that an insertion does not move the focus to a different item.
+ * @param {string} tag the tag name, followed by CSS classes that are separated by dots
  * @param {Record<string, unknown>} attributes
  * @param {Content[]} children
- * @returns {Sketch}
+ * @returns {VNode}
  */
 export function h(tag, attributes = {}, ...children) {
   const [name, ...classes] = tag.split(".");
-  const sketch = { [MARK]: true, tag: name, attributes: { class: classes.join(" ") || undefined, ...attributes }, children };
-  return sketch;
+  const vnode = { [MARK]: true, tag: name, attributes: { class: classes.join(" ") || undefined, ...attributes }, children };
+  return vnode;
 }
 
-/** @param {Element} parent @param {Content} content */
+/** Updates the children of `parent` to match `content`. @param {Element} parent @param {Content} content */
 export function patch(parent, content) {
-  const known = new Map([...parent.childNodes].map((node, index) => [identity(drawn.get(node), index), node]));
+  const existing = new Map([...parent.childNodes].map((node, index) => [identity(rendered.get(node), index), node]));
   /** @type {Set<Node>} */
   const wanted = new Set();
-  flatten(content).forEach((sketch, index) => {
-    const old = known.get(identity(sketch, index));
+  flatten(content).forEach((vnode, index) => {
+    const old = existing.get(identity(vnode, index));
     const free = old && !wanted.has(old) ? old : undefined;
-    wanted.add(typeof sketch === "string" ? text(free, sketch) : element(free, sketch));
+    wanted.add(typeof vnode === "string" ? text(free, vnode) : element(free, vnode));
   });
   for (const node of [...parent.childNodes]) if (!wanted.has(node)) node.remove();
   let next = parent.firstChild;
@@ -40,44 +41,44 @@ export function patch(parent, content) {
   }
 }
 
-/** @param {Sketch | string | undefined} sketch @param {number} index */
-const identity = (sketch, index) =>
-  typeof sketch === "object" && sketch.attributes.key !== undefined ? String(sketch.attributes.key) : index;
+/** @param {VNode | string | undefined} vnode @param {number} index */
+const identity = (vnode, index) => (typeof vnode === "object" && vnode.attributes.key !== undefined ? String(vnode.attributes.key) : index);
 
 /**
- * What is left out keeps its place as an empty text, so that its neighbours stay who they are.
- * @param {Content} content @returns {(Sketch | string)[]}
+ * Flattens nested content. Omitted content becomes an empty string, so that its siblings keep their positions.
+ * @param {Content} content @returns {(VNode | string)[]}
  */
 function flatten(content) {
   if (Array.isArray(content)) return content.flatMap(flatten);
   if (content === false || content === null || content === undefined) return [""];
-  // A document of the API may look like a sketch, but cannot hold this mark.
-  return [typeof content === "object" && MARK in content ? content : wordsOf(content)];
+  // API data could have the shape of a virtual element, but JSON cannot contain the `MARK` symbol.
+  return [typeof content === "object" && MARK in content ? content : toText(content)];
 }
 
 /** @param {unknown} value */
-const wordsOf = (value) => (typeof value === "object" ? JSON.stringify(value) : String(value));
+const toText = (value) => (typeof value === "object" ? JSON.stringify(value) : String(value));
 
-/** @param {Node | undefined} old @param {string} words */
-function text(old, words) {
-  if (!(old instanceof Text)) return new Text(words);
-  if (old.data !== words) old.data = words;
+/** @param {Node | undefined} old @param {string} content */
+function text(old, content) {
+  if (!(old instanceof Text)) return new Text(content);
+  if (old.data !== content) old.data = content;
   return old;
 }
 
-/** @param {Node | undefined} old @param {Sketch} sketch */
-function element(old, sketch) {
-  const { tag, attributes, children } = sketch;
-  const before = old && drawn.get(old);
-  const stays = old instanceof Element && before?.tag === tag;
-  const node = stays ? old : create(tag);
-  const had = stays ? before.attributes : {};
-  // Custom elements draw their own children. Those of others come first: a select needs its options before its value.
+/** @param {Node | undefined} old @param {VNode} vnode */
+function element(old, vnode) {
+  const { tag, attributes, children } = vnode;
+  const before = old && rendered.get(old);
+  const isReused = old instanceof Element && before?.tag === tag;
+  const node = isReused ? old : create(tag);
+  const oldAttributes = isReused ? before.attributes : {};
+  // Custom elements render their own children. Other elements get children before attributes, because a select needs its options before its
+  // value is set.
   if (!tag.includes("-")) patch(node, children);
-  for (const name of Object.keys({ ...had, ...attributes })) {
-    if (name !== "key" && had[name] !== attributes[name]) set(node, name, attributes[name]);
+  for (const name of Object.keys({ ...oldAttributes, ...attributes })) {
+    if (name !== "key" && oldAttributes[name] !== attributes[name]) set(node, name, attributes[name]);
   }
-  drawn.set(node, sketch);
+  rendered.set(node, vnode);
   return node;
 }
 

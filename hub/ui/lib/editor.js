@@ -1,50 +1,54 @@
-// Any object of the hub as YAML. The hub reads and checks the text, as it does for kubectl.
+// The YAML editor and the Edit, View, New and Delete buttons for hub objects. The hub parses and validates the YAML, as it does for
+// kubectl.
 
 import * as api from "./api.js";
-import { attempt, confirm, dialog, field } from "./dialog.js";
+import { confirm, dialog, field, reportOutcome } from "./dialog.js";
 import { applications } from "./live.js";
 import { manifest } from "./manifest.js";
 import { button, notice } from "./parts.js";
 import { may } from "./rights.js";
-import { list } from "./status.js";
+import { asArray } from "./status.js";
 import { count, number } from "./words.js";
 import { yaml } from "./yaml.js";
 
-/** Applications that a check names of those that come, and of those that go. */
+/** The maximum number of Application names listed per kind of change when an ApplicationSet is checked. */
 const NAMES_MAX = 12;
 
-/** What people write of an object. @param {Api.Manifest} object */
-function written({ apiVersion, kind, metadata, status, ...rest }, resourceVersion = metadata.resourceVersion) {
+/** Returns an object as YAML, without its status and server-managed metadata. @param {Api.Manifest} object */
+function editableYaml({ apiVersion, kind, metadata, status, ...rest }, resourceVersion = metadata.resourceVersion) {
   const { managedFields, uid, generation, creationTimestamp, ...own } = metadata;
   return yaml({ apiVersion, kind, metadata: { ...own, resourceVersion }, ...rest });
 }
 
 /** @param {string} title @param {string[]} names */
-function some(title, names) {
+function listNames(title, names) {
   const more = names.length > NAMES_MAX ? ` and ${number(names.length - NAMES_MAX)} more` : "";
   return names.length > 0 ? ` ${title}: ${names.slice(0, NAMES_MAX).join(", ")}${more}.` : "";
 }
 
-/** What a set would make, beside what it has now. @param {Api.ApplicationSet} set */
-async function generated(set) {
+/**
+ * Returns a description of how an edited ApplicationSet would change its Applications, and the hub's warnings.
+ * @param {Api.ApplicationSet} set
+ */
+async function previewGeneration(set) {
   const { namespace, name } = set.metadata;
   const { object, warnings } = await api.generate(set);
-  const wanted = new Map(list(object.items).map(({ metadata, spec }) => [String(metadata.name), spec]));
-  const had = applications.all.filter((app) => app.set === name && app.namespace === namespace);
-  const names = new Set(had.map((app) => app.name));
-  /** @param {App} app */
-  const moves = (app) => {
+  const wanted = new Map(asArray(object.items).map(({ metadata, spec }) => [String(metadata.name), spec]));
+  const current = applications.all.filter((app) => app.set === name && app.namespace === namespace);
+  const names = new Set(current.map((app) => app.name));
+  /** @param {ApplicationRow} app */
+  const isMoved = (app) => {
     const { project, destination: to = {} } = wanted.get(app.name) ?? {};
     return (project || "default") !== app.project || (to.namespace ?? "") !== app.destination || (to.name || to.server) !== app.target;
   };
   const changes = {
     New: [...wanted.keys()].filter((one) => !names.has(one)),
     "No longer generated": [...names].filter((one) => !wanted.has(one)),
-    "To another cluster, namespace or project": had.filter((app) => wanted.has(app.name) && moves(app)).map((app) => app.name),
+    "Moved to another cluster, namespace or project": current.filter((app) => wanted.has(app.name) && isMoved(app)).map((app) => app.name),
   };
   return {
-    words: `It makes ${count(wanted.size, "application")}.${Object.entries(changes)
-      .map(([title, all]) => some(title, all))
+    summary: `It generates ${count(wanted.size, "application")}.${Object.entries(changes)
+      .map(([title, all]) => listNames(title, all))
       .join("")}`,
     warnings,
   };
@@ -52,9 +56,7 @@ async function generated(set) {
 
 /**
  * @param {string} title
- *
  * @param {Api.Manifest} object
- *
  * @param {(text: string, isDryRun: boolean) => Promise<api.WithWarnings<Api.Objects[Kind]>>} write
  */
 function editor(title, object, write) {
@@ -63,50 +65,51 @@ function editor(title, object, write) {
   dialog({
     title,
     body: [
-      owner && notice("warn", `${owner.kind} ${owner.name} makes this object`, "It may undo what you change here."),
-      field("YAML", "text", { rows: 22, value: written(object), wrap: "off", class: "editor" }),
+      owner && notice("warn", `This object is managed by ${owner.kind} ${owner.name}`, `The ${owner.kind} may overwrite your changes.`),
+      field("YAML", "text", { rows: 22, value: editableYaml(object), wrap: "off", class: "editor" }),
     ],
     verb: "Save",
     check: async ({ text }) => {
       const { object, warnings } = await write(text, true);
-      if (object.kind === "Application") await api.below("POST", "applications", object.metadata, "manifests", { body: object });
-      const made = object.kind === "ApplicationSet" ? await generated(object) : { words: "", warnings: [] };
-      warnings.push(...made.warnings);
-      if (warnings.length > 0) throw new Error(`The hub would store this, but warns:\n${warnings.join("\n")}\n${made.words}`);
-      return `The hub would accept this. ${made.words}`;
+      if (object.kind === "Application") await api.subresource("POST", "applications", object.metadata, "manifests", { body: object });
+      const preview = object.kind === "ApplicationSet" ? await previewGeneration(object) : { summary: "", warnings: [] };
+      warnings.push(...preview.warnings);
+      if (warnings.length > 0) throw new Error(`The manifest can be saved, but has warnings:\n${warnings.join("\n")}\n${preview.summary}`);
+      return `The manifest is valid. ${preview.summary}`;
     },
     run: async ({ text }) => {
       const { object, warnings } = await write(text, false);
-      const said = `${object.kind} ${object.metadata.name} is saved.`;
-      if (warnings.length === 0) return said;
-      dialog({ title: said, body: notice("warn", "The hub warns", warnings.join("\n")) });
+      const message = `Saved ${object.kind} ${object.metadata.name}.`;
+      if (warnings.length === 0) return message;
+      dialog({ title: message, body: notice("warn", "The manifest has warnings", warnings.join("\n")) });
     },
   });
 }
 
-/** @param {Kind} kind @param {Named} named */
-async function edit(kind, named) {
-  const opened = await api.getExact(kind, named);
-  let known = opened;
+/** @param {Kind} kind @param {ObjectName} objectName */
+async function edit(kind, objectName) {
+  const opened = await api.getExact(kind, objectName);
+  let lastSeen = opened;
   /** @param {Api.Manifest} object */
   const versionLine = ({ metadata }) => `resourceVersion: "${metadata.resourceVersion}"`;
-  editor(`Edit ${named.name}`, opened, async (text, isDryRun) => {
-    // A status that has moved on meanwhile is no conflict; what somebody else has written is.
-    const now = await api.getExact(kind, named);
-    const [before, after] = [known, now].map((object) => written(object, "").split("\n"));
+  editor(`Edit ${objectName.name}`, opened, async (text, isDryRun) => {
+    // A status update since the editor was opened is not a conflict, but any other change to the object is.
+    const now = await api.getExact(kind, objectName);
+    const [before, after] = [lastSeen, now].map((object) => editableYaml(object, "").split("\n"));
     if (String(before) !== String(after)) {
-      known = now;
-      const went = before.filter((line) => !after.includes(line)).map((line) => `- ${line}`);
-      const came = after.filter((line) => !before.includes(line)).map((line) => `+ ${line}`);
-      const advice = "Take that into your text if it is to stay: saving again replaces it.";
-      throw new Error([`${named.name} has been modified meanwhile:`, ...went, ...came, advice].join("\n"));
+      lastSeen = now;
+      const removed = before.filter((line) => !after.includes(line)).map((line) => `- ${line}`);
+      const added = after.filter((line) => !before.includes(line)).map((line) => `+ ${line}`);
+      const advice = "To keep these changes, copy them into your YAML. Saving again will overwrite them.";
+      throw new Error([`${objectName.name} was modified while you were editing it:`, ...removed, ...added, advice].join("\n"));
     }
-    return api.writeYaml(kind, named, text.replace(versionLine(opened), versionLine(now)), isDryRun);
+    return api.writeYaml(kind, objectName, text.replace(versionLine(opened), versionLine(now)), isDryRun);
   });
 }
 
-/** @param {Kind} kind @param {Named} named */
-export const editButton = (kind, named) => may("update", kind, named) && button("Edit", () => attempt(edit(kind, named), ""));
+/** @param {Kind} kind @param {ObjectName} objectName */
+export const editButton = (kind, objectName) =>
+  may("update", kind, objectName) && button("Edit", () => reportOutcome(edit(kind, objectName), ""));
 
 /** @param {Api.Manifest} object */
 export const viewButton = (object) => button("View", () => dialog({ title: object.metadata.name, body: manifest(object) }));
@@ -117,27 +120,32 @@ export function newButton(label, kind, example) {
   return may("create", kind) && button(label, open);
 }
 
-/** Only for the address: the hub refuses a text that says otherwise. @param {string} text */
+/**
+ * Extracts the namespace from a YAML manifest, for the request URL. The hub rejects the request if the manifest names a different
+ * namespace.
+ * @param {string} text
+ */
 function namespaceOf(text) {
   const metadata = /^metadata:.*(\n( .*)?)*/m.exec(text)?.[0] ?? "";
   return /(?:^ +|[{,] *)namespace: *["']?([\w-]+)/m.exec(metadata)?.[1] ?? api.CONTROL_NAMESPACE;
 }
 
-/** @param {Kind} kind @param {Named} named @param {string} effect */
-export function deleteButton(kind, named, effect) {
-  const pattern = named.name.replaceAll(".", "\\.");
-  const typed =
+/** @param {Kind} kind @param {ObjectName} objectName @param {string} effect */
+export function deleteButton(kind, objectName, effect) {
+  const pattern = objectName.name.replaceAll(".", "\\.");
+  const confirmField =
     ["applicationsets", "appprojects", "clusters"].includes(kind) &&
-    field(`Type “${named.name}” to confirm`, "typed", { required: true, pattern });
-  // This way a project that is in use is refused.
-  const remove = () => (kind === "appprojects" ? api.argo("DELETE", ["projects", named.name]) : api.remove(kind, named));
-  const uid = async () => (await api.get(kind, named)).metadata.uid;
-  const ask = async () => {
-    const meant = await uid();
-    confirm("Delete", named.name, [effect, typed], async () => {
-      if ((await uid()) !== meant) throw new Error("Another object has this name by now, and is left alone.");
+    field(`Type “${objectName.name}” to confirm`, "typed", { required: true, pattern });
+  // Argo CD's REST endpoint refuses to delete a project that still has Applications.
+  const remove = () => (kind === "appprojects" ? api.argo("DELETE", ["projects", objectName.name]) : api.remove(kind, objectName));
+  const uid = async () => (await api.get(kind, objectName)).metadata.uid;
+  const openDialog = async () => {
+    const originalUid = await uid();
+    confirm("Delete", objectName.name, [effect, confirmField], async () => {
+      if ((await uid()) !== originalUid)
+        throw new Error(`${objectName.name} was recreated after this dialog was opened. Nothing was deleted.`);
       return remove();
     });
   };
-  return may("delete", kind, named) && button("Delete", () => attempt(ask(), ""), "danger");
+  return may("delete", kind, objectName) && button("Delete", () => reportOutcome(openDialog(), ""), "danger");
 }

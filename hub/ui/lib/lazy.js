@@ -1,60 +1,66 @@
-// Beside the fleet, only the view of the address is loaded at first. The others follow once it shows, so that they are there when the hub
-// is not.
+// Lazy loading of views. Only the fleet view and the requested view are loaded at first. The rest are preloaded afterwards, so that they
+// are available if the hub goes offline.
 
-import { trouble } from "./live.js";
+import { connectionError } from "./live.js";
 import { button, loading, notice } from "./parts.js";
 import { redraw } from "./view.js";
 
-/** Time that the first view has to itself. */
-const HEAD_START_MS = 300;
+/** The delay before preloading starts, so that it does not compete with the first view. */
+const PRELOAD_DELAY_MS = 300;
 /** @type {(() => Promise<void>)[]} */
-const waiting = [];
+const pendingLoads = [];
 
-/** A browser does not ask again for a module that it has failed to get, short of loading the page again. */
-function lost() {
-  const again = button("Load the page again", () => location.reload());
-  return notice("warn", "This view could not be loaded", "The hub did not answer.", again);
+/** Renders the error for a view that failed to load. It offers a page reload, because browsers do not retry a failed module import. */
+function loadFailed() {
+  const reload = button("Reload page", () => location.reload());
+  return notice("warn", "This view could not be loaded", "The hub did not respond.", reload);
 }
 
 let isReloading = false;
 
-/** The hub was away when nobody wanted the view yet. After the reload it is wanted from the start, so this cannot loop. */
-function missed() {
-  if (trouble) return lost();
+/**
+ * Reloads the page when the user opens a view whose preload failed. This cannot loop: after the reload, the view is requested directly, and
+ * a failure shows an error.
+ */
+function reloadOnce() {
+  if (connectionError) return loadFailed();
   if (!isReloading) location.reload();
   isReloading = true;
   return loading();
 }
 
-/** @template Props @param {() => Promise<(props: Props) => Content>} get @returns {(props: Props) => Content} */
+/**
+ * Returns a view that imports its module on first use and shows a loading indicator until then.
+ * @template Props @param {() => Promise<(props: Props) => Content>} get @returns {(props: Props) => Content}
+ */
 export function lazy(get) {
   /** @type {(props: Props) => Content} */
   let view = loading;
   /** @type {Promise<void> | undefined} */
   let loaded;
-  let isWanted = false;
+  let isRequested = false;
   function load() {
     loaded ??= get()
-      .catch(() => (isWanted ? lost : missed))
+      .catch(() => (isRequested ? loadFailed : reloadOnce))
       .then((found) => {
         view = found;
         redraw();
       });
     return loaded;
   }
-  waiting.push(load);
+  pendingLoads.push(load);
   return (props) => {
-    isWanted = true;
+    isRequested = true;
     load();
     return view(props);
   };
 }
 
-/** One at a time: a connection keeps room in the hub for as many requests as it has ever made at once. */
-export function loadTheRest() {
-  const rest = waiting.splice(0);
+/** Preloads the remaining views one at a time. The hub keeps memory allocated for a connection's peak number of concurrent requests. */
+export function preloadViews() {
+  const rest = pendingLoads.splice(0);
   if (rest.length === 0) return;
   setTimeout(async () => {
     for (const load of rest) await load();
-  }, HEAD_START_MS);
+  }, PRELOAD_DELAY_MS);
 }

@@ -1,26 +1,28 @@
-// Live lists: the summaries of four kinds, listed once and kept current by the one watch of this tab.
+// Live lists of Application, ApplicationSet, Cluster and Rollout summaries. Each is fetched once and then updated by one watch per browser
+// tab.
 
 import * as api from "./api.js";
-import { forgetRights } from "./rights.js";
+import { expirePermissions } from "./rights.js";
 import { appOf, keyOf, summaryOf } from "./status.js";
-import { askAgain, redraw } from "./view.js";
+import { redraw, refetchAll } from "./view.js";
 
-/** The hub sends a bookmark every 30 s: a connection that is silent for longer is dead. */
-const SILENCE_MS = 40_000;
+/** The time without data after which the watch connection is considered dead. The hub sends a bookmark every 30 s. */
+const IDLE_TIMEOUT_MS = 40_000;
+/** The initial and the maximum delay before reconnecting. */
 const PAUSE_MS = 250;
 const PAUSE_MAX_MS = 8000;
-/** Digits up to which numbers in names are sorted by their value. */
+/** Numbers in names are sorted numerically if they have at most this many digits. */
 const DIGITS = 10;
 
-/** `c-9` before `c-10`, in a fraction of the time that a collator takes. @param {string[]} keys */
+/** Sorts keys in natural order (`c-9` before `c-10`). This is much faster than `Intl.Collator`. @param {string[]} keys */
 function sorted(keys) {
   const padded = keys.map((key) => `${key.replace(/\d+/g, (digits) => digits.padStart(DIGITS, "0"))}\n${key}`);
   return padded.sort().map((text) => text.slice(text.indexOf("\n") + 1));
 }
 
-/** @template {keyof Api.SummaryRows} K @template {Listed} Row */
+/** @template {keyof Api.SummaryRows} K @template {ListRow} Row */
 class LiveList {
-  /** Where the watch goes on; empty where it has to be listed first. */
+  /** The resource version at which the watch resumes. Empty if the list must be fetched first. */
   version = "";
   isLoaded = false;
   isForbidden = false;
@@ -33,28 +35,28 @@ class LiveList {
   /** @type {Row[] | undefined} */
   #unsorted;
 
-  /** @param {K} kind @param {(row: Api.SummaryRows[K]) => Row} read */
+  /** @param {K} kind @param {(row: Api.SummaryRows[K]) => Row} read converts a table row */
   constructor(kind, read) {
     this.kind = kind;
     this.read = read;
   }
 
-  /** By name; the same array until something changes. */
+  /** All rows, sorted by name. The array is reused until the list changes. */
   get all() {
     this.#order ??= sorted([...this.#rows.keys()]);
     this.#all ??= this.#order.map((key) => /** @type {Row} */ (this.#rows.get(key)));
     return this.#all;
   }
 
-  /** For who only counts: sorting thousands takes longer than that. The same array until something changes. */
+  /** All rows in no particular order, for callers that can avoid the cost of sorting. The array is reused until the list changes. */
   get unsorted() {
     this.#unsorted ??= [...this.#rows.values()];
     return this.#unsorted;
   }
 
-  /** @param {Named} named */
-  find(named) {
-    return this.#rows.get(keyOf(named));
+  /** @param {ObjectName} objectName */
+  find(objectName) {
+    return this.#rows.get(keyOf(objectName));
   }
 
   async load() {
@@ -65,12 +67,12 @@ class LiveList {
     this.#order = this.#all = this.#unsorted = undefined;
     this.isLoaded = true;
     this.isForbidden = !table;
-    if (table) this.take("ADDED", table);
+    if (table) this.applyEvent("ADDED", table);
     redraw();
   }
 
-  /** @param {string} type of an event @param {Api.Table<unknown>} table */
-  take(type, table) {
+  /** Applies a watch event to the list. @param {string} type @param {Api.Table<unknown>} table */
+  applyEvent(type, table) {
     this.version = table.metadata.resourceVersion;
     if (type === "BOOKMARK") return;
     const size = this.#rows.size;
@@ -89,83 +91,83 @@ export const rollouts = new LiveList("rollouts", summaryOf);
 export const sets = new LiveList("applicationsets", summaryOf);
 const LISTS = [applications, clusters, rollouts, sets];
 
-/** Why the lists are not current; empty while they are. */
-export let trouble = "";
+/** The error that prevents the lists from being updated. Empty while the watch is connected. */
+export let connectionError = "";
 /** The problems that the hub reports; undefined until its first report. @type {Api.HubProblem[] | undefined} */
 export let hubProblems;
 let isFollowing = false;
 let drawnAt = 0;
-let isGathering = false;
+let isRedrawScheduled = false;
 
 export const isMajorityLost = () => hubProblems?.some(({ reason }) => reason === "MajorityLost") ?? false;
 
-/** Whether the lists show states that the hubs cannot confirm at present. */
-export const isStale = () => Boolean(trouble) || isMajorityLost();
+/** Returns whether the lists may be out of date, because the hub is unreachable or has lost its Raft majority. */
+export const isStale = () => Boolean(connectionError) || isMajorityLost();
 
-/** Keeps the lists current for as long as the tab is open. */
+/** Keeps the lists up to date for as long as the tab is open, and reconnects after errors. */
 export async function follow() {
   if (isFollowing) return;
   isFollowing = true;
   for (let pause = PAUSE_MS; ; pause = Math.min(2 * pause, PAUSE_MAX_MS)) {
-    const begun = Date.now();
+    const startedAt = Date.now();
     try {
       await Promise.all(LISTS.filter((list) => !list.version).map((list) => list.load()));
       await watch(LISTS.filter((list) => !list.isForbidden));
     } catch (error) {
-      trouble = error instanceof api.ApiError ? error.message : "The connection to the hub is lost.";
-      // A hub that was restored may never reach the version that was asked for.
-      if (api.hasCode(error, 410) || api.hasCode(error, 504)) startOver();
+      connectionError = error instanceof api.ApiError ? error.message : "The connection to the hub was lost.";
+      // A hub restored from a backup may never reach the requested resource version, so fetch the lists again.
+      if (api.hasCode(error, 410) || api.hasCode(error, 504)) resetLists();
       redraw();
     }
-    if (Date.now() - begun > PAUSE_MAX_MS) pause = PAUSE_MS;
-    // Tabs that lost the same hub do not come back together.
+    if (Date.now() - startedAt > PAUSE_MAX_MS) pause = PAUSE_MS;
+    // Add jitter so that tabs that lost the same hub do not all reconnect at once.
     await new Promise((resolve) => setTimeout(resolve, pause * (0.5 + Math.random())));
   }
 }
 
-/** At once, but for a flood: that comes in more pieces than can be drawn. */
+/** Redraws immediately, or after a delay if the last redraw was less than `BATCH_MS` ago. This limits the work during a burst of events. */
 function redrawSoon() {
-  if (isGathering) return;
-  isGathering = true;
+  if (isRedrawScheduled) return;
+  isRedrawScheduled = true;
   const draw = () => {
-    [isGathering, drawnAt] = [false, performance.now()];
+    [isRedrawScheduled, drawnAt] = [false, performance.now()];
     redraw();
   };
-  setTimeout(draw, drawnAt + api.GATHER_MS - performance.now());
+  setTimeout(draw, drawnAt + api.BATCH_MS - performance.now());
 }
 
-function startOver() {
+function resetLists() {
   for (const list of LISTS) list.version = "";
-  askAgain();
+  refetchAll();
 }
 
 /** @param {typeof LISTS} lists */
 async function watch(lists) {
   const connection = new AbortController();
-  let silence = setTimeout(() => connection.abort(), SILENCE_MS);
+  let idleTimer = setTimeout(() => connection.abort(), IDLE_TIMEOUT_MS);
   try {
     const stream = await api.watch(lists, connection.signal);
-    trouble = "";
-    // From here on, other rights end the watch.
-    forgetRights();
+    connectionError = "";
+    // Permissions may have changed while disconnected. From now on, the hub ends the watch when they change.
+    expirePermissions();
     redraw();
     for await (const events of stream) {
-      clearTimeout(silence);
-      silence = setTimeout(() => connection.abort(), SILENCE_MS);
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(() => connection.abort(), IDLE_TIMEOUT_MS);
       for (const event of events) {
-        // Too far behind, or the account's rights have changed.
-        if (event.type === "ERROR") return startOver();
+        // The resource version is too old, or the user's permissions have changed.
+        if (event.type === "ERROR") return resetLists();
         if (event.type === "HUB") hubProblems = event.object.problems;
-        else lists[event.watch].take(event.type, event.object);
+        else lists[event.watch].applyEvent(event.type, event.object);
       }
       // A hub of an older version reports no problems.
       hubProblems ??= [];
       redrawSoon();
-      // Nothing tells of rights that are given later: the lists are asked for again.
+      // If every list is forbidden, no event would announce newly granted permissions, so request the lists again.
       if (lists.length === 0) return;
     }
   } finally {
-    clearTimeout(silence);
+    clearTimeout(idleTimer);
     connection.abort();
   }
 }

@@ -1,17 +1,20 @@
-// Manifests on the screen: one, or what differs between two.
+// Renders manifests and the diffs between them.
 
 import { diff, folded } from "./diff.js";
 import { h } from "./dom.js";
 import { count } from "./words.js";
 import { yamlLines } from "./yaml.js";
 
-/** Lines that get a colour each; the rest is one text. */
+/** The maximum number of lines with syntax highlighting. Further lines are rendered as plain text. */
 const COLOURED_MAX = 2000;
-/** Resources whose differences are drawn at a time. */
+/** The maximum number of resources shown in a diff. */
 const CHANGES_MAX = 100;
 const TAGS = { " ": "span", "-": "del", "+": "ins", "…": "span.dim" };
 
-/** Without the bookkeeping that repeats the whole object. @param {Api.Manifest | null} [object] */
+/**
+ * Returns the YAML lines of an object, without `managedFields` and the last-applied-configuration annotation.
+ * @param {Api.Manifest | null} [object]
+ */
 function linesOf(object) {
   if (!object) return [];
   const { "kubectl.kubernetes.io/last-applied-configuration": _, ...rest } = object.metadata?.annotations ?? {};
@@ -30,19 +33,17 @@ export function manifest(object) {
 }
 
 /**
+ * Renders the diffs of the resources that changed.
  * @param {{title: string, before?: Api.Manifest | null, after?: Api.Manifest | null}[]} versions
- *
  * @param {string} legend
- *
- * @param {string} same what is said where nothing differs
- *
+ * @param {string} unchangedMessage the message shown if nothing changed
  * @returns {Content}
  */
-export function differences(versions, legend, same) {
+export function manifestDiffs(versions, legend, unchangedMessage) {
   const changed = versions
     .map(({ title, before, after }) => ({ title, lines: diff(linesOf(before), linesOf(after)) }))
     .filter(({ lines }) => lines.some(({ sign }) => sign !== " "));
-  if (changed.length === 0) return h("p.quiet", {}, same);
+  if (changed.length === 0) return h("p.quiet", {}, unchangedMessage);
   return [
     h(
       "p.dim",
@@ -60,8 +61,8 @@ export function differences(versions, legend, same) {
 /** Parses one of the states in an `Api.ResourceDiff`. @param {string} state @returns {Api.Manifest | null} */
 export const parseState = (state) => JSON.parse(state);
 
-/** What a sync would change. @param {Api.ResourceDiff[]} resources as `managedresources` gives them */
-export function drift(resources) {
+/** Renders the changes that a sync would make. @param {Api.ResourceDiff[]} resources */
+export function syncDiff(resources) {
   const versions = resources
     .filter((one) => !one.hook && (one.modified || [one.targetState, one.liveState].includes("null")))
     .map((one) => ({
@@ -69,5 +70,5 @@ export function drift(resources) {
       before: parseState(one.normalizedLiveState),
       after: parseState(one.targetState) && (parseState(one.predictedLiveState) ?? parseState(one.targetState)),
     }));
-  return differences(versions, "− is in the cluster, + is desired.", "The cluster has what is desired.");
+  return manifestDiffs(versions, "− is the live state, + is the desired state.", "The live state matches the desired state.");
 }

@@ -1,18 +1,18 @@
-// The small things that all views are made of.
+// Small UI components that the views share.
 
-import { here, pageOf, param, setParams } from "./address.js";
+import { pageOf, param, setParams, urlWith } from "./address.js";
 import { h } from "./dom.js";
 import { TONES, toneOf } from "./status.js";
-import { ago, number, pairs, short } from "./words.js";
+import { ago, labelPairs, number, shortenShas } from "./words.js";
 
 const PAGE_ROWS = 100;
-/** Each tone has a shape of its own: colour alone tells nothing to some. */
+/** SVG paths of the icons. Each tone has its own shape, so that statuses can be distinguished without colour vision. */
 const ICONS = {
   good: "M3.5 8.5l3 3 6-7",
   bad: "M4 4l8 8M12 4l-8 8",
   warn: "M8 2.5l6 10.5H2zM8 7v2.5",
   busy: "M13 8a5 5 0 1 1-2-4M11.5 1.5v3h-3",
-  silent: "M5.5 5.5a2.5 2.5 0 1 1 3.5 2.3Q8 8.3 8 9.5M8 12.5v.1",
+  unknown: "M5.5 5.5a2.5 2.5 0 1 1 3.5 2.3Q8 8.3 8 9.5M8 12.5v.1",
   idle: "M5 8h6",
   fleet: "M2.5 2.5h4v4h-4zM9.5 2.5h4v4h-4zM2.5 9.5h4v4h-4zM9.5 9.5h4v4h-4z",
   rollouts: "M2 13h4V9h4V5h4",
@@ -25,32 +25,32 @@ const ICONS = {
 /** @param {keyof typeof ICONS} name */
 export const icon = (name) => h("svg", { viewBox: "0 0 16 16", "aria-hidden": true }, h("path", { d: ICONS[name] }));
 
-/** @param {string | undefined} word @param {Tone} [tone] */
-export const status = (word, tone = toneOf(word ?? "")) => word && h(`span.status.${tone}`, {}, icon(tone), word);
+/** @param {string | undefined} label @param {Tone} [tone] */
+export const status = (label, tone = toneOf(label ?? "")) => label && h(`span.status.${tone}`, {}, icon(tone), label);
 
 /** @param {string} label @param {() => unknown} onclick @param {"" | "primary" | "danger" | "plain"} look */
 export const button = (label, onclick, look = "") => h(`button.${look}`, { type: "button", key: label, onclick }, label);
 
-/** @param {Kind} kind @param {Named} named @param {Content} label */
-export const link = (kind, named, label = named.name) => h("a", { href: pageOf(kind, named) }, label);
+/** @param {Kind} kind @param {ObjectName} objectName @param {Content} label */
+export const link = (kind, objectName, label = objectName.name) => h("a", { href: pageOf(kind, objectName) }, label);
 
 /** @param {string | number | null | undefined} at */
 export const time = (at) => at && h("time", { title: new Date(at).toString() }, ago(at));
 
 /** @param {string[]} all */
-export const revisions = (all) => all.length > 0 && h("code", { title: all.join(", ") }, short(all.join(", ")));
+export const revisions = (all) => all.length > 0 && h("code", { title: all.join(", ") }, shortenShas(all.join(", ")));
 
-/** @param {string[]} words */
-export const tags = (words) =>
-  words.length > 0 &&
+/** @param {string[]} texts */
+export const tags = (texts) =>
+  texts.length > 0 &&
   h(
     "span.tags",
     {},
-    words.map((word) => h("span", {}, word)),
+    texts.map((label) => h("span", {}, label)),
   );
 
-/** @param {Listed} summary */
-export const labels = (summary) => tags(pairs(summary.labels));
+/** @param {ListRow} summary */
+export const labels = (summary) => tags(labelPairs(summary.labels));
 
 /** @param {Content[]} content */
 export const row = (...content) => h("div.row", {}, content);
@@ -58,10 +58,13 @@ export const row = (...content) => h("div.row", {}, content);
 /** @param {Content[]} content */
 export const actions = (...content) => h("div.row.end", {}, content);
 
-/** The head of a view; it names the tab, too. @param {string} title @param {Content} beside @param {Content[]} buttons */
-export function heading(title, beside, ...buttons) {
+/**
+ * Renders the header of a view and sets the title of the browser tab.
+ * @param {string} title @param {Content} subtitle @param {Content[]} buttons
+ */
+export function heading(title, subtitle, ...buttons) {
   if (document.title !== `${title} · Windlass`) document.title = `${title} · Windlass`;
-  return h("header.row", {}, h("h1", {}, title), h("div.row.dim", {}, beside), actions(buttons));
+  return h("header.row", {}, h("h1", {}, title), h("div.row.dim", {}, subtitle), actions(buttons));
 }
 
 /** @param {string} title @param {Content[]} content */
@@ -72,34 +75,43 @@ export function notice(tone, title, text, ...buttons) {
   return h(`div.notice.${tone}`, {}, icon(tone), h("div", {}, h("strong", {}, title), h("div", {}, text)), actions(buttons));
 }
 
-/** @param {string} title @param {string} next what a person can do @param {Content} [action] */
+/**
+ * Renders the placeholder for a view that has nothing to show.
+ * @param {string} title @param {string} next the suggested next step @param {Content} [action]
+ */
 export const empty = (title, next, action) => h("div.empty", {}, h("h2", {}, title), h("p", {}, next), action);
 
 export const loading = () => h("p.quiet", { "aria-busy": true }, "Loading…");
 
-/** @template Value @param {Answer<Value>} answer @param {(value: Value) => Content} show @returns {Content} */
-export function answered({ value, error }, show) {
+/**
+ * Renders the result of a request with `show`, or else its error or a loading indicator.
+ * @template Value @param {RequestResult<Value>} result @param {(value: Value) => Content} show @returns {Content}
+ */
+export function renderResult({ value, error }, show) {
   if (error?.code === 403)
-    return notice("warn", "Your account may not see this", ["An administrator can give it a role. ", h("span.dim", {}, error.message)]);
-  if (error) return notice("warn", "This cannot be shown now", error.message);
+    return notice("warn", "Permission denied", ["Ask an administrator for access. ", h("span.dim", {}, error.message)]);
+  if (error) return notice("warn", "Failed to load the data", error.message);
   return value === undefined ? loading() : show(value);
 }
 
-/** Renders the state of a request whose result is already rendered content. @param {Answer<Content>} answer */
-export const renderContent = (answer) => answered(answer, (content) => content);
+/** Renders the state of a request whose result is already rendered content. @param {RequestResult<Content>} result */
+export const renderContent = (result) => renderResult(result, (content) => content);
 
-/** What stands for a live list that cannot be shown. @param {{kind: Kind, isLoaded: boolean, isForbidden: boolean}} list */
+/**
+ * Renders a placeholder if a live list is loading or forbidden, and returns false otherwise.
+ * @param {{kind: Kind, isLoaded: boolean, isForbidden: boolean}} asArray
+ */
 export function unavailable({ kind, isLoaded, isForbidden }) {
-  return isLoaded ? isForbidden && empty(`Your account may not see ${kind}`, "An administrator can give it a role.") : loading();
+  return isLoaded ? isForbidden && empty(`You do not have permission to view ${kind}`, "Ask an administrator for access.") : loading();
 }
 
-/** @param {{isLoaded: boolean}} list @param {string} name */
-export function missing({ isLoaded }, name) {
-  const next = "It may have been deleted, or your account may not see it.";
-  return [heading(name, ""), isLoaded ? empty("Nothing of this name", next, h("a", { href: "/" }, "To the fleet")) : loading()];
+/** Renders the view for an object that is not in its live list. @param {{isLoaded: boolean}} asArray @param {string} name */
+export function notFound({ isLoaded }, name) {
+  const next = "The object may have been deleted, or you may not have permission to view it.";
+  return [heading(name, ""), isLoaded ? empty("Not found", next, h("a", { href: "/" }, "Go to Fleet")) : loading()];
 }
 
-/** Names and values; empty ones are left out. @param {[string, Content][]} all */
+/** Renders a list of labelled values, omitting the empty ones. @param {[string, Content][]} all */
 export function facts(all) {
   return h(
     "dl.facts",
@@ -108,7 +120,10 @@ export function facts(all) {
   );
 }
 
-/** Shares of a whole. It repeats what is said in words beside it. @param {Partial<Record<Tone, number>>} shares */
+/**
+ * Renders a bar with one proportional segment per tone. It has no accessible label, so show the numbers as text next to it.
+ * @param {Partial<Record<Tone, number>>} shares
+ */
 export function bar(shares) {
   return h(
     "span.bar",
@@ -118,22 +133,25 @@ export function bar(shares) {
 }
 
 /** @param {{tone: Tone}[]} all */
-export function tally(all) {
-  const counts = { bad: 0, silent: 0, warn: 0, busy: 0, good: 0, idle: 0 };
+export function countByTone(all) {
+  const counts = { bad: 0, unknown: 0, warn: 0, busy: 0, good: 0, idle: 0 };
   for (const { tone } of all) counts[tone] += 1;
   return counts;
 }
 
-/** One page of many rows, with the way to the others. @template Row @param {Row[]} rows @param {(rows: Row[]) => Content} show */
+/**
+ * Renders the current page of `rows` with Previous and Next buttons.
+ * @template Row @param {Row[]} rows @param {(rows: Row[]) => Content} show
+ */
 export function paged(rows, show) {
   const last = Math.ceil(rows.length / PAGE_ROWS) - 1;
   const page = Math.max(0, Math.min(Number.parseInt(param("page"), 10) || 0, last));
   const [from, to] = [page * PAGE_ROWS, Math.min(rows.length, (page + 1) * PAGE_ROWS)];
   /** @param {string} label @param {number} other */
-  const turn = (label, other) =>
+  const pageButton = (label, other) =>
     h("button", { disabled: other < 0 || other > last, onclick: () => setParams({ page: String(other) }) }, label);
-  const place = h("span.dim", {}, `${number(from + 1)}–${number(to)} of ${number(rows.length)}`);
-  return [show(rows.slice(from, to)), last > 0 && actions(place, turn("Previous", page - 1), turn("Next", page + 1))];
+  const range = h("span.dim", {}, `${number(from + 1)}–${number(to)} of ${number(rows.length)}`);
+  return [show(rows.slice(from, to)), last > 0 && actions(range, pageButton("Previous", page - 1), pageButton("Next", page + 1))];
 }
 
 /**
@@ -143,10 +161,11 @@ export function paged(rows, show) {
 const rowKey = ({ key, metadata, id }) => key ?? metadata?.uid ?? id;
 
 /**
- * Columns of the class `minor` are left out on phones; `bare` ones have a title for screen readers only.
+ * Renders a paged table. Columns with the class `minor` are hidden on phones. The header of a `bare` column is visible only to screen
+ * readers.
  * @template {object} Row @param {Row[]} rows @param {Column<Row>[]} columns
  */
-export function table(rows, columns, none = "Nothing matches.") {
+export function table(rows, columns, none = "No matches.") {
   if (rows.length === 0) return h("p.quiet", {}, none);
   const head = h(
     "tr",
@@ -163,14 +182,17 @@ export function table(rows, columns, none = "Nothing matches.") {
   return paged(rows, (some) => h("div.table", { tabindex: 0 }, h("table", {}, h("thead", {}, head), h("tbody", {}, some.map(line)))));
 }
 
-/** A field whose text lives in the address. @param {string} label */
+/** Renders a search field whose value is stored in the query parameter `name`. @param {string} label */
 export function search(label, name = "search") {
   /** @param {{target: HTMLInputElement}} event */
   const oninput = ({ target }) => setParams({ [name]: target.value });
   return h("input", { type: "search", "aria-label": label, placeholder: label, value: param(name), oninput });
 }
 
-/** A choice that lives in the address. @param {string} label @param {string} name @param {string[]} values */
+/**
+ * Renders a drop-down list whose value is stored in the query parameter `name`.
+ * @param {string} label @param {string} name @param {string[]} values
+ */
 export function choice(label, name, values, unset = "all") {
   /** @param {{target: HTMLSelectElement}} event */
   const onchange = ({ target }) => setParams({ [name]: target.value });
@@ -179,12 +201,15 @@ export function choice(label, name, values, unset = "all") {
   return h("label.choice", {}, label, h("select", { "aria-label": label, key: all.join(), value: param(name), onchange }, options));
 }
 
-/** Tabs that live in the address; only the open one is drawn. @param {string} name @param {Record<string, false | (() => Content)>} all */
+/**
+ * Renders tabs whose selection is stored in the query parameter `name`. Only the selected tab's content is rendered.
+ * @param {string} name @param {Record<string, false | (() => Content)>} all
+ */
 export function tabs(name, all) {
   const titles = Object.keys(all).filter((title) => all[title]);
   const open = titles.find((title) => title.toLowerCase() === param(name)) ?? titles[0];
   const links = titles.map((title) =>
-    h("a", { key: title, href: here({ [name]: title.toLowerCase() }), "aria-current": title === open }, title),
+    h("a", { key: title, href: urlWith({ [name]: title.toLowerCase() }), "aria-current": title === open }, title),
   );
   const show = all[open];
   return [h("nav.tabs", { "aria-label": `Choose a ${name}` }, links), h("div.stack", { key: open }, show ? show() : "")];

@@ -1,53 +1,63 @@
-// What an account may not do is not offered. The hub is asked, and until it has answered the answer is no.
+// Cached permission checks, used to hide actions that the user may not perform. A check returns false until the hub has responded.
 
 import * as api from "./api.js";
 import { redraw } from "./view.js";
 
-const ANSWERS_MAX = 500;
-/** Of an answer that also depends on objects, such as the project of an Application. */
-const FRESH_MS = 60_000;
+const CACHE_MAX = 500;
+/** How long to cache a permission that also depends on objects, such as the project of an Application. */
+const TTL_MS = 60_000;
 const RETRY_MS = 5000;
 /** @type {Map<string, {isAllowed: boolean, until: number}>} */
-const answers = new Map();
+const cache = new Map();
 
-/** @param {string} key @param {() => Promise<boolean>} question */
-function remembered(key, question, freshFor = FRESH_MS) {
-  const answer = answers.get(key) ?? { isAllowed: false, until: 0 };
-  if (answer.until < Date.now()) {
-    if (answers.size >= ANSWERS_MAX) answers.clear();
-    answers.set(key, answer);
-    answer.until = Date.now() + freshFor;
-    question()
-      .then((isAllowed) => Object.assign(answer, { isAllowed }))
-      .catch(() => Object.assign(answer, { until: Date.now() + RETRY_MS }))
+/**
+ * Returns the cached result of a permission check, and refreshes it in the background if it has expired.
+ * @param {string} key @param {() => Promise<boolean>} check
+ */
+function cachedPermission(key, check, ttl = TTL_MS) {
+  const entry = cache.get(key) ?? { isAllowed: false, until: 0 };
+  if (entry.until < Date.now()) {
+    if (cache.size >= CACHE_MAX) cache.clear();
+    cache.set(key, entry);
+    entry.until = Date.now() + ttl;
+    check()
+      .then((isAllowed) => Object.assign(entry, { isAllowed }))
+      .catch(() => Object.assign(entry, { until: Date.now() + RETRY_MS }))
       .finally(redraw);
   }
-  return answer.isAllowed;
+  return entry.isAllowed;
 }
 
-/** All is asked again; what is shown stays until the hub has answered. */
-export function forgetRights() {
-  for (const answer of answers.values()) answer.until = 0;
+/** Marks all cached permissions as expired. The old results are used until the hub responds. */
+export function expirePermissions() {
+  for (const entry of cache.values()) entry.until = 0;
 }
 
 /**
- * In Kubernetes' words; without a name, of any object.
- *  @param {string} verb  @param {Kind | "auditrecords"} kind  @param {Partial<Named>} named
+ * Returns whether the user may perform a Kubernetes verb on an object, or on any object of the kind if no name is given.
+ * @param {string} verb @param {Kind | "auditrecords"} kind @param {Partial<ObjectName>} objectName
  */
-export function may(verb, kind, named = {}) {
-  const freshFor = named.namespace || named.name ? FRESH_MS : Infinity;
-  return remembered([verb, kind, named.namespace, named.name].join(" "), () => api.review(verb, kind, named), freshFor);
+export function may(verb, kind, objectName = {}) {
+  const ttl = objectName.namespace || objectName.name ? TTL_MS : Infinity;
+  return cachedPermission([verb, kind, objectName.namespace, objectName.name].join(" "), () => api.review(verb, kind, objectName), ttl);
 }
 
-/** In Argo CD's words. @param {string[]} words resource, action, and the parts of the object */
-export function canI(...words) {
-  return remembered(words.join("/"), () => api.canI(words));
+/**
+ * Returns whether Argo CD RBAC allows the user an action.
+ * @param {string[]} segments resource, action, and the segments of the object name
+ */
+export function canI(...segments) {
+  return cachedPermission(segments.join("/"), () => api.canI(segments));
 }
 
-/** @param {string} action @param {App} app */
+/** Returns whether Argo CD RBAC allows the user an action on an Application. @param {string} action @param {ApplicationRow} app */
 export function mayApp(action, { project, namespace = "", name }, resource = "applications") {
   return canI(resource, action, project, ...(namespace === api.CONTROL_NAMESPACE ? [name] : [namespace, name]));
 }
 
-/** Under a rollout policy that takes more than `sync`. @param {App} app */
+/**
+ * Returns whether the user may sync an Application. The hub decides this, because under a rollout policy the `sync` permission alone is not
+ * enough.
+ * @param {ApplicationRow} app
+ */
 export const maySync = (app) => may("sync", "applications", app);

@@ -1,19 +1,20 @@
-// What the hub's words mean to the eye: each has one of six tones, and of several the worst shows.
+// Interprets API objects for display. Each status maps to one of six tones (severities), and a group of statuses shows the worst tone.
 
 import { number } from "./words.js";
 
-/** The worst first. @type {Record<Tone, string[]>} */
-const WORDS = {
+/** The statuses of each tone, worst tone first. @type {Record<Tone, string[]>} */
+const STATUSES = {
   bad: ["Degraded", "Failed", "Error", "SyncFailed", "SyncError", "InvalidSpecError", "Stopped", "Outside", "denied"],
-  silent: ["Unknown", "Silent", "Disconnected", "Unreachable", "Revoked", "ComparisonError"],
+  unknown: ["Unknown", "Disconnected", "Unreachable", "Revoked", "ComparisonError"],
   warn: ["OutOfSync", "Missing", "Paused", "RolledBack", "Returned", "Aborted", "Warning", "Held", "PruneSkipped"],
   busy: ["Progressing", "Running", "Syncing", "Terminating", "Deleting", "Current"],
   good: ["Healthy", "Synced", "Succeeded", "Connected", "Proven", "Done", "Within", "Pruned", "allowed"],
   idle: [],
 };
-export const TONES = /** @type {Tone[]} */ (Object.keys(WORDS));
-const TONE_OF = new Map(TONES.flatMap((tone) => WORDS[tone].map((word) => [word, tone])));
+export const TONES = /** @type {Tone[]} */ (Object.keys(STATUSES));
+const TONE_OF = new Map(TONES.flatMap((tone) => STATUSES[tone].map((status) => [status, tone])));
 const NO_LABELS = Object.freeze({});
+/** The status to display for each phase of a sync operation. */
 const ACTIVITIES = new Map([
   ["Running", "Syncing"],
   ["Terminating", "Syncing"],
@@ -21,8 +22,8 @@ const ACTIVITIES = new Map([
   ["Error", "SyncFailed"],
 ]);
 
-/** @param {string} word */
-export const toneOf = (word) => TONE_OF.get(word) ?? (word?.endsWith(", paused") ? "warn" : "idle");
+/** @param {string} status */
+export const toneOf = (status) => TONE_OF.get(status) ?? (status?.endsWith(", paused") ? "warn" : "idle");
 
 /** @param {Tone[]} tones */
 export const worst = (tones) => TONES.find((tone) => tones.includes(tone)) ?? "idle";
@@ -30,21 +31,30 @@ export const worst = (tones) => TONES.find((tone) => tones.includes(tone)) ?? "i
 /** @param {{tone: Tone}} a @param {{tone: Tone}} b */
 export const worstFirst = (a, b) => TONES.indexOf(a.tone) - TONES.indexOf(b.tone);
 
-/** A list of the API, which leaves out empty ones. @template Item @param {Item[] | undefined} value @returns {Item[]} */
-export const list = (value) => (Array.isArray(value) ? value : []);
+/**
+ * Returns `value` if it is an array, and otherwise an empty array. The API omits empty lists.
+ * @template Item @param {Item[] | undefined} value @returns {Item[]}
+ */
+export const asArray = (value) => (Array.isArray(value) ? value : []);
 
-/** @param {Api.RevisionFields | undefined} holder a sync status, or an entry of the history @returns {string[]} */
-export const revisionsOf = (holder) => (holder?.revisions?.length ? holder.revisions : holder?.revision ? [holder.revision] : []);
+/**
+ * Returns the revisions of all sources.
+ * @param {Api.RevisionFields | undefined} fields a sync status or a history entry @returns {string[]}
+ */
+export const revisionsOf = (fields) => (fields?.revisions?.length ? fields.revisions : fields?.revision ? [fields.revision] : []);
 
-/** @param {Api.SourceFields | undefined} holder a spec, or an entry of the history @returns {Api.Source[]} */
-export const sourcesOf = (holder) => (holder?.sources?.length ? holder.sources : holder?.source ? [holder.source] : []);
+/**
+ * Returns all sources, whether `source` or `sources` is used.
+ * @param {Api.SourceFields | undefined} fields a spec or a history entry @returns {Api.Source[]}
+ */
+export const sourcesOf = (fields) => (fields?.sources?.length ? fields.sources : fields?.source ? [fields.source] : []);
 
-/** @param {Named} named */
+/** @param {ObjectName} objectName */
 export const keyOf = ({ namespace, name }) => `${name} ${namespace ?? ""}`;
 
 /**
  * Converts a row of a summary table.
- *  @template {{metadata: Api.SummaryMeta}} Fields  @param {{object: Fields}} row  @returns {Summary<Fields>}
+ * @template {{metadata: Api.SummaryMeta}} Fields @param {{object: Fields}} row @returns {Summary<Fields>}
  */
 export function summaryOf({ object }) {
   const { namespace, name, labels, resourceVersion: version } = object.metadata;
@@ -77,7 +87,7 @@ export const APPLICATION_COLUMN = /** @type {const} */ ({
 /**
  * Converts a row of the Application summary table. It indexes the cells because array destructuring is slow until the JavaScript engine has
  * optimized the function.
- *  @param {Api.SummaryRows["applications"]} row  @returns {App}
+ * @param {Api.SummaryRows["applications"]} row @returns {ApplicationRow}
  */
 export function appOf({ cells }) {
   const column = APPLICATION_COLUMN;
@@ -111,13 +121,16 @@ export function appOf({ cells }) {
   };
 }
 
-/** @param {ClusterRow} cluster @returns {string} */
+/**
+ * Returns the phase of a cluster, or `Unreachable` if the heartbeat timeout of its agent has expired.
+ * @param {ClusterRow} cluster @returns {string}
+ */
 export function phaseOf({ object: { status } }) {
-  return status?.silentSince && status.phase !== "Revoked" ? "Silent" : (status?.phase ?? "Pending");
+  return status?.silentSince && status.phase !== "Revoked" ? "Unreachable" : (status?.phase ?? "Pending");
 }
 
 /**
- * Returns the problems that the agent of a cluster reports, the worst first, in the words of `windlass cluster list`.
+ * Returns the problems that a cluster's agent reports, worst first. `windlass cluster list` shows the same problems.
  * @param {ClusterRow} cluster @returns {{tone: Tone, message: string}[]}
  */
 export function agentProblems({ object: { status } }) {
@@ -126,10 +139,10 @@ export function agentProblems({ object: { status } }) {
   /** @type {{tone: Tone, message: string}[]} */
   const found = [];
   if (diskError && (isConnected || status?.phase === "Disconnected"))
-    found.push({ tone: "bad", message: `its agent cannot keep what it is to deploy: ${diskError}` });
-  if (status?.message) found.push({ tone: "silent", message: status.message });
+    found.push({ tone: "bad", message: `the agent cannot save the desired state to disk: ${diskError}` });
+  if (status?.message) found.push({ tone: "unknown", message: status.message });
   if (!isConnected) return found;
-  if (apiServerError) found.push({ tone: "silent", message: `its agent cannot reach the API server: ${apiServerError}` });
+  if (apiServerError) found.push({ tone: "unknown", message: `the agent cannot reach the API server: ${apiServerError}` });
   if (writesBlocked) found.push({ tone: "warn", message: writesBlocked });
   if (leaseWarning) found.push({ tone: "warn", message: leaseWarning });
   if (skew) {
@@ -140,20 +153,27 @@ export function agentProblems({ object: { status } }) {
 }
 
 /** @param {RolloutRow} rollout */
-export const isOver = (rollout) => ["Succeeded", "RolledBack", "Superseded", "Aborted"].includes(rollout.object.status?.phase ?? "");
-
-/** On its way, or over and holding the next one. @param {RolloutRow} rollout */
-export const isOpen = (rollout) => !isOver(rollout) || Boolean(rollout.object.status?.pausedBy);
+export const isFinished = (rollout) => ["Succeeded", "RolledBack", "Superseded", "Aborted"].includes(rollout.object.status?.phase ?? "");
 
 /**
- * One that has left all its members to a sync by hand says nothing of how that went.
- *  @param {RolloutRow} rollout  @returns {string | undefined}
+ * Returns whether a rollout is in progress, or has finished but is paused and therefore blocks the next rollout.
+ * @param {RolloutRow} rollout
  */
-export function outcomeOf(rollout) {
+export const isOpen = (rollout) => !isFinished(rollout) || Boolean(rollout.object.status?.pausedBy);
+
+/**
+ * Returns the phase to display for a rollout. It is `Manual sync` if no member was synced automatically, because `Succeeded` would be
+ * misleading.
+ * @param {RolloutRow} rollout @returns {string | undefined}
+ */
+export function displayPhaseOf(rollout) {
   const { status } = rollout.object;
-  if (status?.pausedBy && isOver(rollout)) return `${status.phase}, paused`;
-  return status?.phase === "Succeeded" && (status.manual ?? 0) > 0 && !status.proven ? "By hand" : status?.phase;
+  if (status?.pausedBy && isFinished(rollout)) return `${status.phase}, paused`;
+  return status?.phase === "Succeeded" && (status.manual ?? 0) > 0 && !status.proven ? "Manual sync" : status?.phase;
 }
 
-/** The name of what a set's brake holds, if anything. @param {Api.ApplicationSetSummary} set @returns {string | undefined} */
-export const withheld = (set) => set.metadata.annotations?.["windlass.io/withheld"];
+/**
+ * Returns the ID of the ApplicationSet changes that the deletion safeguard is blocking until approval, if there are any.
+ * @param {Api.ApplicationSetSummary} set @returns {string | undefined}
+ */
+export const pendingApprovalId = (set) => set.metadata.annotations?.["windlass.io/withheld"];

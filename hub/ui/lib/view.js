@@ -1,39 +1,40 @@
-// A view is a custom element that draws itself from what is known now. Whatever changes anything calls `redraw`.
-// A tab that nobody looks at gets no frames, so it neither draws nor asks.
+// The base class of views. A view is a custom element that renders itself from the current state. Call `redraw` after any state change.
+// Hidden browser tabs get no animation frames, so they neither render nor poll.
 
 import { h, patch } from "./dom.js";
 
-/** A question that has failed is asked again after this time. */
+/** The delay before a failed request is retried. */
 const RETRY_MS = 5000;
-let isDue = false;
+let isScheduled = false;
 let writes = 0;
 
+/** Schedules a redraw of the whole page for the next animation frame. */
 export function redraw() {
-  if (isDue) return;
-  isDue = true;
+  if (isScheduled) return;
+  isScheduled = true;
   requestAnimationFrame(() => {
-    isDue = false;
+    isScheduled = false;
     const page = document.querySelector("wl-page");
     if (page instanceof View) page.draw();
   });
 }
 
-/** After a write, every answer may be old. */
-export function askAgain() {
+/** Makes all views repeat their requests. Call it after a write, which may have made any response stale. */
+export function refetchAll() {
   writes += 1;
   redraw();
 }
 
-/** A version for `ask` that changes by the clock. @param {number} seconds */
+/** Returns a value that changes every `seconds`. Pass it as the `version` of `request` to poll at that interval. @param {number} seconds */
 export const every = (seconds) => Math.floor(performance.now() / 1000 / seconds);
 
 /** @template Props */
 export class View extends HTMLElement {
   #props = /** @type {Props} */ ({});
-  /** @type {Map<string, Answer<unknown> & {version?: string, isOpen?: boolean, retryAt?: number}>} */
-  #answers = new Map();
+  /** @type {Map<string, RequestResult<unknown> & {version?: string, isPending?: boolean, retryAt?: number}>} */
+  #results = new Map();
   /** @type {Set<string>} */
-  #asked = new Set();
+  #used = new Set();
 
   get props() {
     return this.#props;
@@ -54,36 +55,41 @@ export class View extends HTMLElement {
   }
 
   draw() {
-    this.#asked.clear();
+    this.#used.clear();
     patch(this, this.render());
-    for (const name of this.#answers.keys()) if (!this.#asked.has(name)) this.#answers.delete(name);
+    for (const name of this.#results.keys()) if (!this.#used.has(name)) this.#results.delete(name);
   }
 
   /**
-   * The newest answer to a question. It is asked again when `version` changes, one at a time, and forgotten when it is not drawn.
-   * @template Value @param {string} name @param {() => Promise<Value>} question @param {unknown} [version] @returns {Answer<Value>}
+   * Returns the latest result of the request called `name`, and calls `fetchValue` again whenever `version` changes. At most one request
+   * per name is in progress. The result is discarded after a render that does not use it.
+   * @template Value
+   * @param {string} name
+   * @param {() => Promise<Value>} fetchValue
+   * @param {unknown} [version]
+   * @returns {RequestResult<Value>}
    */
-  ask(name, question, version) {
-    const answer = this.#answers.get(name) ?? {};
-    this.#answers.set(name, answer);
-    this.#asked.add(name);
+  request(name, fetchValue, version) {
+    const result = this.#results.get(name) ?? {};
+    this.#results.set(name, result);
+    this.#used.add(name);
     const wanted = `${writes} ${version}`;
-    // Each refusal is a record of the audit: the same question is not asked again by the clock.
-    const isRefused = answer.error?.code === 403 && answer.version?.startsWith(`${writes} `);
-    if (!answer.isOpen && !isRefused && (answer.version !== wanted || Date.now() > (answer.retryAt ?? Infinity))) {
-      Object.assign(answer, { isOpen: true, version: wanted, retryAt: undefined });
-      question()
-        .then((value) => Object.assign(answer, { isOpen: false, value, error: undefined }))
-        .catch((error) => Object.assign(answer, { isOpen: false, value: undefined, error, retryAt: Date.now() + RETRY_MS }))
+    // Do not poll a request that was denied, because each denial adds an audit record.
+    const isDenied = result.error?.code === 403 && result.version?.startsWith(`${writes} `);
+    if (!result.isPending && !isDenied && (result.version !== wanted || Date.now() > (result.retryAt ?? Infinity))) {
+      Object.assign(result, { isPending: true, version: wanted, retryAt: undefined });
+      fetchValue()
+        .then((value) => Object.assign(result, { isPending: false, value, error: undefined }))
+        .catch((error) => Object.assign(result, { isPending: false, value: undefined, error, retryAt: Date.now() + RETRY_MS }))
         .finally(redraw);
     }
-    return /** @type {Answer<Value>} */ (answer);
+    return /** @type {RequestResult<Value>} */ (result);
   }
 }
 
 /**
- * Registers a view, and gives the function that sketches it.
- * @template Props @param {string} tag @param {new () => View<Props>} view @returns {(props: Props, key?: string) => Sketch}
+ * Registers a view as a custom element, and returns a function that renders the element.
+ * @template Props @param {string} tag @param {new () => View<Props>} view @returns {(props: Props, key?: string) => VNode}
  */
 export function define(tag, view) {
   customElements.define(tag, view);
@@ -91,14 +97,14 @@ export function define(tag, view) {
 }
 
 /**
- * Remembers the last result for as long as the arguments are the same.
- * @template {unknown[]} A @template R @param {(...given: A) => R} compute @returns {(...given: A) => R}
+ * Wraps a function so that it reuses its last result while the arguments stay identical.
+ * @template {unknown[]} A @template R @param {(...args: A) => R} compute @returns {(...args: A) => R}
  */
 export function memo(compute) {
-  /** @type {{given: A, result: R} | undefined} */
+  /** @type {{args: A, result: R} | undefined} */
   let last;
-  return (...given) => {
-    if (!last?.given.every((one, index) => one === given[index])) last = { given, result: compute(...given) };
+  return (...args) => {
+    if (!last?.args.every((one, index) => one === args[index])) last = { args, result: compute(...args) };
     return last.result;
   };
 }

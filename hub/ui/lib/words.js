@@ -1,4 +1,4 @@
-// Numbers, times and names as people read them.
+// Formats numbers, times and messages for display, and filters rows by search terms.
 
 /** @type {[string, number][]} */
 const UNITS = [
@@ -7,28 +7,34 @@ const UNITS = [
   ["min", 60],
 ];
 
-/** `12,345`. By hand: setting up `Intl` takes longer than drawing a fleet. @param {number} value a whole one */
+/**
+ * Formats an integer as `12,345`. It avoids `Intl`, which takes longer to initialize than the fleet view takes to render.
+ * @param {number} value
+ */
 export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 
-/** @param {number} value @param {string} noun */
+/** Formats a count with its noun, such as `2 clusters`. @param {number} value @param {string} noun */
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 
-/** Cuts the commits in a text to seven digits. @param {string} text */
-export const short = (text = "") => text.replace(/\b([0-9a-f]{7})[0-9a-f]{33}\b/g, "$1");
+/** Shortens the commit SHAs in a string to seven characters. @param {string} text */
+export const shortenShas = (text = "") => text.replace(/\b([0-9a-f]{7})[0-9a-f]{33}\b/g, "$1");
 
-/** @param {string} text */
-export const sentence = (text) => short(text).replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase());
+/**
+ * Formats a hub message for display: shortens commit SHAs, and capitalizes the first word if it consists only of letters.
+ * @param {string} text
+ */
+export const formatMessage = (text) => shortenShas(text).replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase());
 
 /** @param {string | number} time */
 export function ago(time) {
   const seconds = (Date.now() - new Date(time).getTime()) / 1000;
-  // Further ahead than clocks differ.
+  // Show a date if the time is further in the future than clock skew could explain.
   if (seconds < -3600) return new Date(time).toDateString();
   const unit = UNITS.find(([, length]) => seconds >= length);
   return unit ? `${Math.floor(seconds / unit[1])} ${unit[0]} ago` : "just now";
 }
 
-/** `1:05:09` @param {string} until */
+/** Formats the time remaining until a timestamp as `1:05:09`. @param {string} until */
 export function countdown(until) {
   const left = Math.max(0, Math.round((Date.parse(until) - Date.now()) / 1000));
   const parts = [Math.floor(left / 3600), Math.floor(left / 60) % 60, left % 60].slice(left < 3600 ? 1 : 0);
@@ -36,18 +42,18 @@ export function countdown(until) {
 }
 
 /** @param {Record<string, string>} labels */
-export const pairs = (labels) => Object.entries(labels).map(([key, value]) => `${key}=${value}`);
+export const labelPairs = (labels) => Object.entries(labels).map(([key, value]) => `${key}=${value}`);
 
 /**
- * Those that hold every word of a search.
- *  @template Row  @param {Row[]} rows  @param {string} search  @param {(row: Row) => unknown[]} texts
+ * Returns the rows that contain every word of `search`, ignoring case.
+ * @template Row @param {Row[]} rows @param {string} search @param {(row: Row) => unknown[]} texts
  */
-export function matching(rows, search, texts) {
+export function filterBySearch(rows, search, texts) {
   const words = search.toLowerCase().split(" ").filter(Boolean);
   if (words.length === 0) return rows;
   return rows.filter((row) => {
     const text = `${texts(row).join(" ").toLowerCase()} `;
-    // The value of a label is meant whole: ring=1 is not ring=10.
+    // Label values must match in full: ring=1 must not match ring=10.
     return words.every((word) => text.includes(/=./.test(word) ? `${word} ` : word));
   });
 }

@@ -1,10 +1,10 @@
-// Writes YAML. Reading it is left to the hub, so that the page and kubectl never disagree about a text.
+// A YAML serializer. Parsing is left to the hub, so that the web UI and kubectl always interpret a manifest the same way.
 
-/** Texts that no reader takes for anything else; all others are quoted. */
+/** Matches strings that every YAML parser reads as a string without quotes. All other strings are quoted. */
 const PLAIN = /^(?!(?:y|n|yes|no|on|off|true|false|null)$)[a-z_/](?:[\w./@=+-]|[: ](?=[\w/]))*$/i;
-/** Lines that a literal block gives back as they are. */
+/** Matches multi-line strings that a literal block scalar preserves exactly. */
 const BLOCK = /^[!-~][ -~\n]*[!-~]\n?$/;
-/** What JSON leaves bare, and YAML takes for a line break or refuses. */
+/** Matches characters that JSON does not escape but that YAML rejects or treats as line breaks. */
 const UNPRINTABLE = /[\u007f-\u009f\u2028\u2029\ufeff]/g;
 
 /** @param {unknown} value */

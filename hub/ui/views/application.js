@@ -1,22 +1,22 @@
-// One Application: how it stands and what to do about it, then its resources, diff, history, last sync, events and logs.
+// The Application view: status, actions, and tabs for resources, diff, history, last operation, events, logs and manifest.
 
-import { here } from "../lib/address.js";
+import { urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { confirm } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { editButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
-import { drift, manifest } from "../lib/manifest.js";
+import { manifest, syncDiff } from "../lib/manifest.js";
 import {
-  answered,
   button,
   facts,
   heading,
   labels,
   link,
-  missing,
+  notFound,
   notice,
   renderContent,
+  renderResult,
   revisions,
   status,
   table,
@@ -25,9 +25,9 @@ import {
   time,
 } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
-import { list, outcomeOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
+import { asArray, displayPhaseOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { sentence } from "../lib/words.js";
+import { formatMessage } from "../lib/words.js";
 import { clusterLink } from "./application-table.js";
 import { commits } from "./commit.js";
 import { history, initiator } from "./history.js";
@@ -37,59 +37,60 @@ import { events } from "./resource.js";
 import { rolloutsOf } from "./rollouts.js";
 import { tree } from "./tree.js";
 
-/** @type {Record<string, [title: string, advice: string] | undefined>} */
+/** The title and the suggested next step for each condition type. @type {Record<string, [title: string, advice: string] | undefined>} */
 const CONDITIONS = {
   AgentUpgradeRequired: ["The agent must be upgraded", ""],
-  AgentVersionWarning: ["The agent lacks a safeguard", ""],
+  AgentVersionWarning: ["The agent's version lacks a safety feature", ""],
   ComparisonError: [
-    "Git cannot be compared with the cluster",
-    "What runs stays as it is. Mend what the message names: the source, its credentials or the agent.",
+    "The desired state cannot be compared with the cluster",
+    "Deployed resources are not affected. Fix the source, its credentials or the agent, as the message describes.",
   ],
-  InvalidSpecError: ["The spec, or its project, does not allow this", "Edit the Application, or its project under Settings."],
-  SyncError: ["A sync has failed", "The tab Operation says which resource was refused. Commit a correction, or sync again."],
-  DeletionError: ["The deletion waits", ""],
-  Quarantined: ["The newest commit was taken back", "Commit a correction: this one is not tried again by itself."],
+  InvalidSpecError: ["The spec is invalid or not permitted by the project", "Edit the Application, or edit its project under Settings."],
+  SyncError: ["A sync failed", "The Operation tab shows which resource failed. Push a fix, or sync again."],
+  DeletionError: ["The deletion is blocked", ""],
+  Quarantined: ["The latest revision was rolled back", "It will not be synced automatically. Push a commit that fixes the problem."],
   RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the diff, then sync."],
-  RolloutPending: ["A change waits", ""],
-  SyncPending: ["A sync waits", ""],
-  SharedResourceWarning: ["Another Application has the same resource", "Take it out of one of them."],
-  RepeatedResourceWarning: ["A resource is there more than once", "Keep one of them in Git."],
-  ExcludedResourceWarning: ["The settings exclude a resource", "Take it out of Git, or out of resource.exclusions in argocd-cm."],
+  RolloutPending: ["A change is waiting to be rolled out", ""],
+  SyncPending: ["A sync is waiting to start", ""],
+  SharedResourceWarning: ["A resource is also managed by another Application", "Remove the resource from one of the Applications."],
+  RepeatedResourceWarning: ["A resource is defined more than once", "Remove the duplicates from Git."],
+  ExcludedResourceWarning: ["A resource is excluded by the settings", "Remove it from Git, or from resource.exclusions in argocd-cm."],
   SettingsWarning: ["A setting has no effect", "Correct it under Settings."],
-  SourceWarning: ["Reading the source gave a warning", ""],
+  SourceWarning: ["The source was rendered with a warning", ""],
   UnsupportedWarning: ["A setting of this Application has no effect", ""],
   ReconcileSkipped: ["Reconciliation is paused", ""],
 };
 
-/** @extends {View<Named>} */
+/** @extends {View<ObjectName>} */
 class Application extends View {
   render() {
     const app = live.applications.find(this.props);
-    if (!app) return missing(live.applications, this.props.name);
-    // Some conditions are true of the moment, and change no version.
-    const answer = this.ask("whole", () => api.get("applications", app), [app.version, every(10)]);
-    const buttons = answer.value && operationButtons([app], answer.value, editButton("applications", app));
+    if (!app) return notFound(live.applications, this.props.name);
+    // Poll as well, because some conditions are computed on read and do not change the resource version.
+    const result = this.request("whole", () => api.get("applications", app), [app.version, every(10)]);
+    const buttons = result.value && operationButtons([app], result.value, editButton("applications", app));
     return [
       heading(app.name, [status(app.health), status(app.sync), status(app.activity)], buttons),
-      answered(answer, (whole) => [
-        about(app, whole),
-        h("div.stack", {}, away(app), running(app, whole), consent(app, whole), conditions(whole)),
+      renderResult(result, (fullApp) => [
+        overview(app, fullApp),
+        h("div.stack", {}, disconnectedNotice(app), syncNotice(app, fullApp), deletionConfirmation(app, fullApp), conditions(fullApp)),
         tabs("tab", {
-          Resources: () => tree({ app, whole }),
+          Resources: () => tree({ app, fullApp }),
           Diff: () =>
             app.sync === "Unknown"
-              ? h("p.quiet", {}, "Git and the cluster cannot be compared now.")
+              ? h("p.quiet", {}, "No diff is available while the sync status is Unknown.")
               : renderContent(
-                  this.ask("diff", async () => drift((await api.below("GET", "applications", app, "managedresources")).items), [
-                    app.version,
-                    every(10),
-                  ]),
+                  this.request(
+                    "diff",
+                    async () => syncDiff((await api.subresource("GET", "applications", app, "managedresources")).items),
+                    [app.version, every(10)],
+                  ),
                 ),
-          History: () => history({ app, whole }),
-          Operation: () => operation(whole.status?.operationState),
+          History: () => history({ app, fullApp }),
+          Operation: () => operation(fullApp.status?.operationState),
           Events: () => events(this, app, {}),
           Logs: mayApp("get", app, "logs") && (() => logs({ app, query: {} })),
-          Manifest: () => manifest({ ...whole, status: undefined }),
+          Manifest: () => manifest({ ...fullApp, status: undefined }),
         }),
       ]),
     ];
@@ -98,110 +99,132 @@ class Application extends View {
 
 export const application = define("wl-application", Application);
 
-/** @param {App} app @param {Api.Application} whole */
-function about(app, { spec, status: said }) {
+/** @param {ApplicationRow} app @param {Api.Application} fullApp */
+function overview(app, { spec, status: appStatus }) {
   const automated = spec.syncPolicy?.automated;
   const policy =
-    automated && automated.enabled !== false ? ["automated", automated.selfHeal && "self-heal", automated.prune && "prune"] : ["by hand"];
+    automated && automated.enabled !== false ? ["automated", automated.selfHeal && "self-heal", automated.prune && "prune"] : ["manual"];
   const set = app.set && { namespace: app.namespace, name: app.set };
   const ofProject = rolloutsOf("AppProject", { namespace: api.CONTROL_NAMESPACE, name: app.project }).filter(({ object }) =>
     app.revisions.includes(object.spec?.revision ?? ""),
   );
   const [rollout] = set ? rolloutsOf("ApplicationSet", set) : [...ofProject, ...rolloutsOf("Application", app)];
   const sources = sourcesOf(spec).map(({ repoURL, path, chart, ref, targetRevision }, index) => {
-    const words = [repoURL, chart || path, ref && `$${ref}`, targetRevision || "HEAD"].filter(Boolean);
-    return h("div", {}, words.join(" · "), " ", revisions(app.revisions.slice(index, index + 1)));
+    const parts = [repoURL, chart || path, ref && `$${ref}`, targetRevision || "HEAD"].filter(Boolean);
+    return h("div", {}, parts.join(" · "), " ", revisions(app.revisions.slice(index, index + 1)));
   });
   return facts([
     [sources.length > 1 ? "Sources" : "Source", sources],
     ["Commit", commits(app, app.revisions)],
-    ["Last deployed", app.sync !== "Synced" && revisions(revisionsOf(list(said?.history).at(-1)))],
+    ["Last deployed", app.sync !== "Synced" && revisions(revisionsOf(asArray(appStatus?.history).at(-1)))],
     ["Cluster", clusterLink(app)],
     ["Namespace", spec.destination?.namespace],
     ["Project", app.project],
     ["Sync", policy.filter(Boolean).join(", ")],
-    ["Made by", set && link("applicationsets", set)],
-    ["Rollout", rollout && outcomeOf(rollout) !== "By hand" && link("rollouts", rollout, outcomeOf(rollout))],
-    ["Images", tags(list(said?.summary?.images))],
+    ["ApplicationSet", set && link("applicationsets", set)],
+    ["Rollout", rollout && displayPhaseOf(rollout) !== "Manual sync" && link("rollouts", rollout, displayPhaseOf(rollout))],
+    ["Images", tags(asArray(appStatus?.summary?.images))],
     ["Labels", labels(app)],
-    ...list(spec.info).map(({ name, value }) => /** @type {[string, Content]} */ ([name, linked(value)])),
+    ...asArray(spec.info).map(({ name, value }) => /** @type {[string, Content]} */ ([name, linked(value)])),
   ]);
 }
 
 /** @param {string} text */
 const linked = (text) => (/^https?:\/\/\S+$/.test(text) ? h("a", { href: text, target: "_blank", rel: "noreferrer" }, text) : text);
 
-/** @param {string} text with commands between backticks */
+/** Renders the parts of a message that are in backticks as code. @param {string} text */
 const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 
-/** One notice for each type, errors first; many of one type are folded. @param {Api.Application} whole */
-function conditions(whole) {
-  const types = [...Map.groupBy(list(whole.status?.conditions), ({ type = "" }) => type)];
+/**
+ * Renders one notice per condition type, errors first. Further messages of the same type are collapsed.
+ * @param {Api.Application} fullApp
+ */
+function conditions(fullApp) {
+  const types = [...Map.groupBy(asArray(fullApp.status?.conditions), ({ type = "" }) => type)];
   types.sort(([a], [b]) => Number(b.endsWith("Error")) - Number(a.endsWith("Error")));
   return types.map(([type, all]) => {
     const [title, advice] = CONDITIONS[type] ?? [type, ""];
     const tone = type.endsWith("Error") ? "bad" : type.endsWith("Pending") ? "busy" : "warn";
-    const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, withCode(sentence(message))));
+    const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, withCode(formatMessage(message))));
     const more = rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest);
     return notice(tone, title, [first, more, h("p.dim", {}, advice)]);
   });
 }
 
-/** Until the hub calls it Unknown, what its agent said last stands. @param {App} app */
-function away(app) {
+/**
+ * Renders a warning if the agent is disconnected. The Application keeps its last reported status until the hub marks it Unknown.
+ * @param {ApplicationRow} app
+ */
+function disconnectedNotice(app) {
   const cluster = live.clusters.find({ name: app.cluster });
-  const isAway = cluster && phaseOf(cluster) === "Disconnected";
-  return isAway && notice("silent", `The agent of ${app.cluster} is not connected`, "This is what it said last. Pods cannot be shown.");
-}
-
-/** A sync that runs or has failed. @param {App} app @param {Api.Application} whole */
-function running(app, whole) {
-  const message = sentence(whole.status?.operationState?.message ?? "");
-  const details = h("a.button", { href: here({ tab: "operation" }) }, "Details");
-  if (app.activity === "SyncFailed") return notice("bad", "The last sync has failed", message, details);
-  const stop = () => api.argo("DELETE", ["applications", app.name, "operation"], { query: { appNamespace: app.namespace } });
-  const ask = () => confirm("Terminate", `the sync of ${app.name}`, "What is applied already stays; the rest is not applied.", stop);
+  const isDisconnected = cluster && phaseOf(cluster) === "Disconnected";
   return (
-    app.activity === "Syncing" &&
-    notice("busy", "A sync is running", message, details, mayApp("sync", app) && button("Terminate", ask, "danger"))
+    isDisconnected &&
+    notice(
+      "unknown",
+      `The agent of cluster ${app.cluster} is disconnected`,
+      "This is the last status that it reported. Pods cannot be shown.",
+    )
   );
 }
 
-/** What `Prune=confirm` or `Delete=confirm` holds. @param {App} app @param {Api.Application} whole */
-function consent(app, { metadata, status: said }) {
+/** Renders a notice if a sync is running or the last sync failed. @param {ApplicationRow} app @param {Api.Application} fullApp */
+function syncNotice(app, fullApp) {
+  const message = formatMessage(fullApp.status?.operationState?.message ?? "");
+  const details = h("a.button", { href: urlWith({ tab: "operation" }) }, "Details");
+  if (app.activity === "SyncFailed") return notice("bad", "The last sync failed", message, details);
+  const stop = () => api.argo("DELETE", ["applications", app.name, "operation"], { query: { appNamespace: app.namespace } });
+  const openDialog = () =>
+    confirm(
+      "Terminate",
+      `the sync of ${app.name}`,
+      "Resources that were already applied are kept. The remaining resources will not be applied.",
+      stop,
+    );
+  return (
+    app.activity === "Syncing" &&
+    notice("busy", "A sync is running", message, details, mayApp("sync", app) && button("Terminate", openDialog, "danger"))
+  );
+}
+
+/**
+ * Renders a Confirm button if `Prune=confirm` or `Delete=confirm` is blocking the deletion of resources.
+ * @param {ApplicationRow} app @param {Api.Application} fullApp
+ */
+function deletionConfirmation(app, { metadata, status: appStatus }) {
   /** @type {({message?: string, startedAt?: string} | undefined)[]} */
-  const waits = [app.activity === "Syncing" ? said?.operationState : undefined, ...list(said?.conditions)];
-  const held = waits.find((one) => /(pruning|needs) confirmation/.test(one?.message ?? ""));
-  if (!held || !mayApp("update", app)) return false;
-  const agree = async () => {
+  const candidates = [app.activity === "Syncing" ? appStatus?.operationState : undefined, ...asArray(appStatus?.conditions)];
+  const pending = candidates.find((one) => /(pruning|needs) confirmation/.test(one?.message ?? ""));
+  if (!pending || !mayApp("update", app)) return false;
+  const approve = async () => {
     const { status: now } = await api.get("applications", app);
-    /** @type {typeof waits} */
-    const current = [now?.operationState, ...list(now?.conditions)];
-    const isSame = current.some((one) => one?.message === held.message && one?.startedAt === held.startedAt);
-    if (!isSame) throw new Error("Something else waits by now, and nothing was confirmed. Look at it again.");
-    // Only a yes from after the question counts, and this machine's clock may be behind.
-    const asked = Date.parse(metadata.deletionTimestamp ?? held.startedAt ?? "") || 0;
-    const at = new Date(Math.max(Date.now(), asked)).toISOString().replace(/\.\d+/, "");
+    /** @type {typeof candidates} */
+    const current = [now?.operationState, ...asArray(now?.conditions)];
+    const isSame = current.some((one) => one?.message === pending.message && one?.startedAt === pending.startedAt);
+    if (!isSame) throw new Error("The pending deletions changed after this dialog was opened. Nothing was confirmed. Review them again.");
+    // The approval must not be older than the operation or deletion that needs it, and the browser's clock may be behind.
+    const requestedAt = Date.parse(metadata.deletionTimestamp ?? pending.startedAt ?? "") || 0;
+    const at = new Date(Math.max(Date.now(), requestedAt)).toISOString().replace(/\.\d+/, "");
     return api.annotate("applications", app, { "argocd.argoproj.io/deletion-approved": at });
   };
-  const ask = () => confirm("Confirm", `the deletions of ${app.name}`, held.message, agree);
-  return notice("warn", "Resources are deleted only when a person agrees", "", button("Confirm", ask, "danger"));
+  const openDialog = () => confirm("Confirm", `the deletions of ${app.name}`, pending.message, approve);
+  return notice("warn", "Deleting these resources requires confirmation", "", button("Confirm", openDialog, "danger"));
 }
 
 /** @param {Api.OperationState | undefined} state */
 function operation(state) {
-  if (!state) return h("p.quiet", {}, "It has never been synced.");
+  if (!state) return h("p.quiet", {}, "This Application has never been synced.");
   return [
     facts([
       [state.operation?.sync?.dryRun ? "Dry run" : "Phase", status(state.phase)],
       ["Revision", revisions(revisionsOf(state.syncResult))],
-      ["By", initiator(state.operation)],
-      ["Begun", time(state.startedAt)],
+      ["Initiated by", initiator(state.operation)],
+      ["Started", time(state.startedAt)],
       ["Finished", time(state.finishedAt)],
       ["Message", state.message],
     ]),
     table(
-      list(state.syncResult?.resources),
+      asArray(state.syncResult?.resources),
       [
         ["Kind", (one) => one.kind],
         ["Name", (one) => one.name, "name"],
@@ -209,7 +232,7 @@ function operation(state) {
         ["Phase", (one) => one.syncPhase, "minor"],
         ["Message", (one) => one.message, "prose"],
       ],
-      "The agent has not reported on single resources.",
+      "The agent has not reported results for individual resources.",
     ),
   ];
 }

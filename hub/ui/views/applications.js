@@ -1,4 +1,4 @@
-// All Applications, as a table or as tiles: search, filters, and operations on many at a time.
+// The list of Applications, as a table or tiles, with search, filters and bulk actions.
 
 import { param } from "../lib/address.js";
 import { h } from "../lib/dom.js";
@@ -8,7 +8,7 @@ import { actions, button, choice, empty, heading, paged, revisions, row, search,
 import { may } from "../lib/rights.js";
 import { worstFirst } from "../lib/status.js";
 import { define, memo, View } from "../lib/view.js";
-import { matching, number, pairs } from "../lib/words.js";
+import { filterBySearch, labelPairs, number } from "../lib/words.js";
 import { appLink, COLUMNS, lastSync } from "./application-table.js";
 import { createApplication, operationButtons } from "./operations.js";
 
@@ -26,11 +26,14 @@ const EXAMPLE = {
   },
 };
 
-const projects = memo((/** @type {App[]} */ apps) => [...new Set(apps.map((app) => app.project))].sort());
+const projects = memo((/** @type {ApplicationRow[]} */ apps) => [...new Set(apps.map((app) => app.project))].sort());
 
-const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /** @type {ClusterRow[]} */ _clusters) => {
-  const { search: words = "", health, sync, proj, cluster, namespace, order } = Object.fromEntries(new URLSearchParams(query));
-  /** Argo CD's links name several, with commas. @param {string | undefined} wanted @param {string} [value] */
+const filtered = memo((/** @type {ApplicationRow[]} */ apps, /** @type {string} */ query, /** @type {ClusterRow[]} */ _clusters) => {
+  const { search: searchText = "", health, sync, proj, cluster, namespace, order } = Object.fromEntries(new URLSearchParams(query));
+  /**
+   * Returns whether a value passes a filter. In Argo CD links, a filter can be a comma-separated list.
+   * @param {string | undefined} wanted @param {string} [value]
+   */
   const fits = (wanted, value) => !wanted || wanted.split(",").some((one) => one === value);
   const chosen = apps.filter(
     (app) =>
@@ -40,12 +43,12 @@ const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /
       fits(namespace, app.destination) &&
       (fits(cluster, app.cluster) || fits(cluster, app.target)),
   );
-  const found = matching(chosen, words, (app) => [
+  const found = filterBySearch(chosen, searchText, (app) => [
     app.name,
     app.cluster,
     app.destination,
-    ...pairs(app.labels),
-    ...pairs(live.clusters.find({ name: app.cluster })?.labels ?? {}),
+    ...labelPairs(app.labels),
+    ...labelPairs(live.clusters.find({ name: app.cluster })?.labels ?? {}),
   ]);
   return order ? found.sort(worstFirst) : found;
 });
@@ -53,17 +56,17 @@ const filtered = memo((/** @type {App[]} */ apps, /** @type {string} */ query, /
 /** @extends {View<{}>} */
 class Applications extends View {
   /** @type {Set<string>} */
-  #ticked = new Set();
+  #selected = new Set();
 
   render() {
     const { all } = live.applications;
     const shown = filtered(all, location.search, live.clusters.all);
     const size = shown.length === all.length ? number(all.length) : `${number(shown.length)} of ${number(all.length)}`;
-    const first =
+    const emptyState =
       all.length === 0 &&
       empty(
         "No applications yet",
-        "An Application puts a folder of a Git repository into a cluster. Make one here, or apply Argo CD's manifests as they are.",
+        "An Application deploys a directory of a Git repository to a cluster. Create one here, or apply your existing Argo CD manifests.",
       );
     return [
       heading(
@@ -72,16 +75,16 @@ class Applications extends View {
         may("create", "applications") && button("New application", createApplication),
         newButton("From YAML", "applications", EXAMPLE),
       ),
-      unavailable(live.applications) || first || this.#list(shown),
+      unavailable(live.applications) || emptyState || this.#list(shown),
     ];
   }
 
-  /** @param {App[]} shown */
+  /** @param {ApplicationRow[]} shown */
   #list(shown) {
-    // What a filter hides is never acted on.
-    const chosen = shown.filter(({ key }) => this.#ticked.has(key));
-    const tickAll = h(
-      "label.tick",
+    // Bulk actions never apply to selected Applications that a filter hides.
+    const chosen = shown.filter(({ key }) => this.#selected.has(key));
+    const selectAll = h(
+      "label.checkbox",
       {},
       this.#box(shown, "Select all"),
       chosen.length > 0 ? `${number(chosen.length)} selected` : "Select all",
@@ -96,7 +99,7 @@ class Applications extends View {
         param("namespace") && choice("Namespace", "namespace", []),
         actions(choice("Order", "order", ["worst first"], "by name"), choice("View", "view", ["tiles"], "table")),
       ),
-      h("div.row.selection", {}, tickAll, operationButtons(chosen)),
+      h("div.row.selection", {}, selectAll, operationButtons(chosen)),
       param("view") === "tiles" && shown.length > 0
         ? paged(shown, (some) =>
             h(
@@ -109,7 +112,7 @@ class Applications extends View {
     ];
   }
 
-  /** @param {App} app */
+  /** @param {ApplicationRow} app */
   #tile(app) {
     return h(
       `div.card.tile.stack.${app.tone}`,
@@ -120,11 +123,11 @@ class Applications extends View {
     );
   }
 
-  /** @param {App[]} apps @param {string} label */
+  /** @param {ApplicationRow[]} apps @param {string} label */
   #box(apps, label) {
-    const checked = apps.length > 0 && apps.every(({ key }) => this.#ticked.has(key));
+    const checked = apps.length > 0 && apps.every(({ key }) => this.#selected.has(key));
     const onchange = () => {
-      for (const { key } of apps) this.#ticked[checked ? "delete" : "add"](key);
+      for (const { key } of apps) this.#selected[checked ? "delete" : "add"](key);
       this.draw();
     };
     return h("input", { type: "checkbox", "aria-label": label, checked, disabled: apps.length === 0, onchange });

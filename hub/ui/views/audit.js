@@ -1,12 +1,12 @@
-// Who did what, and who was refused: the newest first.
+// The audit log view: allowed and denied actions, newest first.
 
-import { here, param } from "../lib/address.js";
+import { param, urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { actions, answered, choice, heading, row, search, status, table, time } from "../lib/parts.js";
-import { list } from "../lib/status.js";
+import { actions, choice, heading, renderResult, row, search, status, table, time } from "../lib/parts.js";
+import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { short } from "../lib/words.js";
+import { shortenShas } from "../lib/words.js";
 
 const PAGE_RECORDS = 100;
 
@@ -15,13 +15,13 @@ const PAGE_RECORDS = 100;
 /** @type {Column<AuditRow>[]} */
 const COLUMNS = [
   ["No.", (one) => one.number, "minor narrow"],
-  ["When", (one) => time(one.at)],
-  ["Who", (one) => one.by, "name"],
-  ["Did", (one) => one.inputs.verb],
+  ["Time", (one) => time(one.at)],
+  ["User", (one) => one.by, "name"],
+  ["Action", (one) => one.inputs.verb],
   ["Object", (one) => one.inputs.object ?? one.rollout?.name, "prose"],
-  ["Verdict", (one) => status(one.verdict)],
-  ["Details", (one) => short([one.inputs.changed, one.reason].filter(Boolean).join(" · ")), "prose minor"],
-  ["From", (one) => one.inputs.address, "minor"],
+  ["Result", (one) => status(one.verdict)],
+  ["Details", (one) => shortenShas([one.inputs.changed, one.reason].filter(Boolean).join(" · ")), "prose minor"],
+  ["Client address", (one) => one.inputs.address, "minor"],
 ];
 
 /** @extends {View<{}>} */
@@ -35,16 +35,20 @@ class Audit extends View {
       verdict: param("verdict"),
     };
     return [
-      heading("Audit", "Who did what, and who was refused"),
-      row(search("Search objects"), search("Who", "subject"), choice("Verdict", "verdict", ["denied"])),
-      answered(
-        this.ask("records", () => api.auditRecords(query), [location.search, every(5)]),
+      heading("Audit", "Allowed and denied actions, newest first"),
+      row(search("Search objects"), search("User", "subject"), choice("Result", "verdict", ["denied"])),
+      renderResult(
+        this.request("records", () => api.auditRecords(query), [location.search, every(5)]),
         ({ items }) => {
-          const records = list(items).map(({ number, decision }) => ({ ...decision, number, inputs: Object.fromEntries(decision.inputs) }));
-          const older = records.length === PAGE_RECORDS && h("a.button", { href: here({ before: String(records[0].number) }) }, "Older");
+          const records = asArray(items).map(({ number, decision }) => ({
+            ...decision,
+            number,
+            inputs: Object.fromEntries(decision.inputs),
+          }));
+          const older = records.length === PAGE_RECORDS && h("a.button", { href: urlWith({ before: String(records[0].number) }) }, "Older");
           return [
-            table(records.toReversed(), COLUMNS, "No record matches."),
-            actions(query.before && h("a.button", { href: here({ before: "" }) }, "Newest"), older),
+            table(records.toReversed(), COLUMNS, "No matching records."),
+            actions(query.before && h("a.button", { href: urlWith({ before: "" }) }, "Newest"), older),
           ];
         },
       ),

@@ -1,62 +1,66 @@
-// One cluster: what its agent says of it, and its Applications.
+// The cluster view: the status that the agent reports, and the cluster's Applications.
 
 import * as api from "../lib/api.js";
 import { deleteButton, editButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
-import { answered, button, facts, heading, labels, missing, notice, section, status, tags, time } from "../lib/parts.js";
+import { button, facts, heading, labels, notFound, notice, renderResult, section, status, tags, time } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { agentProblems, list, phaseOf } from "../lib/status.js";
+import { agentProblems, asArray, phaseOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { appTable } from "./application-table.js";
 import { rejoin } from "./join.js";
 
-/** @type {Record<string, string | undefined>} */
+/** The explanation shown for each phase in which no agent is connected. @type {Record<string, string | undefined>} */
 const ADVICE = {
-  Pending: "No agent has joined yet. Get a join command, and run it beside the cluster.",
-  Disconnected: "An agent that runs keeps healing what it has, and gets newer commits when it is back.",
-  Silent: "Look whether its agent runs, and whether it reaches the hubs over UDP.",
-  Revoked: "Its agent is shut out.",
+  Pending: "No agent has joined yet. Create a join command and run it on a host that can reach the cluster's API server.",
+  Disconnected: "If the agent is still running, it continues to self-heal, and it will receive new revisions when it reconnects.",
+  Unreachable: "Check that the agent is running and that it can reach the hubs over UDP.",
+  Revoked: "The agent's access has been revoked.",
 };
 
-/** @extends {View<Named>} */
+/** @extends {View<ObjectName>} */
 class Cluster extends View {
   render() {
     const found = live.clusters.find(this.props);
-    if (!found) return missing(live.clusters, this.props.name);
+    if (!found) return notFound(live.clusters, this.props.name);
     const phase = phaseOf(found);
     const isStale = live.isStale();
-    const inSession = isStale ? "unknown: this state is stale" : "in session now";
+    const lastSeenNow = isStale ? "unknown (the data is stale)" : "now";
     const apps = live.applications.all.filter((app) => app.cluster === found.name);
     const effect =
-      "Its agent is shut out, and ApplicationSets take away the Applications that they made for it. Nothing in the cluster is deleted, and the agent heals it until you stop it.";
+      "The agent's access will be revoked, and ApplicationSets will delete the Applications that they generated for this cluster. No resources in the cluster are deleted, and the agent continues to self-heal them until you stop it.";
     return [
       heading(
         found.name,
-        isStale ? status(`${phase} (stale)`, "silent") : status(phase),
+        isStale ? status(`${phase} (stale)`, "unknown") : status(phase),
         may("update", "clusters", found) && button("Join command", () => rejoin(found)),
         editButton("clusters", found),
         deleteButton("clusters", found, effect),
       ),
-      ADVICE[phase] && notice("silent", "Nothing is heard of this cluster", ADVICE[phase]),
+      ADVICE[phase] && notice("unknown", "No agent is connected", ADVICE[phase]),
       agentProblems(found).map(({ tone, message }) => notice(tone, "This cluster needs attention", message)),
-      answered(
-        this.ask("cluster", () => api.get("clusters", found), found.version),
-        ({ spec = {}, status: said = {} }) =>
+      renderResult(
+        this.request("cluster", () => api.get("clusters", found), found.version),
+        ({ spec = {}, status: clusterStatus = {} }) =>
           facts([
             [
-              "Last word",
-              phase === "Connected" ? inSession : phase === "Pending" ? "never" : time(said.silentSince ?? said.lastTransitionTime),
+              "Last seen",
+              phase === "Connected"
+                ? lastSeenNow
+                : phase === "Pending"
+                  ? "never"
+                  : time(clusterStatus.silentSince ?? clusterStatus.lastTransitionTime),
             ],
-            ["Connected", phase === "Connected" && [time(said.lastTransitionTime), ` to hub ${said.hub}`]],
-            ["Agent", said.facts?.agentVersion],
-            ["Kubernetes", said.facts?.kubernetesVersion],
-            ["Platform", said.facts?.platform],
-            ["Reserved for", spec.project],
-            ["Servers", tags(list(spec.servers))],
+            ["Connected", phase === "Connected" && [time(clusterStatus.lastTransitionTime), ` to hub ${clusterStatus.hub}`]],
+            ["Agent", clusterStatus.facts?.agentVersion],
+            ["Kubernetes", clusterStatus.facts?.kubernetesVersion],
+            ["Platform", clusterStatus.facts?.platform],
+            ["Restricted to project", spec.project],
+            ["Servers", tags(asArray(spec.servers))],
             ["Labels", labels(found)],
           ]),
       ),
-      section("Applications", appTable(apps, "No Application names this cluster as its destination.")),
+      section("Applications", appTable(apps, "No Applications are deployed to this cluster.")),
     ];
   }
 }

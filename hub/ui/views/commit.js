@@ -1,25 +1,25 @@
-// What commits say of themselves: the first line and the author, and the rest of the message on demand.
+// Renders a commit's subject line, author and date. The rest of the commit message can be expanded.
 
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { time } from "../lib/parts.js";
 import { define, View } from "../lib/view.js";
 
-/** Letters of a first line that are shown before it is unfolded. */
+/** The maximum number of characters of the subject line that are shown while it is collapsed. */
 const SUBJECT_MAX = 160;
 
-/** @param {string} revision of a source; that of a chart is a version or a digest */
+/** Returns whether a revision is a Git commit SHA, as opposed to a chart version or a digest. @param {string} revision */
 const isCommit = (revision) => /^[0-9a-f]{40}$/.test(revision);
 
-/** @typedef {{app: Named, revision: string}} Props */
+/** @typedef {{app: ObjectName, revision: string}} Props */
 
 /** @extends {View<Props>} */
 class Commit extends View {
   render() {
     const { app, revision } = this.props;
-    const { value, error } = this.ask(revision, () => api.revisionMetadata(app, revision).catch(unknown));
-    if (!value) return h("span.dim", {}, error ? "Its message cannot be had now." : "…");
-    if (!value.author && !value.message) return h("span.dim", {}, "Its message cannot be had from Git.");
+    const { value, error } = this.request(revision, () => api.revisionMetadata(app, revision).catch(emptyIfNotFound));
+    if (!value) return h("span.dim", {}, error ? "Failed to load the commit message." : "…");
+    if (!value.author && !value.message) return h("span.dim", {}, "The commit message could not be read from Git.");
     const [first, ...more] = value.message.split("\n");
     const [subject, rest] = first.length > SUBJECT_MAX ? [`${first.slice(0, SUBJECT_MAX)}…`, [first, ...more]] : [first, more];
     const line = [
@@ -31,15 +31,21 @@ class Commit extends View {
   }
 }
 
-/** The Application has forgotten this commit: asking again does not help. @param {unknown} error @returns {Api.RevisionMetadata} */
-function unknown(error) {
+/**
+ * Turns a 404 into empty metadata, which prevents retries. A 404 means that the commit is no longer in the Application's status or history.
+ * @param {unknown} error @returns {Api.RevisionMetadata}
+ */
+function emptyIfNotFound(error) {
   if (api.hasCode(error, 404)) return { author: "", date: null, message: "" };
   throw error;
 }
 
 const commit = define("wl-commit", Commit);
 
-/** @param {Named} app that has deployed them, or is compared with them @param {string[]} revisions */
+/**
+ * Renders the commits among `revisions`.
+ * @param {ObjectName} app an Application that has the revisions in its history or sync status @param {string[]} revisions
+ */
 export function commits(app, revisions) {
   const all = [...new Set(revisions.filter(isCommit))];
   return all.length > 0 && all.map((revision) => commit({ app, revision }, revision));

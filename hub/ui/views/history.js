@@ -1,31 +1,34 @@
-// What an Application has deployed, what changed between any two deployments, and the way back.
+// The History tab of an Application: past deployments, the diff between any two of them, and rollback.
 
 import { param, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { dialog, tick } from "../lib/dialog.js";
+import { checkbox, dialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { differences } from "../lib/manifest.js";
+import { manifestDiffs } from "../lib/manifest.js";
 import { button, renderContent, revisions, section, table, time } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
-import { list, revisionsOf, sourcesOf } from "../lib/status.js";
+import { asArray, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
-import { short } from "../lib/words.js";
+import { shortenShas } from "../lib/words.js";
 import { commits } from "./commit.js";
-import { stillThere } from "./operations.js";
+import { getUnlessRecreated } from "./operations.js";
 
-/** @param {{initiatedBy?: Api.Initiator} | undefined} holder an operation, or an entry of the history */
-export const initiator = (holder) => holder?.initiatedBy?.username || (holder?.initiatedBy?.automated && "automated sync");
+/**
+ * Returns the user who started a sync, or `automated sync`.
+ * @param {{initiatedBy?: Api.Initiator} | undefined} record an operation or a history entry
+ */
+export const initiator = (record) => record?.initiatedBy?.username || (record?.initiatedBy?.automated && "automated sync");
 
 /** @param {Api.HistoryEntry} entry */
-const nameOf = (entry) => short(revisionsOf(entry).join(", "));
+const nameOf = (entry) => shortenShas(revisionsOf(entry).join(", "));
 
-/** @typedef {{app: App, whole: Api.Application}} Props */
+/** @typedef {{app: ApplicationRow, fullApp: Api.Application}} Props */
 
 /** @extends {View<Props>} */
 class History extends View {
   render() {
-    const { app, whole } = this.props;
-    const entries = list(whole.status?.history).toReversed();
+    const { app, fullApp } = this.props;
+    const entries = asArray(fullApp.status?.history).toReversed();
     /** @param {string} side */
     const chosen = (side) => entries.find(({ id }) => String(id) === param(side));
     const to = chosen("to") ?? entries[0];
@@ -45,11 +48,11 @@ class History extends View {
         [
           ["From", (entry) => radio("from", entry, entry === from), "narrow"],
           ["To", (entry) => radio("to", entry, entry === to), "narrow"],
-          ["Id", (entry) => entry.id, "minor narrow"],
+          ["ID", (entry) => entry.id, "minor narrow"],
           ["Revision", (entry) => revisions(revisionsOf(entry))],
           ["Commit", (entry) => commits(app, revisionsOf(entry)), "prose minor"],
           ["Deployed", (entry) => time(entry.deployedAt)],
-          ["By", initiator, "minor"],
+          ["Initiated by", initiator, "minor"],
           [
             "Actions",
             (entry) =>
@@ -57,10 +60,10 @@ class History extends View {
             "bare",
           ],
         ],
-        "Nothing has been deployed yet.",
+        "This Application has not been deployed yet.",
       ),
       from &&
-        section(`From ${nameOf(from)} to ${nameOf(to)}`, renderContent(this.ask(`${from.id} ${to.id}`, () => this.#compare(from, to)))),
+        section(`From ${nameOf(from)} to ${nameOf(to)}`, renderContent(this.request(`${from.id} ${to.id}`, () => this.#compare(from, to)))),
     ];
   }
 
@@ -69,33 +72,36 @@ class History extends View {
     const [before, after] = await Promise.all(entries.map((entry) => this.#manifests(entry)));
     const titles = [...new Set([...before.keys(), ...after.keys()])].sort();
     const versions = titles.map((title) => ({ title, before: before.get(title), after: after.get(title) }));
-    return differences(
+    return manifestDiffs(
       versions,
-      "− was removed, + was added. Values of Secrets are not compared.",
-      "Nothing differs, unless values of Secrets do: those are not compared.",
+      "− was removed, + was added. Secret values are not compared.",
+      "No differences. Secret values are not compared.",
     );
   }
 
-  /** Rendered again, from the sources as they were then. @param {Api.HistoryEntry} entry */
+  /**
+   * Returns the manifests of a past deployment by resource title. The hub renders them again from that deployment's sources.
+   * @param {Api.HistoryEntry} entry
+   */
   async #manifests(entry) {
-    const { app, whole } = this.props;
+    const { app, fullApp } = this.props;
     const [sources, commits] = [sourcesOf(entry), revisionsOf(entry)];
     const pinned = sources.map((source, index) => ({ ...source, targetRevision: commits[index] }));
     const spec = {
-      ...whole.spec,
+      ...fullApp.spec,
       source: undefined,
       sources: undefined,
       ...(pinned.length > 1 ? { sources: pinned } : { source: pinned[0] }),
     };
-    // Whoever may only read can have the present source rendered, but no other.
+    // Use GET if possible: read-only users may render the current source at another revision, but not a different source.
     /** @param {Api.Source[]} all */
-    const place = (all) => JSON.stringify(all.map(({ targetRevision, ...rest }) => rest));
-    const isPresent = sources.length === 1 && place(sources) === place(sourcesOf(whole.spec));
-    const { items } = await (isPresent
-      ? api.below("GET", "applications", app, "manifests", { query: { revision: commits[0] } })
-      : api.below("POST", "applications", app, "manifests", { body: { ...whole, spec, status: undefined } }));
+    const withoutRevision = (all) => JSON.stringify(all.map(({ targetRevision, ...rest }) => rest));
+    const isCurrentSource = sources.length === 1 && withoutRevision(sources) === withoutRevision(sourcesOf(fullApp.spec));
+    const { items } = await (isCurrentSource
+      ? api.subresource("GET", "applications", app, "manifests", { query: { revision: commits[0] } })
+      : api.subresource("POST", "applications", app, "manifests", { body: { ...fullApp, spec, status: undefined } }));
     return new Map(
-      list(items).map((item) => [
+      asArray(items).map((item) => [
         `${item.kind} ${[item.metadata.namespace, item.metadata.name ?? item.metadata.generateName].filter(Boolean).join("/")}`,
         item,
       ]),
@@ -105,7 +111,7 @@ class History extends View {
 
 export const history = define("wl-history", History);
 
-/** @param {App} app @param {Api.HistoryEntry} entry */
+/** @param {ApplicationRow} app @param {Api.HistoryEntry} entry */
 function rollBack(app, entry) {
   dialog({
     title: `Roll ${app.name} back to ${nameOf(entry)}?`,
@@ -113,18 +119,18 @@ function rollBack(app, entry) {
       h(
         "p",
         {},
-        `Cluster ${app.cluster} gets what was deployed then. That stays, also with automated sync, until a new commit changes the manifests or somebody syncs.`,
+        `The manifests of that revision will be deployed to cluster ${app.cluster}. Automated sync will not undo the rollback. It lasts until a new commit changes the manifests or a user syncs the Application.`,
       ),
-      tick("Prune", "prune", false, "Delete what was not there then, even if it may hold data."),
+      checkbox("Prune", "prune", false, "Delete resources that are not in that revision, even if they may contain data."),
     ],
     verb: "Roll back",
     isDangerous: true,
     async run({ prune }) {
-      await stillThere(app);
+      await getUnlessRecreated(app);
       await api.argo("POST", ["applications", app.name, "rollback"], {
         body: { id: entry.id, appNamespace: app.namespace, prune: Boolean(prune) },
       });
-      return `The rollback of ${app.name} is asked for.`;
+      return `Requested a rollback of ${app.name}.`;
     },
   });
 }

@@ -1,20 +1,20 @@
-// How a cluster joins: its object, and the command of its agent.
+// Dialogs for adding a cluster and for creating the command that starts its agent.
 
 import * as api from "../lib/api.js";
 import { copyable, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { list } from "../lib/status.js";
+import { asArray } from "../lib/status.js";
 
-/** A word for a POSIX shell. @param {string} word */
-const quoted = (word) => (/^[\w./:,@%+=-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+/** Quotes an argument for a POSIX shell, if necessary. @param {string} arg */
+const quoted = (arg) => (/^[\w./:,@%+=-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`);
 
 /** @param {string} name @returns {Promise<undefined>} */
 async function showJoinCommand(name) {
-  const { status: join } = await api.below("POST", "clusters", { name }, "token", { body: {} });
-  const words = [
-    ...list(join.hubs).flatMap((hub) => ["--hub", hub]),
+  const { status: join } = await api.subresource("POST", "clusters", { name }, "token", { body: {} });
+  const args = [
+    ...asArray(join.hubs).flatMap((hub) => ["--hub", hub]),
     "--root-pin",
     join.rootPin,
     "--token",
@@ -26,17 +26,25 @@ async function showJoinCommand(name) {
   dialog({
     title: `Start the agent of ${name}`,
     body: [
-      h("p", {}, `Run this where the cluster's API server and the hub (UDP) can be reached. It admits one agent until ${until}.`),
-      copyable(`windlass-agent ${words.map(quoted).join(" ")} --kubeconfig "\${KUBECONFIG:-$HOME/.kube/config}"`),
-      h("p.dim", {}, "For an agent inside of the cluster: ", h("code", {}, `windlass cluster token ${name} --manifest`)),
+      h(
+        "p",
+        {},
+        `Run this command on a host that can reach the cluster's API server and the hub (over UDP). The token is valid for one agent until ${until}.`,
+      ),
+      copyable(`windlass-agent ${args.map(quoted).join(" ")} --kubeconfig "\${KUBECONFIG:-$HOME/.kube/config}"`),
+      h("p.dim", {}, "To run the agent inside the cluster, use: ", h("code", {}, `windlass cluster token ${name} --manifest`)),
     ],
   });
 }
 
-/** @param {Named} named */
+/** @param {ObjectName} objectName */
 export function rejoin({ name }) {
-  const body = h("p", {}, "Whoever has the command can start the agent of this cluster, and gets all that is deployed to it.");
-  dialog({ title: `Make a join command for ${name}?`, body, verb: "Make it", run: () => showJoinCommand(name) });
+  const body = h(
+    "p",
+    {},
+    "Anyone who has the command can join as this cluster's agent and receive all manifests that are deployed to the cluster.",
+  );
+  dialog({ title: `Create a join command for ${name}?`, body, verb: "Create", run: () => showJoinCommand(name) });
 }
 
 function addCluster() {
@@ -45,7 +53,7 @@ function addCluster() {
     body: [
       field("Name", "name", { required: true }),
       field("Labels", "labels", { placeholder: "region=eu ring=canary" }),
-      field("Only for project", "project"),
+      field("Restrict to project", "project"),
     ],
     verb: "Add",
     async run(values) {
@@ -53,7 +61,7 @@ function addCluster() {
         .split(/[\s,]+/)
         .filter(Boolean)
         .map((pair) => pair.split("="));
-      if (pairs.some((pair) => pair.length !== 2)) throw new Error("Labels: write KEY=VALUE, with blanks between them.");
+      if (pairs.some((pair) => pair.length !== 2)) throw new Error("Invalid labels. Enter KEY=VALUE pairs separated by spaces.");
       const metadata = { name: values.name, labels: Object.fromEntries(pairs) };
       await api.create("clusters", {
         apiVersion: "windlass.io/v1alpha1",

@@ -1,19 +1,19 @@
-// Logs that follow. The view stays at the end until somebody scrolls up, and then stands still until they are back.
+// The streaming log viewer. It follows new lines while scrolled to the bottom, and pauses while the user scrolls up or selects text.
 
 import { param, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { button, choice, notice, row, search } from "../lib/parts.js";
 import { define, redraw, View } from "../lib/view.js";
-import { matching, messageOf } from "../lib/words.js";
+import { filterBySearch, messageOf } from "../lib/words.js";
 
 const LINES_MAX = 2000;
-/** Lines of each pod from before the view was opened. */
+/** The number of existing lines to fetch from each Pod when the stream starts. */
 const TAIL_LINES = 200;
-/** Pixels from the end that count as the end. */
+/** The distance from the bottom, in pixels, within which the log is treated as scrolled to the bottom. */
 const NEAR_END = 24;
 
-/** @typedef {{app: App, query: api.Query}} Props */
+/** @typedef {{app: ApplicationRow, query: api.Query}} Props */
 
 /** @extends {View<Props>} */
 class Logs extends View {
@@ -22,11 +22,11 @@ class Logs extends View {
   /** @type {Api.LogEntry[]} */
   #shown = [];
   #connection = new AbortController();
-  /** Container and run that are followed. */
+  /** The values of the `container` and `run` query parameters for the current stream. */
   #followed = "";
-  /** Why nothing more comes. */
+  /** The reason why the stream ended. Empty while it is open. */
   #end = "";
-  /** Of the Application when the log was asked for. */
+  /** The Application's resource version when the stream was started. */
   #version = "";
 
   disconnectedCallback() {
@@ -35,7 +35,7 @@ class Logs extends View {
 
   draw() {
     const wanted = `${param("container")} ${param("run")}`;
-    // Other Pods may have taken the place of those whose log has ended.
+    // Restart an ended stream when the Application changes, because its Pods may have been replaced.
     const isReplaced = this.#end && !this.props.query.podName && this.#version !== this.props.app.version;
     if (this.#followed !== wanted || isReplaced) this.#follow();
     this.#followed = wanted;
@@ -48,7 +48,7 @@ class Logs extends View {
   }
 
   render() {
-    const lines = matching(this.#shown, param("grep"), (line) => [line.podName, line.content]);
+    const lines = filterBySearch(this.#shown, param("grep"), (line) => [line.podName, line.content]);
     const text = lines.map(({ podName, content }) => (this.props.query.podName ? content : `${podName}  ${content}`)).join("\n");
     /** @param {{target: HTMLInputElement}} event */
     const onchange = ({ target }) => setParams({ container: target.value });
@@ -66,9 +66,9 @@ class Logs extends View {
           "idle",
           this.#end,
           "",
-          button("Follow again", () => this.#follow()),
+          button("Reconnect", () => this.#follow()),
         ),
-      h("pre.log.lines", { tabindex: 0, role: "log", "aria-live": "off", "aria-label": "Log" }, text || "No lines."),
+      h("pre.log.lines", { tabindex: 0, role: "log", "aria-live": "off", "aria-label": "Log" }, text || "No log lines."),
     ];
   }
 
@@ -81,10 +81,10 @@ class Logs extends View {
     const { signal } = this.#connection;
     const previous = Boolean(param("run"));
     const query = { ...this.props.query, container: param("container"), previous, follow: !previous, tailLines: TAIL_LINES };
-    let end = "The log was cut off: the hub stops, or your rights have changed.";
+    let end = "The log stream was interrupted because the hub is shutting down or your permissions changed.";
     try {
       for await (const entries of await api.logs(this.props.app, query, signal)) {
-        end = entries.at(-1)?.last ? "The log has ended." : (entries.at(-1)?.error?.message ?? end);
+        end = entries.at(-1)?.last ? "The log stream has ended." : (entries.at(-1)?.error?.message ?? end);
         this.#lines = [...this.#lines, ...entries.filter(({ last, error }) => !last && !error)].slice(-LINES_MAX);
         redraw();
       }

@@ -1,129 +1,147 @@
-// What is done to one Application or to many: create, sync, refresh, delete.
+// Actions on one or more Applications: create, sync, refresh and delete.
 
-import { go, pageOf, setParams } from "../lib/address.js";
+import { navigate, pageOf, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { attempt, columns, dialog, field, select, tick } from "../lib/dialog.js";
+import { checkbox, columns, dialog, field, reportOutcome, select } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { button, revisions, tags } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
-import { list, revisionsOf, sourcesOf } from "../lib/status.js";
+import { asArray, revisionsOf, sourcesOf } from "../lib/status.js";
 import { count, messageOf, number } from "../lib/words.js";
 
-/** Requests at a time. */
-const AT_ONCE = 6;
-/** Applications that are named in a dialog or an error, and whose rights decide what is offered. */
+/** The maximum number of concurrent requests in a bulk action. */
+const CONCURRENCY = 6;
+/** The maximum number of Applications that are listed by name in a dialog or error, and whose permissions are checked in advance. */
 const NAMED_MAX = 12;
-/** Clusters that a field suggests. */
+/** The maximum number of cluster names that the Cluster field suggests. */
 const SUGGESTED_MAX = 500;
 const PROPAGATION = "PrunePropagationPolicy";
 const SYNC_OPTIONS = {
   "CreateNamespace=true": "Create the namespace",
-  "ApplyOutOfSyncOnly=true": "Only what is out of sync",
+  "ApplyOutOfSyncOnly=true": "Apply only out-of-sync resources",
   "ServerSideApply=true": "Server-side apply",
-  "Replace=true": "Replace instead of change",
+  "Replace=true": "Replace instead of apply",
   "PruneLast=true": "Prune last",
-  "ApprovePrune=true": "Prune beyond the budget",
+  "ApprovePrune=true": "Approve pruning beyond the safety limit",
   "Validate=false": "Skip schema validation",
   "RespectIgnoreDifferences=true": "Respect ignored differences",
 };
 
-/** @param {App[]} apps */
+/** @param {ApplicationRow[]} apps */
 const titleOf = (apps) => (apps.length === 1 ? apps[0].name : count(apps.length, "application"));
 
-/** @param {string[]} words */
-const few = (words) => (words.length > NAMED_MAX ? [...words.slice(0, NAMED_MAX), `and ${number(words.length - NAMED_MAX)} more`] : words);
+/** @param {string[]} items */
+const truncate = (items) =>
+  items.length > NAMED_MAX ? [...items.slice(0, NAMED_MAX), `and ${number(items.length - NAMED_MAX)} more`] : items;
 
-/** @param {App[]} apps */
+/** @param {ApplicationRow[]} apps */
 const namesOf = (apps) =>
-  apps.length > 1 && tags(few(apps.map(({ namespace, name }) => (namespace === api.CONTROL_NAMESPACE ? name : `${namespace}/${name}`))));
+  apps.length > 1 &&
+  tags(truncate(apps.map(({ namespace, name }) => (namespace === api.CONTROL_NAMESPACE ? name : `${namespace}/${name}`))));
 
 /**
- * Tries all, and fails with those that were refused. Only they stay in `left`, so that a second try repeats nothing.
- * @param {Set<App>} left @param {(app: App) => Promise<unknown>} work
+ * Calls `work` for each Application, and throws one error that lists all failures. Successful Applications are removed from `remaining`, so
+ * that a retry does not repeat them.
+ * @param {Set<ApplicationRow>} remaining @param {(app: ApplicationRow) => Promise<unknown>} work
  */
-async function forEach(left, work) {
-  const [size, queue] = [left.size, [...left].values()];
-  /** Names by what was said. @type {Map<string, string[]>} */
-  const refused = new Map();
+async function forEach(remaining, work) {
+  const [size, queue] = [remaining.size, [...remaining].values()];
+  /** The names of the failed Applications, by error message. @type {Map<string, string[]>} */
+  const failures = new Map();
   const worker = async () => {
     for (const app of queue)
       await work(app).then(
-        () => left.delete(app),
-        (error) => refused.set(messageOf(error), [...(refused.get(messageOf(error)) ?? []), app.name]),
+        () => remaining.delete(app),
+        (error) => failures.set(messageOf(error), [...(failures.get(messageOf(error)) ?? []), app.name]),
       );
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, worker));
-  const share = size > 1 ? [`${number(size - left.size)} of ${number(size)} were accepted. These were not:`] : [];
-  const refusals = [...refused].map(([why, names]) => `${few(names).join(", ")}: ${why}`);
-  if (left.size > 0) throw new Error([...share, ...few(refusals)].join("\n"));
+  await Promise.all(Array.from({ length: CONCURRENCY }, worker));
+  const share = size > 1 ? [`${number(size - remaining.size)} of ${number(size)} requests were accepted. These failed:`] : [];
+  const errorLines = [...failures].map(([message, names]) => `${truncate(names).join(", ")}: ${message}`);
+  if (remaining.size > 0) throw new Error([...share, ...truncate(errorLines)].join("\n"));
 }
 
-/** It as it is now, unless another one has taken its name while a dialog was open. @param {App} app */
-export async function stillThere(app) {
+/**
+ * Fetches an Application, and throws if it was deleted and recreated under the same name while a dialog was open.
+ * @param {ApplicationRow} app
+ */
+export async function getUnlessRecreated(app) {
   const now = await api.get("applications", app);
-  if (now.metadata.creationTimestamp !== app.createdAt) throw new Error("Another Application has this name by now, and is left alone.");
+  if (now.metadata.creationTimestamp !== app.createdAt)
+    throw new Error("The Application was recreated after this dialog was opened. Nothing was changed.");
   return now;
 }
 
 /**
- * @param {App[]} apps
- *
- * @param {Api.Application} [whole] the Application, where it is one and at hand
- *
- * @param {Api.ResourceKey} [resource] only this one
+ * Opens the sync dialog.
+ * @param {ApplicationRow[]} apps
+ * @param {Api.Application} [fullApp] the full object, when syncing from the Application view
+ * @param {Api.ResourceKey} [resource] the only resource to sync
  */
-export function sync(apps, whole, resource) {
-  const left = new Set(apps);
-  const own = list(whole?.spec.syncPolicy?.syncOptions);
-  const sources = sourcesOf(whole?.spec);
-  const what = resource ? `${resource.kind} ${resource.name}` : titleOf(apps);
+export function sync(apps, fullApp, resource) {
+  const remaining = new Set(apps);
+  const own = asArray(fullApp?.spec.syncPolicy?.syncOptions);
+  const sources = sourcesOf(fullApp?.spec);
+  const subject = resource ? `${resource.kind} ${resource.name}` : titleOf(apps);
   const more = columns(
-    Object.entries(SYNC_OPTIONS).map(([option, label]) => tick(label, option, own.includes(option))),
-    select("Pruning", PROPAGATION, ["as configured", "foreground", "background", "orphan"]),
+    Object.entries(SYNC_OPTIONS).map(([option, label]) => checkbox(label, option, own.includes(option))),
+    select("Prune propagation policy", PROPAGATION, ["as configured", "foreground", "background", "orphan"]),
     field("Retries", "retries", { type: "number", min: 0, placeholder: "as configured" }),
   );
   dialog({
-    title: `Sync ${what}`,
+    title: `Sync ${subject}`,
     body: [
       namesOf(apps),
-      tick("Pass the gates", "pass", false, "Also where a Rollout has not released the commit, or has taken it back."),
+      checkbox(
+        "Bypass rollout gates",
+        "pass",
+        false,
+        "Sync even if a rollout has not reached the Application yet or has rolled the revision back.",
+      ),
       sources.length === 1 && field("Revision", "revision", { placeholder: sources[0].targetRevision || "HEAD" }),
-      whole && apps[0].revisions.length > 0 && h("p.dim", {}, "The newest that the hub has read is ", revisions(apps[0].revisions), "."),
+      fullApp &&
+        apps[0].revisions.length > 0 &&
+        h("p.dim", {}, "The latest revision that the hub has fetched is ", revisions(apps[0].revisions), "."),
       columns(
-        tick("Prune", "prune", false, "Delete what Git no longer has."),
-        tick("Dry run", "dryRun", false, "Only say what would happen."),
-        tick("Apply only", "applyOnly", false, "Run no hooks."),
-        tick("Force", "force", false, "Delete and create what refuses a change."),
+        checkbox("Prune", "prune", false, "Delete resources that are no longer in Git."),
+        checkbox("Dry run", "dryRun", false, "Preview the sync without changing the cluster."),
+        checkbox("Apply only", "applyOnly", false, "Skip hooks."),
+        checkbox("Force", "force", false, "Delete and recreate resources that cannot be updated."),
       ),
       h("details", {}, h("summary", {}, "More options"), more),
     ],
     verb: "Sync",
     async run(values) {
-      await forEach(left, async (app) => {
-        const now = await stillThere(app);
-        const isOther = app.revisions.length > 0 && String(revisionsOf(now.status?.sync)) !== String(app.revisions);
-        if (whole && isOther && !values.revision) throw new Error("Git has another commit by now. Cancel, and look at its diff.");
-        const held = list(now.status?.conditions).find(({ type }) => ["Quarantined", "RolloutPending"].includes(type));
-        if (held && !values.pass && !values.dryRun)
-          throw new Error(`It is held: tick "Pass the gates" to sync it all the same.\n${held.message}`);
-        // The boxes show the options of one Application; to those of many they add.
-        const kept = whole ? own.filter((option) => !(option in SYNC_OPTIONS)) : list(now.spec.syncPolicy?.syncOptions);
-        const passes = held?.type === "Quarantined" && values.pass && (await api.review("override", "applications", app));
+      await forEach(remaining, async (app) => {
+        const now = await getUnlessRecreated(app);
+        const hasRevisionChanged = app.revisions.length > 0 && String(revisionsOf(now.status?.sync)) !== String(app.revisions);
+        if (fullApp && hasRevisionChanged && !values.revision)
+          throw new Error("The target revision changed after this dialog was opened. Cancel and review the new diff.");
+        const blocker = asArray(now.status?.conditions).find(({ type }) => ["Quarantined", "RolloutPending"].includes(type));
+        if (blocker && !values.pass && !values.dryRun)
+          throw new Error(`The sync is blocked. Select "Bypass rollout gates" to sync anyway.\n${blocker.message}`);
+        // In the Application view, the checkboxes replace the Application's sync options. In a bulk sync, they add to each Application's
+        // options.
+        const kept = fullApp ? own.filter((option) => !(option in SYNC_OPTIONS)) : asArray(now.spec.syncPolicy?.syncOptions);
+        const canOverride = blocker?.type === "Quarantined" && values.pass && (await api.review("override", "applications", app));
         const body = {
-          ...syncRequest(values, passes ? [...kept, "Override=true"] : kept),
+          ...syncRequest(values, canOverride ? [...kept, "Override=true"] : kept),
           appNamespace: app.namespace,
           resources: resource && [resource],
         };
         return api.argo("POST", ["applications", app.name, "sync"], { body });
       });
-      if (whole && values.dryRun) setParams({ tab: "operation" });
-      return `A ${values.dryRun ? "dry run" : "sync"} of ${what} is asked for.`;
+      if (fullApp && values.dryRun) setParams({ tab: "operation" });
+      return `Requested a ${values.dryRun ? "dry run" : "sync"} of ${subject}.`;
     },
   });
 }
 
-/** @param {Record<string, string>} values @param {string[]} kept options that hold unless the form says otherwise */
+/**
+ * Returns the body of a sync request.
+ * @param {Record<string, string>} values @param {string[]} kept sync options that apply unless the form overrides them
+ */
 function syncRequest(values, kept) {
   const chosen = Object.keys(SYNC_OPTIONS).filter((option) => values[option]);
   if (values[PROPAGATION] !== "as configured") chosen.push(`${PROPAGATION}=${values[PROPAGATION]}`);
@@ -138,56 +156,63 @@ function syncRequest(values, kept) {
   };
 }
 
-/** @param {App[]} apps @param {"normal" | "hard"} how */
-function refresh(apps, how) {
-  const work = forEach(new Set(apps), (app) => api.annotate("applications", app, { "argocd.argoproj.io/refresh": how }));
-  attempt(work, `Git is asked again for ${titleOf(apps)}.`);
+/** @param {ApplicationRow[]} apps @param {"normal" | "hard"} mode */
+function refresh(apps, mode) {
+  const work = forEach(new Set(apps), (app) => api.annotate("applications", app, { "argocd.argoproj.io/refresh": mode }));
+  reportOutcome(work, `Requested a refresh of ${titleOf(apps)}.`);
 }
 
-/** @param {App[]} apps */
+/** @param {ApplicationRow[]} apps */
 function remove(apps) {
-  const [left, what] = [new Set(apps), titleOf(apps)];
+  const [remaining, subject] = [new Set(apps), titleOf(apps)];
   dialog({
-    title: `Delete ${what}?`,
+    title: `Delete ${subject}?`,
     body: [
-      namesOf(apps) || h("p", {}, `It deploys to ${[apps[0].cluster, apps[0].destination].filter(Boolean).join(" / ")}.`),
-      tick("Delete the resources in the cluster, too", "cascade", true, "Otherwise they run on, and nobody heals them."),
-      h("p.dim", {}, "What an ApplicationSet or another Application makes may be made again."),
-      field(`Type “${what}” to confirm`, "typed", { required: true }),
+      namesOf(apps) || h("p", {}, `This Application deploys to ${[apps[0].cluster, apps[0].destination].filter(Boolean).join(" / ")}.`),
+      checkbox("Also delete the resources in the cluster", "cascade", true, "Otherwise they keep running and are no longer managed."),
+      h("p.dim", {}, "An Application that is managed by an ApplicationSet or a parent Application may be recreated."),
+      field(`Type “${subject}” to confirm`, "typed", { required: true }),
     ],
     verb: "Delete",
     isDangerous: true,
     async run({ cascade, typed }) {
-      if (typed.trim() !== what) throw new Error(`Nothing was deleted: type “${what}”.`);
-      await forEach(left, async (app) => {
-        await stillThere(app);
+      if (typed.trim() !== subject) throw new Error(`Nothing was deleted. Type “${subject}” to confirm.`);
+      await forEach(remaining, async (app) => {
+        await getUnlessRecreated(app);
         await api.argo("DELETE", ["applications", app.name], { query: { appNamespace: app.namespace, cascade: Boolean(cascade) } });
       });
-      if (location.pathname !== "/applications") go("/applications");
-      return `The deletion of ${what} has begun.`;
+      if (location.pathname !== "/applications") navigate("/applications");
+      return `Started deleting ${subject}.`;
     },
   });
 }
 
-/** @param {App} app */
+/** @param {ApplicationRow} app */
 const mayDelete = (app) => mayApp("delete", app);
 
-/** @param {App[]} apps @param {Api.Application} [whole] @param {Content} [more] buttons before the last */
-export function operationButtons(apps, whole, more) {
-  const asked = apps.slice(0, NAMED_MAX);
-  // Of more, rights are not asked: the hub refuses those that it must.
-  const offered = (/** @type {(app: App) => boolean} */ isAllowed) => (apps.length > NAMED_MAX ? apps : apps.filter(isAllowed));
+/**
+ * Renders the Sync, Refresh and Delete buttons that the user may use.
+ * @param {ApplicationRow[]} apps @param {Api.Application} [fullApp] @param {Content} [more] extra buttons, placed before Delete
+ */
+export function operationButtons(apps, fullApp, more) {
+  const sample = apps.slice(0, NAMED_MAX);
+  // For a large selection, skip the permission check per Application. The hub still rejects forbidden requests.
+  const permitted = (/** @type {(app: ApplicationRow) => boolean} */ isAllowed) =>
+    apps.length > NAMED_MAX ? apps : apps.filter(isAllowed);
   return [
-    asked.filter(maySync).length > 0 && button("Sync", () => sync(offered(maySync), whole), "primary"),
+    sample.filter(maySync).length > 0 && button("Sync", () => sync(permitted(maySync), fullApp), "primary"),
     apps.length > 0 && button("Refresh", () => refresh(apps, "normal")),
-    whole && button("Hard refresh", () => refresh(apps, "hard")),
+    fullApp && button("Hard refresh", () => refresh(apps, "hard")),
     more,
-    asked.filter(mayDelete).length > 0 && button("Delete", () => remove(offered(mayDelete)), "danger"),
+    sample.filter(mayDelete).length > 0 && button("Delete", () => remove(permitted(mayDelete)), "danger"),
   ];
 }
 
-/** What all Applications in sight have in common, as those of a tenant do. @param {"project" | "namespace"} field */
-function common(field) {
+/**
+ * Returns the project or namespace that all visible Applications share, if any. This gives tenants a useful default.
+ * @param {"project" | "namespace"} field
+ */
+function sharedValue(field) {
   const [first, ...others] = live.applications.all;
   return others.every((app) => app[field] === first[field]) ? first?.[field] : undefined;
 }
@@ -197,19 +222,19 @@ export function createApplication() {
   dialog({
     title: "New application",
     body: [
-      columns(field("Name", "name", { required }), field("Project", "project", { required, value: common("project") ?? "default" })),
+      columns(field("Name", "name", { required }), field("Project", "project", { required, value: sharedValue("project") ?? "default" })),
       field("Repository", "repoURL", { required, placeholder: "https://git.example.com/gitops.git" }),
       columns(
-        field("Path, or chart", "path", { required }),
+        field("Path or chart", "path", { required }),
         field("Revision", "targetRevision", { value: "HEAD" }),
         field("Cluster", "cluster", { required, list: "clusters" }),
         field("Namespace", "namespace", { required }),
-        field("Kept on the hub in", "home", { required, value: common("namespace") ?? api.CONTROL_NAMESPACE }),
-        tick("It is a Helm repository", "isChart"),
-        tick("Create the namespace", "creates", true),
-        tick("Sync and heal by itself", "isAutomated"),
-        tick("Then prune, too", "prune"),
-        tick("Do not try it first", "unchecked"),
+        field("Namespace on the hub", "home", { required, value: sharedValue("namespace") ?? api.CONTROL_NAMESPACE }),
+        checkbox("The source is a Helm repository", "isChart"),
+        checkbox("Create the namespace", "creates", true),
+        checkbox("Automated sync and self-heal", "isAutomated"),
+        checkbox("Prune during automated sync", "prune"),
+        checkbox("Skip source validation", "unchecked"),
       ),
       h(
         "datalist",
@@ -220,7 +245,7 @@ export function createApplication() {
     verb: "Create",
     async run({ name, home, project, repoURL, path, targetRevision, cluster, namespace, isChart, creates, isAutomated, prune, unchecked }) {
       const isUnknown = cluster !== "in-cluster" && !live.clusters.find({ name: cluster }) && (await api.canI(["clusters", "get", "*"]));
-      if (isUnknown) throw new Error(`Cluster: there is none named “${cluster}”. Choose one of the list, or add it under Fleet.`);
+      if (isUnknown) throw new Error(`Cluster “${cluster}” does not exist. Select a cluster from the list, or add it under Fleet.`);
       const metadata = { name, namespace: home };
       const spec = {
         project,
@@ -232,10 +257,10 @@ export function createApplication() {
         },
       };
       const body = { apiVersion: "argoproj.io/v1alpha1", kind: "Application", metadata, spec };
-      if (!unchecked) await api.below("POST", "applications", metadata, "manifests", { body });
+      if (!unchecked) await api.subresource("POST", "applications", metadata, "manifests", { body });
       await api.create("applications", body);
-      go(pageOf("applications", metadata));
-      return `${name} is created.`;
+      navigate(pageOf("applications", metadata));
+      return `Created Application ${name}.`;
     },
   });
 }

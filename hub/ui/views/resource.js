@@ -1,27 +1,27 @@
-// One resource of an Application, beside the tree: manifests, diff, events, logs, and what can be done with it.
+// The panel next to the resource tree that shows one resource: manifests, diff, events, logs and actions.
 
 import { setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { confirm, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { drift, manifest, parseState } from "../lib/manifest.js";
-import { actions, answered, button, renderContent, row, status, table, tabs, tags, time } from "../lib/parts.js";
+import { manifest, parseState, syncDiff } from "../lib/manifest.js";
+import { actions, button, renderContent, renderResult, row, status, table, tabs, tags, time } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
-import { list } from "../lib/status.js";
+import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { logs } from "./logs.js";
 import { sync } from "./operations.js";
 
-const WITH_PODS = ["Pod", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout"];
+const KINDS_WITH_LOGS = ["Pod", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout"];
 
-/** Back to its place in the tree. */
+/** Closes the resource panel and returns the focus to the resource's node in the tree. */
 export function closeResource() {
   const node = document.querySelector("a.node[aria-current=true]");
   setParams({ resource: "", part: "" });
   requestAnimationFrame(() => node instanceof HTMLElement && node.focus());
 }
 
-/** @typedef {{app: App, whole: Api.Application, node: TreeNode}} Props */
+/** @typedef {{app: ApplicationRow, fullApp: Api.Application, node: TreeNode}} Props */
 
 /** @extends {View<Props>} */
 class Resource extends View {
@@ -30,7 +30,7 @@ class Resource extends View {
     this.querySelector("section")?.focus();
   }
 
-  /** How the API names it. */
+  /** The query parameters that identify the resource in API requests. */
   get #query() {
     const { group, kind, namespace, name } = this.props.node;
     return { group, kind, namespace, resourceName: name };
@@ -46,62 +46,62 @@ class Resource extends View {
       "section.card.stack",
       { tabindex: -1, "aria-label": `${node.kind} ${node.name}` },
       row(h("h2", {}, h("span.dim", {}, node.kind), " ", node.name), actions(button("Close", closeResource, "plain"))),
-      row(status(node.health?.status), status(node.sync), time(node.createdAt), tags(list(node.images))),
+      row(status(node.health?.status), status(node.sync), time(node.createdAt), tags(asArray(node.images))),
       node.health?.message && h("p", {}, node.health.message),
       row(this.#buttons(isManaged)),
       tabs("part", {
-        Live: () => this.#compared("live", ([one]) => shown(one?.liveState, "It is not in the cluster.")),
-        Desired: isManaged && (() => this.#compared("desired", ([one]) => shown(one?.targetState, "Git no longer has it."))),
-        Diff: isManaged && (() => this.#compared("diff", drift)),
+        Live: () => this.#withDiffs("live", ([one]) => shown(one?.liveState, "This resource does not exist in the cluster.")),
+        Desired: isManaged && (() => this.#withDiffs("desired", ([one]) => shown(one?.targetState, "This resource is no longer in Git."))),
+        Diff: isManaged && (() => this.#withDiffs("diff", syncDiff)),
         Events: () => events(this, app, { ...this.#query, resourceNamespace: node.namespace, resourceUID: node.uid }),
-        Logs: WITH_PODS.includes(node.kind) && mayApp("get", app, "logs") && (() => logs({ app, query: logQuery })),
+        Logs: KINDS_WITH_LOGS.includes(node.kind) && mayApp("get", app, "logs") && (() => logs({ app, query: logQuery })),
       }),
     );
   }
 
   /** @param {string} part @param {(items: Api.ResourceDiff[]) => Content} show */
-  #compared(part, show) {
+  #withDiffs(part, show) {
     const { app, node } = this.props;
     const query = { ...this.#query, name: node.name };
-    const question = async () => show((await api.below("GET", "applications", app, "managedresources", { query })).items);
-    return renderContent(this.ask(part, question, [app.version, every(part === "live" ? 2 : 10)]));
+    const fetchValue = async () => show((await api.subresource("GET", "applications", app, "managedresources", { query })).items);
+    return renderContent(this.request(part, fetchValue, [app.version, every(part === "live" ? 2 : 10)]));
   }
 
   /** @param {boolean} isManaged */
   #buttons(isManaged) {
-    const { app, whole, node } = this.props;
+    const { app, fullApp, node } = this.props;
     const { group = "", kind, namespace = "", name } = node;
     const query = this.#query;
-    const offers =
+    const available =
       isManaged && node.uid
-        ? this.ask("actions", () => api.below("GET", "applications", app, "actions", { query }), app.version)
+        ? this.request("actions", () => api.subresource("GET", "applications", app, "actions", { query }), app.version)
         : undefined;
-    const allowed = list(offers?.value?.actions).filter(
+    const allowed = asArray(available?.value?.actions).filter(
       (action) => !action.disabled && mayApp(`action/${group}/${kind}/${action.name}`, app),
     );
-    const effect = `It is deleted in cluster ${app.cluster}, with all that it owns. ${isManaged ? "A sync or self-heal" : "Its owner"} may make it again.`;
+    const effect = `The resource and all resources that it owns will be deleted from cluster ${app.cluster}. ${isManaged ? "A sync or self-heal" : "Its owner"} may recreate it.`;
     const remove = () =>
-      confirm("Delete", `${kind} ${name}`, effect, () => api.below("DELETE", "applications", app, "managedresources", { query }));
+      confirm("Delete", `${kind} ${name}`, effect, () => api.subresource("DELETE", "applications", app, "managedresources", { query }));
     return [
-      isManaged && maySync(app) && button("Sync", () => sync([app], whole, { group, kind, namespace, name })),
-      allowed.map((action) => button(action.name.charAt(0).toUpperCase() + action.name.slice(1), () => this.#act(action))),
+      isManaged && maySync(app) && button("Sync", () => sync([app], fullApp, { group, kind, namespace, name })),
+      allowed.map((action) => button(action.name.charAt(0).toUpperCase() + action.name.slice(1), () => this.#runAction(action))),
       node.uid && mayApp(`delete/${group}/${kind}/${namespace}/${name}`, app) && button("Delete", remove, "danger"),
     ];
   }
 
   /** @param {Api.ResourceAction} action */
-  #act({ name: action, params }) {
+  #runAction({ name: action, params }) {
     const { app, node } = this.props;
     dialog({
       title: `Run ${action} on ${node.kind} ${node.name}?`,
       body: [
-        h("p", {}, `This changes cluster ${app.cluster}, not Git: a sync or self-heal may undo it.`),
-        list(params).map(({ name }) => field(name, name, { required: true })),
+        h("p", {}, `The action changes the live resource in cluster ${app.cluster}, not Git. A sync or self-heal may undo it.`),
+        asArray(params).map(({ name }) => field(name, name, { required: true })),
       ],
       verb: "Run",
       run: async (parameters) => {
-        await api.below("POST", "applications", app, "actions", { body: { ...this.#query, action, parameters } });
-        return `The action ${action} has run.`;
+        await api.subresource("POST", "applications", app, "actions", { body: { ...this.#query, action, parameters } });
+        return `Ran the action ${action}.`;
       },
     });
   }
@@ -110,21 +110,21 @@ class Resource extends View {
 export const resource = define("wl-resource", Resource);
 
 /**
- * Events of a resource; with an empty query, of the Application.
- *  @param {Pick<View<unknown>, "ask">} view  @param {App} app  @param {api.Query} query
+ * Renders the events of a resource, or of the Application itself if `query` is empty.
+ * @param {Pick<View<unknown>, "request">} view @param {ApplicationRow} app @param {api.Query} query
  */
 export function events(view, app, query) {
   /** @param {Api.Event} event */
-  const seen = (event) => Date.parse(event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp ?? "") || undefined;
-  return answered(
-    view.ask("events", () => api.below("GET", "applications", app, "events", { query }), every(2)),
+  const lastSeen = (event) => Date.parse(event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp ?? "") || undefined;
+  return renderResult(
+    view.request("events", () => api.subresource("GET", "applications", app, "events", { query }), every(2)),
     ({ items }) =>
       table(
-        list(items).toSorted((a, b) => (seen(b) ?? 0) - (seen(a) ?? 0)),
+        asArray(items).toSorted((a, b) => (lastSeen(b) ?? 0) - (lastSeen(a) ?? 0)),
         [
           ["Reason", (event) => status(event.reason, event.type === "Warning" ? "warn" : "idle")],
           ["Message", (event) => [event.message, (event.count ?? 0) > 1 && ` (${event.count} times)`], "prose"],
-          ["Seen", (event) => time(seen(event))],
+          ["Last seen", (event) => time(lastSeen(event))],
         ],
         "No recent events.",
       ),

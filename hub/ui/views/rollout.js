@@ -1,23 +1,23 @@
-// One rollout, live: its steps, why it does not move, and what a person can decide. The hub says which decisions make sense.
+// The rollout view: its steps, the reasons why it is waiting, and buttons for the decisions that the hub currently accepts.
 
-import { go, pageOf } from "../lib/address.js";
+import { navigate, pageOf } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { cellsOf } from "../lib/cells.js";
 import { confirm } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
-import { drift } from "../lib/manifest.js";
+import { syncDiff } from "../lib/manifest.js";
 import {
   actions,
-  answered,
   bar,
   button,
   facts,
   heading,
   link,
-  missing,
+  notFound,
   notice,
   renderContent,
+  renderResult,
   revisions,
   row,
   section,
@@ -27,81 +27,104 @@ import {
   time,
 } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { isOver, list, outcomeOf, revisionsOf, toneOf } from "../lib/status.js";
+import { asArray, displayPhaseOf, isFinished, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { count, countdown, number, sentence } from "../lib/words.js";
+import { count, countdown, formatMessage, number } from "../lib/words.js";
 import { commits } from "./commit.js";
 
-/** Members that are named of those that wait for the same. */
-const SAME_MAX = 3;
-/** Members that are named before they are skipped. */
+/** The maximum number of members that are listed by name for one waiting reason. */
+const NAMES_PER_REASON_MAX = 3;
+/** The maximum number of members that are listed by name in the Skip dialog. */
 const SKIPPED_MAX = 12;
 /** @type {Record<string, Kind | undefined>} */
 const OWNERS = { Application: "applications", ApplicationSet: "applicationsets" };
-/** @type {Record<string, [label: string, right: string, effect: string, look?: "primary" | "danger"]>} */
+/** Display names for the member and check states whose API names are unclear. @type {Record<string, string | undefined>} */
+const STATE_LABELS = { Proven: "Verified", Returned: "RolledBack", Within: "Within limits", Outside: "Outside limits" };
+/**
+ * The button and confirmation text for each rollout decision, and the permission that it requires.
+ * @type {Record<string, [label: string, permission: string, effect: string, look?: "primary" | "danger"]>}
+ */
 const DECISIONS = {
-  approve: ["Approve", "override", "The step that waits may start.", "primary"],
-  resume: ["Resume", "override", "The pause ends, and what it held goes on.", "primary"],
-  retry: ["Retry", "override", "The same change is released again, from the first step on, as a new rollout."],
-  promote: ["Promote", "override", "It will no longer wait for the approval, window, soak or checks of this step. Health still counts."],
+  approve: ["Approve", "override", "The step that is waiting for approval will be allowed to start.", "primary"],
+  resume: ["Resume", "override", "The rollout will continue from where it was paused.", "primary"],
+  retry: ["Retry", "override", "A new rollout will deploy the same revision again, starting from the first step."],
+  promote: [
+    "Promote",
+    "override",
+    "This step will no longer wait for its approval, window, soak or checks. Its Applications must still become healthy.",
+  ],
   skip: [
     "Skip",
     "override",
-    "This step goes on without the members that have failed, do not move, or whose checks have no answer. The others still have to be healthy.",
+    "This step will continue without the Applications that have failed, are stuck or have no check results. The other Applications must still become healthy.",
   ],
-  pause: ["Pause", "rollback", "Nothing is released or taken back, and no newer commit begins, until somebody resumes it."],
-  emergency: ["Rush", "override", "All steps that are left get the change at once, as soon as one member is healthy with it.", "danger"],
-  abort: ["Abort", "rollback", "Nothing more is released. Who has the change keeps it.", "danger"],
+  pause: [
+    "Pause",
+    "rollback",
+    "No Applications will be updated or rolled back, and no newer rollout will start, until you resume this rollout.",
+  ],
+  emergency: [
+    "Emergency promote",
+    "override",
+    "All remaining steps will be updated at once, as soon as one Application is healthy at the new revision.",
+    "danger",
+  ],
+  abort: [
+    "Abort",
+    "rollback",
+    "No further Applications will be updated. Applications that already have the new revision will keep it.",
+    "danger",
+  ],
   rollback: [
     "Roll back",
     "rollback",
-    "Everyone who has the change gets back what the last completed rollout had brought, now. It is not released again until somebody retries it.",
+    "All updated Applications will return immediately to the revision of the last completed rollout. The new revision will not be rolled out again until you retry it.",
     "danger",
   ],
 };
 
-/** @extends {View<Named>} */
+/** @extends {View<ObjectName>} */
 class Rollout extends View {
   render() {
     const found = live.rollouts.find(this.props);
-    if (!found) return missing(live.rollouts, this.props.name);
+    if (!found) return notFound(live.rollouts, this.props.name);
     const { metadata, spec = {}, status: stored = {} } = found.object;
-    // The clock and other objects change an explanation, too.
-    const answer = this.ask("why", () => api.below("GET", "rollouts", found, "explanation"), [
+    // Poll as well, because the explanation also depends on the time and on other objects.
+    const result = this.request("why", () => api.subresource("GET", "rollouts", found, "explanation"), [
       found.version,
-      every(isOver(found) ? 10 : 1),
+      every(isFinished(found) ? 10 : 1),
     ]);
     const owner = OWNERS[spec.ownerKind ?? ""];
     return [
       heading(
         `Rollout of ${spec.owner?.name || found.name}`,
-        status(outcomeOf(found)),
-        answer.value && decisions(found, answer.value.status),
+        status(displayPhaseOf(found)),
+        result.value && decisions(found, result.value.status),
       ),
       facts([
         ["Commit", revisions(revisionsOf(spec))],
-        ["Message", answer.value && told(answer.value.status, spec)],
+        ["Message", result.value && commitMessages(result.value.status, spec)],
         [spec.ownerKind ?? "", owner && spec.owner ? link(owner, spec.owner) : spec.owner?.name],
-        ["Proven", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
+        ["Verified", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
         ["Cause", spec.cause],
-        ["Begun", time(metadata.creationTimestamp)],
+        ["Started", time(metadata.creationTimestamp)],
         ["Finished", time(stored.finishedAt)],
         ["Name", found.name],
       ]),
-      answered(answer, ({ status: said }) => [
-        waiting(said),
-        steps(said),
-        checks(list(said.checks)),
-        standing(said),
-        preview(this, spec, said),
+      renderResult(result, ({ status: explanation }) => [
+        waitNotice(explanation),
+        steps(explanation),
+        checks(asArray(explanation.checks)),
+        waitingMembers(explanation),
+        preview(this, spec, explanation),
       ]),
-      list(stored.decisions).length > 0 &&
+      asArray(stored.decisions).length > 0 &&
         section(
           "Decisions",
-          table(list(stored.decisions), [
+          table(asArray(stored.decisions), [
             ["Decision", (one) => one.decision],
-            ["By", (one) => one.by],
-            ["When", (one) => time(one.at)],
+            ["User", (one) => one.by],
+            ["Time", (one) => time(one.at)],
           ]),
         ),
     ];
@@ -110,87 +133,95 @@ class Rollout extends View {
 
 export const rollout = define("wl-rollout", Rollout);
 
-/** @param {{application: string}} member @returns {Named} */
+/** Renders the state of a member or a check. @param {string} state */
+const stateBadge = (state) => status(STATE_LABELS[state] ?? state, toneOf(state));
+
+/** @param {{application: string}} member @returns {ObjectName} */
 function applicationOf(member) {
   const [namespace, name] = member.application.split("/");
   return { namespace, name };
 }
 
 /**
- * Asked of a member that is compared with the commit, or else of one that was the first to deploy it.
- *  @param {Api.Explanation} said  @param {Api.RolloutSpec} spec
+ * Renders the rollout's commit messages. They are requested through a member that targets the revision, or else through a member of the
+ * first step.
+ * @param {Api.Explanation} explanation @param {Api.RolloutSpec} spec
  */
-function told(said, spec) {
-  const [members, all] = [list(said.members), revisionsOf(spec).flatMap((joined) => joined.split(","))];
+function commitMessages(explanation, spec) {
+  const [members, all] = [asArray(explanation.members), revisionsOf(spec).flatMap((joined) => joined.split(","))];
   const member =
     members.find((one) => live.applications.find(applicationOf(one))?.revisions.includes(all[0])) ??
-    members.find(({ step }) => step === said.steps?.[0]?.name);
+    members.find(({ step }) => step === explanation.steps?.[0]?.name);
   return member && commits(applicationOf(member), all);
 }
 
-/** @param {Api.Explanation} said */
-const currentStep = (said) => list(said.steps).find(({ state }) => state === "Current");
+/** @param {Api.Explanation} explanation */
+const currentStep = (explanation) => asArray(explanation.steps).find(({ state }) => state === "Current");
 
-/** @param {Api.Explanation} said */
-function leftOut(said) {
-  const names = list(said.members).flatMap((member) => (member.stuck ? [applicationOf(member).name] : []));
-  const more = names.length > SKIPPED_MAX ? ` and ${number(names.length - SKIPPED_MAX)}${said.more > 0 ? " or more" : ""} others` : "";
-  return names.length > 0 ? ` Left out: ${names.slice(0, SKIPPED_MAX).join(", ")}${more}.` : "";
+/** Returns a sentence that lists the members that Skip would leave out, or an empty string. @param {Api.Explanation} explanation */
+function leftOut(explanation) {
+  const names = asArray(explanation.members).flatMap((member) => (member.stuck ? [applicationOf(member).name] : []));
+  const more =
+    names.length > SKIPPED_MAX ? ` and ${number(names.length - SKIPPED_MAX)}${explanation.more > 0 ? " or more" : ""} others` : "";
+  return names.length > 0 ? ` Will be skipped: ${names.slice(0, SKIPPED_MAX).join(", ")}${more}.` : "";
 }
 
-/** @param {RolloutRow} found @param {Api.Explanation} said */
-function decisions(found, said) {
-  const step = currentStep(said);
-  const where = step ? `It is at step ${step.name}, with ${count(step.members, "member")}. ` : "";
-  return Object.entries(DECISIONS).map(([decision, [label, right, effect, look]]) => {
+/** @param {RolloutRow} found @param {Api.Explanation} explanation */
+function decisions(found, explanation) {
+  const step = currentStep(explanation);
+  const stepText = step ? `The rollout is at step ${step.name}, which has ${count(step.members, "Application")}. ` : "";
+  return Object.entries(DECISIONS).map(([decision, [label, permission, effect, look]]) => {
     const decide = async () => {
-      // A yes to one step is none to the next, which may have begun while the dialog was open.
-      const now = right === "override" && (await api.below("GET", "rollouts", found, "explanation")).status;
-      if (now && currentStep(now)?.name !== step?.name) throw new Error("The rollout has moved on meanwhile. Look at it again.");
-      if (now && decision === "skip" && leftOut(now) !== leftOut(said))
-        throw new Error("Other members would be left out by now. Look at it again.");
+      // The next step may have started while the dialog was open. The user's decision must not apply to that step.
+      const now = permission === "override" && (await api.subresource("GET", "rollouts", found, "explanation")).status;
+      if (now && currentStep(now)?.name !== step?.name)
+        throw new Error("The rollout moved to another step after this dialog was opened. Review it again.");
+      if (now && decision === "skip" && leftOut(now) !== leftOut(explanation))
+        throw new Error("The Applications to skip changed after this dialog was opened. Review them again.");
       await api.annotate("rollouts", found, { "windlass.io/decision": decision });
-      if (decision === "retry") go("/rollouts");
+      if (decision === "retry") navigate("/rollouts");
     };
-    const words = where + effect + (decision === "skip" ? leftOut(said) : "");
-    const ask = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, words, decide, look === "danger");
-    return list(said.decisions).includes(decision) && may(right, "rollouts", found) && button(label, ask, look);
+    const text = stepText + effect + (decision === "skip" ? leftOut(explanation) : "");
+    const openDialog = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, text, decide, look === "danger");
+    return asArray(explanation.decisions).includes(decision) && may(permission, "rollouts", found) && button(label, openDialog, look);
   });
 }
 
-/** @param {Api.Explanation} said */
-function waiting(said) {
-  const { why, until } = said.rollout;
-  const next = list(said.steps).find(({ state }) => state === "Later");
-  const then = next && `Then step ${next.name}, with ${count(next.members, "member")}${next.gates ? ` (${next.gates})` : ""}.`;
-  const words = sentence(until ? why.replace(until, new Date(until).toLocaleString([], { dateStyle: "medium", timeStyle: "short" })) : why);
-  return why && notice(toneOf(said.phase), words, then, until && h("span.clock", { role: "timer" }, countdown(until)));
+/** @param {Api.Explanation} explanation */
+function waitNotice(explanation) {
+  const { why, until } = explanation.rollout;
+  const next = asArray(explanation.steps).find(({ state }) => state === "Later");
+  const nextStep = next && `Next step: ${next.name}, with ${count(next.members, "Application")}${next.gates ? ` (${next.gates})` : ""}.`;
+  const text = formatMessage(
+    until ? why.replace(until, new Date(until).toLocaleString([], { dateStyle: "medium", timeStyle: "short" })) : why,
+  );
+  return why && notice(toneOf(explanation.phase), text, nextStep, until && h("span.clock", { role: "timer" }, countdown(until)));
 }
 
-/** @param {Api.Explanation} said */
-function steps(said) {
-  const members = list(said.members).toSorted((a, b) => (a.application < b.application ? -1 : 1));
-  const cards = list(said.steps).map(({ name, state, members: size, proven, onWay, failed, leftOut, gates, maxFailures }) => {
+/** @param {Api.Explanation} explanation */
+function steps(explanation) {
+  const members = asArray(explanation.members).toSorted((a, b) => (a.application < b.application ? -1 : 1));
+  const cards = asArray(explanation.steps).map(({ name, state, members: size, proven, onWay, failed, leftOut, gates, maxFailures }) => {
     const cells = members
       .filter(({ step }) => step === name)
       .map((member) => {
         const app = applicationOf(member);
-        const isSick = member.state === "Progressing" && live.applications.find(app)?.health === "Degraded";
-        const note = isSick ? "Degraded" : member.state;
-        return { name: app.name, href: pageOf("applications", app), tone: toneOf(note), note };
+        const isDegraded = member.state === "Progressing" && live.applications.find(app)?.health === "Degraded";
+        const shown = isDegraded ? "Degraded" : member.state;
+        return { name: app.name, href: pageOf("applications", app), tone: toneOf(shown), note: STATE_LABELS[shown] ?? shown };
       });
     const counts = [
-      `${number(proven)} of ${number(size)} proven`,
-      onWay && `${number(onWay)} on the way`,
+      `${number(proven)} of ${number(size)} verified`,
+      onWay && `${number(onWay)} in progress`,
       failed && `${number(failed)} failed`,
-      leftOut && `${number(leftOut)} left out`,
+      leftOut && `${number(leftOut)} skipped or unreachable`,
     ];
-    const budget = typeof maxFailures === "number" && `${maxFailures || "none"} may fail`;
+    const budget = typeof maxFailures === "number" && `${count(maxFailures, "failure")} allowed`;
     const about = h(
       "div.stack",
       {},
       row(h("h2", {}, name), actions(status(state))),
-      bar({ good: proven, busy: onWay, bad: failed, silent: leftOut, idle: size - proven - onWay - failed - leftOut }),
+      bar({ good: proven, busy: onWay, bad: failed, unknown: leftOut, idle: size - proven - onWay - failed - leftOut }),
       h("span.dim", {}, counts.filter(Boolean).join(" · ")),
       tags([...gates.split(", "), budget].flatMap((tag) => tag || [])),
     );
@@ -203,24 +234,33 @@ function steps(said) {
   });
   return [
     h("ol.steps", {}, cards),
-    said.more > 0 &&
-      h("p.dim", {}, `${count(said.more, "more member")} are counted and have no cell. Those that need a person come first.`),
+    explanation.more > 0 &&
+      h(
+        "p.dim",
+        {},
+        `Counted but not shown: ${count(explanation.more, "more Application")}. Applications that need attention are shown first.`,
+      ),
   ];
 }
 
 /**
- * What an approval would change, by the example of one member.
- *  @param {View<Named>} view  @param {Api.RolloutSpec} spec  @param {Api.Explanation} said
+ * Renders the diff of one member of the step that is waiting for approval, as an example of the change.
+ * @param {View<ObjectName>} view @param {Api.RolloutSpec} spec @param {Api.Explanation} explanation
  */
-function preview(view, spec, said) {
-  const members = list(said.decisions).includes("approve") ? list(said.members).filter(({ step }) => step === currentStep(said)?.name) : [];
-  // One that has a newer commit by now would show that.
+function preview(view, spec, explanation) {
+  const members = asArray(explanation.decisions).includes("approve")
+    ? asArray(explanation.members).filter(({ step }) => step === currentStep(explanation)?.name)
+    : [];
+  // Choose a member that still targets the rollout's revision. A member with a newer revision would show a different diff.
   const app = members
     .map((member) => live.applications.find(applicationOf(member)))
     .find((app) => app?.sync === "OutOfSync" && app.revisions.includes(spec.revision ?? ""));
   if (!app) return false;
-  const ask = async () => drift((await api.below("GET", "applications", app, "managedresources")).items);
-  return section(`What it changes for ${app.name}`, renderContent(view.ask("diff", ask, [app.name, app.version, every(10)])));
+  const loadDiff = async () => syncDiff((await api.subresource("GET", "applications", app, "managedresources")).items);
+  return section(
+    `Preview of the changes to ${app.name}`,
+    renderContent(view.request("diff", loadDiff, [app.name, app.version, every(10)])),
+  );
 }
 
 /** @param {Api.CheckReport[]} all */
@@ -232,32 +272,35 @@ function checks(all) {
       table(all, [
         ["Check", (one) => one.check],
         ["Application", (one) => link("applications", applicationOf(one))],
-        ["Value", (one) => one.value || "no answer yet", "prose"],
+        ["Value", (one) => one.value || "no result yet", "prose"],
         ["Limits", (one) => one.limits],
-        ["State", (one) => status(one.state)],
+        ["State", (one) => stateBadge(one.state)],
       ]),
     )
   );
 }
 
-/** Those that wait for the same stand together; what holds the whole rollout is not said again. @param {Api.Explanation} said */
-function standing(said) {
-  const still = list(said.members).filter(({ why }) => why && why !== said.rollout.why);
-  const groups = [...Map.groupBy(still, ({ state, why }) => `${state} ${why}`).values()];
+/**
+ * Renders the members that are waiting, grouped by state and reason. The reason that applies to the whole rollout is omitted.
+ * @param {Api.Explanation} explanation
+ */
+function waitingMembers(explanation) {
+  const waiting = asArray(explanation.members).filter(({ why }) => why && why !== explanation.rollout.why);
+  const groups = [...Map.groupBy(waiting, ({ state, why }) => `${state} ${why}`).values()];
   /** @param {Api.MemberReport[]} same */
   const names = (same) =>
     row(
-      same.slice(0, SAME_MAX).map((one) => link("applications", applicationOf(one))),
-      same.length > SAME_MAX && `and ${number(same.length - SAME_MAX)} more`,
+      same.slice(0, NAMES_PER_REASON_MAX).map((one) => link("applications", applicationOf(one))),
+      same.length > NAMES_PER_REASON_MAX && `and ${number(same.length - NAMES_PER_REASON_MAX)} more`,
     );
   return (
     groups.length > 0 &&
     section(
-      "Who does not move, and why",
+      "Why Applications are waiting",
       table(groups, [
-        ["State", ([one]) => status(one.state)],
-        ["Members", names],
-        ["Why", ([one]) => sentence(one.why), "prose"],
+        ["State", ([one]) => stateBadge(one.state)],
+        ["Applications", names],
+        ["Reason", ([one]) => formatMessage(one.why), "prose"],
       ]),
     )
   );

@@ -1,4 +1,4 @@
-// ApplicationSets: what they make and why, and what waits at the brake.
+// The ApplicationSet list and detail views: generated Applications, generators, deletions pending approval, and undelete.
 
 import { param } from "../lib/address.js";
 import * as api from "../lib/api.js";
@@ -8,35 +8,35 @@ import { deleteButton, editButton, newButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
 import { manifest } from "../lib/manifest.js";
 import {
-  answered,
   bar,
   button,
+  countByTone,
   empty,
   facts,
   heading,
   link,
-  missing,
+  notFound,
   notice,
+  renderResult,
   row,
   search,
   section,
   status,
   table,
   tabs,
-  tally,
   time,
   unavailable,
 } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { list, withheld } from "../lib/status.js";
+import { asArray, pendingApprovalId } from "../lib/status.js";
 import { define, every, memo, View } from "../lib/view.js";
-import { count, countdown, matching, number, sentence } from "../lib/words.js";
+import { count, countdown, filterBySearch, formatMessage, number } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { appTable } from "./application-table.js";
 import { rolloutsOf, rolloutTable } from "./rollouts.js";
 
 const KIND = "applicationsets";
-/** Applications that one request brings back. */
+/** The maximum number of Applications in one undelete request. */
 const BATCH = 100;
 const EXAMPLE = {
   apiVersion: "argoproj.io/v1alpha1",
@@ -55,53 +55,54 @@ const EXAMPLE = {
     },
   },
 };
-/** @type {Record<string, string | undefined>} */
-const WAYS_BACK = {
-  Held: "Its resources still run: everything will be as it was.",
-  Deleted: "It is made again from what it ran last. Its resources went with it, unless its cluster was removed before.",
+/** The effect of undeleting an Application, for each state in which that is possible. @type {Record<string, string | undefined>} */
+const UNDELETE_EFFECTS = {
+  Held: "The resources are still running, so the Application will be restored unchanged.",
+  Deleted:
+    "The Application will be recreated from its last deployed manifests. Its resources were deleted with it, unless its cluster had been removed first.",
 };
 
-const bySet = memo((/** @type {App[]} */ apps) => Map.groupBy(apps, (app) => `${app.namespace}/${app.set}`));
-/** @param {Named} set */
-const madeBy = ({ namespace, name }) => bySet(live.applications.all).get(`${namespace}/${name}`) ?? [];
+const bySet = memo((/** @type {ApplicationRow[]} */ apps) => Map.groupBy(apps, (app) => `${app.namespace}/${app.set}`));
+/** @param {ObjectName} set */
+const generatedBy = ({ namespace, name }) => bySet(live.applications.all).get(`${namespace}/${name}`) ?? [];
 
 /** @param {Api.ApplicationSetSummary} set */
 const problems = (set) =>
-  list(set.status?.conditions).filter((one) => one.status === "True" && ["ErrorOccurred", "InvalidRolloutConfig"].includes(one.type));
+  asArray(set.status?.conditions).filter((one) => one.status === "True" && ["ErrorOccurred", "InvalidRolloutConfig"].includes(one.type));
 
 /** @param {ApplicationSetRow} set */
 function state({ object }) {
   if (object.metadata.deletionTimestamp) return status("Deleting");
-  if (withheld(object)) return status("Waits for approval", "warn");
+  if (pendingApprovalId(object)) return status("Approval required", "warn");
   if (problems(object).length > 0) return status("Error");
   return object.status?.conditions ? status("Generated", "good") : status("Pending");
 }
 
 /** @param {ApplicationSetRow} set */
-function made(set) {
-  const counts = tally(madeBy(set));
-  return h("span.progress", {}, bar(counts), `${number(counts.good)} of ${number(madeBy(set).length)}`);
+function healthBar(set) {
+  const counts = countByTone(generatedBy(set));
+  return h("span.progress", {}, bar(counts), `${number(counts.good)} of ${number(generatedBy(set).length)}`);
 }
 
 export function sets() {
   const { all } = live.sets;
-  const first =
+  const emptyState =
     all.length === 0 &&
     empty(
       "No ApplicationSets yet",
-      "A set makes an Application for each cluster, folder or pull request. A new one begins with an example.",
+      "An ApplicationSet generates an Application for each cluster, directory or pull request. Click New ApplicationSet to start from an example.",
     );
   return [
     heading("ApplicationSets", number(all.length), newButton("New ApplicationSet", KIND, EXAMPLE)),
     unavailable(live.sets) ||
-      first || [
+      emptyState || [
         row(search("Search ApplicationSets")),
         table(
-          matching(all, param("search"), ({ key }) => [key]),
+          filterBySearch(all, param("search"), ({ key }) => [key]),
           [
             ["Name", (one) => link(KIND, one), "name"],
             ["State", state],
-            ["Healthy and synced", made],
+            ["Healthy and synced", healthBar],
             ["Namespace", (one) => one.namespace, "minor"],
             ["Created", (one) => time(one.object.metadata.creationTimestamp), "minor"],
           ],
@@ -110,39 +111,39 @@ export function sets() {
   ];
 }
 
-/** @extends {View<Named>} */
+/** @extends {View<ObjectName>} */
 class ApplicationSet extends View {
   render() {
     const found = live.sets.find(this.props);
-    if (!found) return missing(live.sets, this.props.name);
-    const apps = madeBy(found);
-    const taken = this.ask("taken", () => api.below("GET", KIND, found, "undelete"), [found.version, every(5)]);
-    const effect = `All that it makes is deleted with it: ${count(apps.length, "application")} that you can see, and their resources unless the set preserves them.`;
+    if (!found) return notFound(live.sets, this.props.name);
+    const apps = generatedBy(found);
+    const deleted = this.request("taken", () => api.subresource("GET", KIND, found, "undelete"), [found.version, every(5)]);
+    const effect = `All Applications that this ApplicationSet generated will also be deleted (${number(apps.length)} visible to you). Their resources will be deleted too, unless the ApplicationSet preserves them.`;
     return [
       heading(found.name, state(found), editButton(KIND, found), deleteButton(KIND, found, effect)),
-      answered(
-        this.ask("whole", () => api.get(KIND, found), [found.version, every(10)]),
-        (whole) => [
+      renderResult(
+        this.request("whole", () => api.get(KIND, found), [found.version, every(10)]),
+        (fullSet) => [
           facts([
-            ["Healthy and synced", made(found)],
-            ["Names", h("code", {}, whole.spec.template?.metadata?.name)],
-            ["Project", whole.spec.template?.spec?.project],
-            ["Rollout policy", whole.metadata.annotations?.["windlass.io/rollout-policy"] ?? whole.spec.strategy?.type],
+            ["Healthy and synced", healthBar(found)],
+            ["Name template", h("code", {}, fullSet.spec.template?.metadata?.name)],
+            ["Project", fullSet.spec.template?.spec?.project],
+            ["Rollout policy", fullSet.metadata.annotations?.["windlass.io/rollout-policy"] ?? fullSet.spec.strategy?.type],
           ]),
           h(
             "div.stack",
             {},
-            problems(whole).map((one) => problem(whole, one)),
+            problems(fullSet).map((one) => problem(fullSet, one)),
           ),
-          takenAway(
+          deletedApplications(
             found,
-            list(taken.value?.items).filter((one) => WAYS_BACK[one.state]),
+            asArray(deleted.value?.items).filter((one) => UNDELETE_EFFECTS[one.state]),
           ),
           tabs("tab", {
-            Applications: () => appTable(apps, "Its generators give nothing."),
-            Generators: () => generators(whole),
+            Applications: () => appTable(apps, "This ApplicationSet has not generated any Applications."),
+            Generators: () => generators(fullSet),
             Rollouts: () => rolloutTable(rolloutsOf("ApplicationSet", found), "No rollouts yet."),
-            Manifest: () => manifest({ ...whole, status: undefined }),
+            Manifest: () => manifest({ ...fullSet, status: undefined }),
           }),
         ],
       ),
@@ -152,82 +153,85 @@ class ApplicationSet extends View {
 
 export const set = define("wl-set", ApplicationSet);
 
-/** @param {Api.ApplicationSet} whole @param {Api.ApplicationSetCondition} condition */
-function problem(whole, { type, message }) {
-  const [held, named] = [withheld(whole), whole.metadata];
-  if (!held || type !== "ErrorOccurred") return notice("bad", "The set cannot do its work", message);
-  const words = sentence(message.replace("ApprovalRequired: ", "").replace(/ Nothing of the set changes until .*/, ""));
-  // Only what was shown: another result has another name.
+/** @param {Api.ApplicationSet} fullSet @param {Api.ApplicationSetCondition} condition */
+function problem(fullSet, { type, message }) {
+  const [held, objectName] = [pendingApprovalId(fullSet), fullSet.metadata];
+  if (!held || type !== "ErrorOccurred") return notice("bad", "The ApplicationSet has an error", message);
+  const text = formatMessage(message.replace("ApprovalRequired: ", "").replace(/ Nothing of the set changes until .*/, ""));
+  // Approve only the changes that were shown. If the generators produce different changes, those have a different ID.
   const approve = () =>
-    confirm("Approve", `the changes of ${named.name}`, words, async () => {
-      const after = await api.annotate(KIND, named, { "windlass.io/approved": held });
-      if (![held, ""].includes(withheld(after) || ""))
-        throw new Error("The set wants something else by now, and nothing was approved. Look again.");
+    confirm("Approve", `the changes of ${objectName.name}`, text, async () => {
+      const after = await api.annotate(KIND, objectName, { "windlass.io/approved": held });
+      if (![held, ""].includes(pendingApprovalId(after) || ""))
+        throw new Error("The pending changes are no longer the ones shown. Nothing was approved. Review them again.");
     });
   return notice(
     "warn",
-    "The brake holds this set until somebody approves, or its generators give something else",
-    words,
-    may("update", KIND, named) && button("Approve", approve, "danger"),
+    "This ApplicationSet is blocked until you approve its deletions or its generators produce a different result",
+    text,
+    may("update", KIND, objectName) && button("Approve", approve, "danger"),
   );
 }
 
-/** @param {Named} named @param {Api.DeletedApplication[]} items */
-function takenAway(named, items) {
-  /** @param {string} label @param {Api.DeletedApplication[]} some of one state */
-  const offer = (label, some) => {
+/**
+ * Renders the recently deleted Applications with their Undelete buttons.
+ * @param {ObjectName} objectName @param {Api.DeletedApplication[]} items
+ */
+function deletedApplications(objectName, items) {
+  /** @param {string} label @param {Api.DeletedApplication[]} some Applications that are all in the same state */
+  const undeleteButton = (label, some) => {
     const names = some.map((one) => one.application);
-    const what = names.length === 1 ? names[0] : count(names.length, "application");
+    const subject = names.length === 1 ? names[0] : count(names.length, "application");
     return (
-      may("update", KIND, named) &&
-      button(label, () => confirm("Undelete", what, WAYS_BACK[some[0].state], () => undelete(named, names), false))
+      may("update", KIND, objectName) &&
+      button(label, () => confirm("Undelete", subject, UNDELETE_EFFECTS[some[0].state], () => undelete(objectName, names), false))
     );
   };
   const held = items.filter((one) => one.state === "Held");
   return (
     items.length > 0 &&
     section(
-      "Taken away in the last day",
+      "Deleted in the last 24 hours",
       table(items, [
         ["Application", (one) => one.application, "name"],
         ["State", (one) => row(status(one.state), one.state === "Held" && one.heldUntil && `for ${countdown(one.heldUntil)}`)],
-        ["If you bring it back", (one) => WAYS_BACK[one.state], "prose minor"],
-        ["Actions", (one) => offer("Undelete", [one]), "bare"],
+        ["Effect of undelete", (one) => UNDELETE_EFFECTS[one.state], "prose minor"],
+        ["Actions", (one) => undeleteButton("Undelete", [one]), "bare"],
       ]),
-      held.length > 1 && row(offer("Undelete all that still run", held)),
+      held.length > 1 && row(undeleteButton("Undelete all that are still running", held)),
     )
   );
 }
 
-/** @param {Named} named @param {string[]} names */
-async function undelete(named, names) {
-  const left = [];
+/** @param {ObjectName} objectName @param {string[]} names */
+async function undelete(objectName, names) {
+  const failed = [];
   for (let at = 0; at < names.length; at += BATCH) {
-    const { items } = await api.below("POST", KIND, named, "undelete", { body: { applications: names.slice(at, at + BATCH) } });
-    left.push(...list(items).filter((one) => !["Restored", "Recreated"].includes(one.state)));
+    const { items } = await api.subresource("POST", KIND, objectName, "undelete", { body: { applications: names.slice(at, at + BATCH) } });
+    failed.push(...asArray(items).filter((one) => !["Restored", "Recreated"].includes(one.state)));
   }
-  if (left.length > 0) throw new Error(`Not brought back: ${left.map((one) => `${one.application} (${one.state})`).join(", ")}`);
+  if (failed.length > 0) throw new Error(`Failed to undelete: ${failed.map((one) => `${one.application} (${one.state})`).join(", ")}`);
 }
 
-/** @param {Api.ApplicationSet} whole */
+/** @param {Api.ApplicationSet} fullSet */
 function generators({ metadata, spec }) {
   /** @type {Api.GeneratorCount[]} */
   let counts = [];
   try {
-    counts = list(JSON.parse(metadata.annotations?.["windlass.io/generators"] ?? "[]"));
+    counts = asArray(JSON.parse(metadata.annotations?.["windlass.io/generators"] ?? "[]"));
   } catch {
-    // Not written yet, or written over by a person: the hub writes it at the next run.
+    // A user has overwritten the annotation with invalid JSON. The hub rewrites it the next time the generators run.
   }
   return [
     table(
       counts,
       [
         ["Generator", (one) => h("code", {}, one.generator)],
-        ["Sets of parameters", (one) => one.count],
+        ["Parameter sets", (one) => one.count],
         ["Since", (one) => time(one.since)],
       ],
-      "They have not run yet.",
+      "The generators have not run yet.",
     ),
-    h("pre", { tabindex: 0 }, yaml({ generators: list(spec.generators) })),
+    h("pre", { tabindex: 0 }, yaml({ generators: asArray(spec.generators) })),
   ];
 }

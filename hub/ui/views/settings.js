@@ -1,14 +1,14 @@
-// What is set up once: projects, repositories, rollout policies, accounts, and the settings of the hub.
+// The Settings view: projects, repositories, rollout policies, accounts and the hub's ConfigMaps.
 
 import { param } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { deleteButton, editButton, newButton, viewButton } from "../lib/editor.js";
-import { actions, answered, heading, row, search, table, tabs, tags } from "../lib/parts.js";
+import { actions, heading, renderResult, row, search, table, tabs, tags } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { list } from "../lib/status.js";
+import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { matching } from "../lib/words.js";
+import { filterBySearch } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { accounts } from "./accounts.js";
 import { repositories } from "./repositories.js";
@@ -51,23 +51,20 @@ class Settings extends View {
   }
 
   /**
+   * Renders a table of all objects of a kind, with Edit and Delete buttons.
    * @template {Kind} K
-   *
    * @param {K} kind
-   *
    * @param {Column<Api.Objects[K]>[]} columns
-   *
-   * @param {string} effect of a deletion
-   *
-   * @param {Partial<Named>} [place]
+   * @param {string} effect the text of the deletion dialog
+   * @param {Partial<ObjectName>} [scope]
    */
-  #objects(kind, columns, effect, place) {
-    const words = kind === "appprojects" ? param("search") : "";
-    return answered(
-      this.ask(kind, () => api.getList(kind, place), every(10)),
+  #objects(kind, columns, effect, scope) {
+    const searchText = kind === "appprojects" ? param("search") : "";
+    return renderResult(
+      this.request(kind, () => api.getList(kind, scope), every(10)),
       ({ items }) =>
         table(
-          matching(list(items), words, ({ metadata }) => [metadata.name]),
+          filterBySearch(asArray(items), searchText, ({ metadata }) => [metadata.name]),
           [
             ["Name", ({ metadata }) => metadata.name, "name"],
             ...columns,
@@ -77,7 +74,7 @@ class Settings extends View {
               "bare",
             ],
           ],
-          words ? undefined : may("create", kind, CONTROL) ? "None yet." : "None that this account may see.",
+          searchText ? undefined : may("create", kind, CONTROL) ? "None yet." : "None are visible to your account.",
         ),
     );
   }
@@ -85,23 +82,23 @@ class Settings extends View {
   #projects() {
     return [
       row(
-        h("p.dim", {}, "A project says what its Applications may deploy, from where, to where and when."),
+        h("p.dim", {}, "A project restricts the repositories, destinations, resource kinds and sync windows of its Applications."),
         actions(search("Search projects"), newButton("New project", "appprojects", PROJECT)),
       ),
       this.#objects(
         "appprojects",
         [
-          ["Repositories", ({ spec }) => tags(list(spec?.sourceRepos)), "minor"],
-          ["Destinations", ({ spec }) => tags(list(spec?.destinations).map((to) => `${to.name || to.server} / ${to.namespace ?? ""}`))],
+          ["Repositories", ({ spec }) => tags(asArray(spec?.sourceRepos)), "minor"],
+          ["Destinations", ({ spec }) => tags(asArray(spec?.destinations).map((to) => `${to.name || to.server} / ${to.namespace ?? ""}`))],
           [
             "Sync windows",
-            ({ spec }) => tags(list(spec?.syncWindows).map((one) => `${one.kind} ${one.schedule} for ${one.duration}`)),
+            ({ spec }) => tags(asArray(spec?.syncWindows).map((one) => `${one.kind} ${one.schedule} for ${one.duration}`)),
             "minor",
           ],
-          ["Roles", ({ spec }) => tags(list(spec?.roles).map(({ name }) => name)), "minor"],
+          ["Roles", ({ spec }) => tags(asArray(spec?.roles).map(({ name }) => name)), "minor"],
           ["Description", ({ spec }) => spec?.description, "minor prose"],
         ],
-        "Its roles and their tokens end. A project that has Applications is not deleted.",
+        "The project's roles and their tokens will stop working. A project that still has Applications cannot be deleted.",
       ),
     ];
   }
@@ -109,21 +106,25 @@ class Settings extends View {
   #policies() {
     /** @param {Api.RolloutPolicy} policy */
     const steps = ({ spec }) =>
-      list(spec?.steps)
+      asArray(spec?.steps)
         .map((step, index) => step.name || index + 1)
         .join(" → ");
     return [
       row(
-        h("p.dim", {}, "A set, an Application or a project follows the policy that its annotation windlass.io/rollout-policy names."),
+        h(
+          "p.dim",
+          {},
+          "To use a policy, put its name in the annotation windlass.io/rollout-policy of an ApplicationSet, Application or project.",
+        ),
         actions(newButton("New policy", "rolloutpolicies", POLICY)),
       ),
       this.#objects(
         "rolloutpolicies",
         [
           ["Namespace", ({ metadata }) => metadata.namespace, "minor"],
-          ["Steps", (policy) => unfolding(steps(policy) || "those of the set", policy.spec), "prose"],
+          ["Steps", (policy) => expandable(steps(policy) || "defined by the ApplicationSet", policy.spec), "prose"],
         ],
-        "Changes of all that names it are held until it is there again.",
+        "Changes to the Applications that use this policy will be blocked until the policy is recreated.",
       ),
     ];
   }
@@ -131,13 +132,13 @@ class Settings extends View {
   #configuration() {
     return [
       row(
-        h("p.dim", {}, "As in Argo CD: argocd-cm holds settings and accounts, argocd-rbac-cm who may do what."),
+        h("p.dim", {}, "As in Argo CD, argocd-cm contains settings and accounts, and argocd-rbac-cm contains the RBAC policy."),
         actions(newButton("New ConfigMap", "configmaps", CONFIG_MAP)),
       ),
       this.#objects(
         "configmaps",
-        [["Keys", ({ data }) => unfolding(Object.keys(data ?? {}).join(", ") || "none", data), "prose"]],
-        "All that it sets goes back to its default.",
+        [["Keys", ({ data }) => expandable(Object.keys(data ?? {}).join(", ") || "none", data), "prose"]],
+        "All settings in this ConfigMap will return to their defaults.",
         CONTROL,
       ),
     ];
@@ -145,6 +146,6 @@ class Settings extends View {
 }
 
 /** @param {string} summary @param {unknown} value */
-const unfolding = (summary, value) => h("details", {}, h("summary", {}, summary), h("pre.lines", {}, yaml(value ?? {})));
+const expandable = (summary, value) => h("details", {}, h("summary", {}, summary), h("pre.lines", {}, yaml(value ?? {})));
 
 export const settings = define("wl-settings", Settings);
