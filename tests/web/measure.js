@@ -2,8 +2,8 @@
 // Clusters have no agents, and Applications are not deployed.
 
 import { setTimeout } from "node:timers/promises";
+import { BrowserUser, launch } from "./browser-user.js";
 import { Fleet } from "./fleet.js";
-import { BrowserUser, launch } from "./person.js";
 
 const [applications = 10_000, clusters = 10_000, minutes = 60] = process.argv.slice(2).map(Number);
 const fleet = new Fleet();

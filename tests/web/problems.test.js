@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { renameSync } from "node:fs";
 import { after, before, test } from "node:test";
+import { BrowserUser, launch } from "./browser-user.js";
 import { Fleet, WINDLASS_API } from "./fleet.js";
-import { BrowserUser, launch } from "./person.js";
 
 const fleet = new Fleet();
 const admin = new BrowserUser();

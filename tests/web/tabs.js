@@ -4,8 +4,8 @@
 import { once, setMaxListeners } from "node:events";
 import { connect } from "node:http2";
 import { setTimeout } from "node:timers/promises";
+import { BrowserUser, launch } from "./browser-user.js";
 import { Fleet, WINDLASS_API } from "./fleet.js";
-import { BrowserUser, launch } from "./person.js";
 
 const [tabs = 500, minutes = 3, rate = 10] = process.argv.slice(2).map(Number);
 const SIZE = 200;

@@ -5,8 +5,8 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { after, before, test } from "node:test";
 import { APPLICATION_COLUMN } from "../../hub/ui/lib/status.js";
+import { BrowserUser, launch } from "./browser-user.js";
 import { ARGO, CONFIG_MAPS, Fleet, until, WINDLASS_API, workload } from "./fleet.js";
-import { BrowserUser, launch } from "./person.js";
 
 const HOSTILE = `<img src=x onerror="alert(1)"></pre><script>alert(2)</script>`;
 const fleet = new Fleet();
