@@ -1,4 +1,4 @@
-//! Puts the parts of an agent together and takes them apart again.
+//! Starts the components of an agent, runs them, and shuts them down.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -20,20 +20,20 @@ use crate::{
     writer::{GatedCluster, LeaseKeeper, SharedWriter, holder_name, readiness},
 };
 
-/// At shutdown, the hub is given this long to learn that the session has ended.
+/// The time allowed at shutdown for notifying the hub that the connection is closed.
 const GOODBYE: Duration = Duration::from_millis(500);
 
-/// Runs the agent of the configured cluster until `shutdown`.
+/// Runs the agent for the configured cluster until `shutdown` is cancelled.
 ///
 /// # Errors
-/// The data folder cannot be used, or there are no credentials for the cluster. That the cluster or the hub cannot be
-/// reached is not an error: the agent waits for them.
+/// Fails if the data directory is unusable, the cluster credentials are missing, or the first enrolment is rejected. An
+/// unreachable cluster or hub is not an error; the agent waits for it.
 pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<()> {
     if config.cluster == ClusterConfig::Embedded {
         let port = Arc::new(EmbeddedCluster::new(0));
         return run_with_cluster(config, port, shutdown).await;
     }
-    let kubernetes = cluster::connect(&config.cluster, &config.limits).await.context("no access to the cluster")?;
+    let kubernetes = cluster::connect(&config.cluster, &config.limits).await.context("cannot set up access to the Kubernetes cluster")?;
     let place = match &config.identity {
         IdentityStore::Folder => IdentityPlace::Folder(config.data.clone()),
         IdentityStore::Secret { namespace } => {
@@ -44,11 +44,12 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
     Box::pin(assemble(config, place, Arc::new(kubernetes), Some(lease_port), shutdown)).await
 }
 
-/// Runs an agent against a cluster of the caller, its identity in the data folder. For the demo, chaos and tests: many may
-/// run in one process, each with a data folder of its own. It uses no Lease, so the hub alone selects the active agent.
+/// Runs an agent against the given cluster, with its identity in the data directory. The demo and tests use it to run
+/// many agents in one process, each with its own data directory. It uses no Lease, so the hub alone selects the active
+/// agent.
 ///
 /// # Errors
-/// The data folder cannot be used.
+/// Fails if the data directory is unusable, or the first enrolment is rejected.
 pub async fn run_with_cluster(
     config: Config,
     port: Arc<dyn ClusterPort>,
@@ -79,12 +80,12 @@ async fn assemble(
         anyhow::Ok((checkpoint, (!restored.is_empty()).then_some(position)))
     })
     .await
-    .context("the checkpoint could not be read")?
-    .context("the checkpoint could not be read")?;
+    .context("the task that loads the agent's checkpoint failed")?
+    .context("cannot load the agent's checkpoint")?;
     let name = lease_port.is_some().then(|| holder_name(&config.data)).transpose()?;
     let writer = SharedWriter::new(Writer::new(name, position));
     let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));
-    // From here on, only the Lease and the identity are written without passing the gate.
+    // From here on, every write except to the Lease and the identity Secret requires a write permit.
     let port: Arc<dyn ClusterPort> = Arc::new(GatedCluster::new(port, writer.clone()));
     let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?;
     let uplink = Uplink::new(config.clone(), place, Arc::clone(&port), checkpoint.clone(), writer.clone());
@@ -96,7 +97,7 @@ async fn assemble(
             None => pending().await,
         }
     };
-    // One task drives all parts, so none of them runs again before it has seen a decision of another.
+    // One task polls all components, so each sees the state changes of the others before it runs again.
     let result = tokio::select! {
         biased;
         () = shutdown.cancelled() => Ok(()),
@@ -109,6 +110,6 @@ async fn assemble(
         lease.release().await;
     }
     let _ = timeout(GOODBYE, dialer.wait_idle()).await;
-    tracing::info!("stopped");
+    tracing::info!("agent stopped");
     result
 }

@@ -1,9 +1,9 @@
-//! Answers the questions of a hub ([`windlass_protocol::ask`]): logs, Events, live objects, actions.
+//! Handles the hub's requests ([`windlass_protocol::ask`]) for logs, Events, live objects and resource actions.
 //!
-//! Each question has a stream and a task of its own, which ends with the session, with the hub's half of the stream, or at its
-//! deadline. Answers are made for objects of the named assignment only, and for what these own (the pods of a Deployment),
-//! within the limits of the Application's project ([`scope`]). Nothing here writes to the control, blobs or receipts stream, nor
-//! waits for anything that they wait for.
+//! Each request has its own stream and task. The task ends when the session ends, when the hub closes its half of the
+//! stream, or at a deadline. A request can access only the objects of the named assignment and the objects that they
+//! own (such as a Deployment's Pods), within the limits of the Application's project ([`scope`]). This module never
+//! writes to or blocks the control, blob and status report streams.
 
 mod actions;
 mod changes;
@@ -45,16 +45,16 @@ use crate::{
     executor::{Command, Shared},
 };
 
-/// The question follows the opening of its stream at once.
+/// The time allowed for the hub to send a request after opening its stream.
 const QUESTION_DEADLINE: Duration = Duration::from_secs(10);
-/// The answer to a question is made within this time, before its first part.
+/// The time allowed for preparing a response, before its first part is sent.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(ANSWER_SECONDS);
-/// An answer with an end is over after this time.
+/// The time allowed for sending a complete response, other than a followed log.
 const WHOLE_DEADLINE: Duration = Duration::from_secs(300);
-/// A followed log is over after this time.
+/// The maximum time for which a log is followed.
 const FOLLOW_DEADLINE: Duration = Duration::from_secs(FOLLOW_SECONDS);
 
-/// What answering needs. Cheap to clone.
+/// The handler for the hub's requests. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Answers {
     port: Arc<dyn ClusterPort>,
@@ -64,12 +64,12 @@ pub(crate) struct Answers {
     scope: Arc<AskScope>,
 }
 
-/// The objects of an assignment.
+/// The objects that an assignment manages, by resource key.
 pub(crate) type View = BTreeMap<ResourceKey, Managed>;
 
-/// An answer that can be given.
+/// A prepared response that is ready to send.
 enum Ready {
-    /// All of it.
+    /// A complete response, as JSON lines.
     Lines(Vec<Vec<u8>>),
     Logs(logs::Logs),
     Live(live::Live),
@@ -80,7 +80,7 @@ impl Answers {
         Self { port, commands, shared, scope: Arc::default() }
     }
 
-    /// Answers what the hub asks over a connection, until that ends.
+    /// Handles the hub's requests on a connection until it closes.
     pub(crate) async fn serve(self, connection: Connection) {
         let mut streams = JoinSet::new();
         while let Ok((send, receive)) = connection.accept_bi().await {
@@ -103,13 +103,13 @@ impl Answers {
             Ok(Some(request)) => request,
             Ok(None) => return,
             Err(error) => {
-                tracing::debug!(%error, "a question of the hub cannot be read");
-                let message = "the agent cannot read the question: upgrade it".to_owned();
+                tracing::debug!(%error, "cannot decode a request from the hub");
+                let message = "the agent cannot decode this request; upgrade the agent".to_owned();
                 let _ = send.send(&AskReply::Failed { reason: AskFailure::TooOld, message }).await;
                 return;
             }
         };
-        // Receipts and the control stream go first where the link is narrow.
+        // On a slow link, status reports and the control stream take priority.
         send.set_priority(-1);
         let credit = Semaphore::new(places(CREDIT_PARTS));
         let asked = request.name();
@@ -122,12 +122,12 @@ impl Answers {
         };
         let last = match ended {
             None => {
-                tracing::debug!(asked, "the hub does not want the answer any more");
+                tracing::debug!(asked, "the hub cancelled the request");
                 return;
             }
             Some(Ok(())) => AskReply::End,
             Some(Err(AskError { reason, message })) => {
-                tracing::debug!(asked, ?reason, message, "a question has no answer");
+                tracing::debug!(asked, message, "a request from the hub failed");
                 AskReply::Failed { reason, message }
             }
         };
@@ -145,13 +145,13 @@ impl Answers {
         is_full: bool,
     ) -> Result<(), AskError> {
         if is_full {
-            let message = format!("the agent answers {ASKS_MAX} questions already");
+            let message = format!("the agent is already handling its maximum of {ASKS_MAX} requests; retry later");
             return Err(AskError::new(AskFailure::Limit, message));
         }
         let follows = request.follows();
         let preparing = Box::pin(async { self.within(request.of(), scope).await?.prepare(request).await });
         let ready = timeout(ANSWER_DEADLINE, preparing).await.map_err(|_| {
-            let message = format!("the cluster did not give an answer within {ANSWER_SECONDS} s");
+            let message = format!("the cluster's API server did not respond to the agent within {ANSWER_SECONDS} s");
             AskError::new(AskFailure::Timeout, message)
         })??;
         let mut writer = Writer::new(send, credit, follows);
@@ -170,7 +170,7 @@ impl Answers {
         };
         let limit = if follows { FOLLOW_DEADLINE } else { WHOLE_DEADLINE };
         timeout(limit, writing).await.unwrap_or_else(|_| {
-            let message = format!("an answer ends after {} s: ask again for what follows", limit.as_secs());
+            let message = format!("the response reached its time limit of {} s; repeat the request to continue", limit.as_secs());
             Err(AskError::new(AskFailure::Timeout, message))
         })
     }
@@ -183,23 +183,23 @@ impl Answers {
             AskRequest::Live { keys, .. } => Ok(Ready::Live(self.live(view, &keys).await?)),
             AskRequest::Actions { object, .. } => lines(&self.offers(&view, &object).await?),
             AskRequest::Act { of, object, action, parameters, subject } => {
-                tracing::info!(application = %of.application, %object, action, subject, "action asked for");
+                tracing::info!(application = %of.application, %object, action, subject, "running a resource action that a user requested");
                 self.act(&view, &object, &action, &parameters).await?;
                 Ok(Ready::Lines(Vec::new()))
             }
             AskRequest::Tree { .. } => lines(&self.tree(&self.readable_part(view).await?).await?),
-            AskRequest::Scope { .. } => Err(AskError::new(AskFailure::Invalid, "the request has two scopes")),
+            AskRequest::Scope { .. } => Err(AskError::new(AskFailure::Invalid, "invalid request: the hub sent the project scope twice")),
             AskRequest::Change { of, object, change, subject } => {
-                // A patch may hold the values of a Secret.
+                // Do not log the patch, which may contain the values of a Secret.
                 let deletes = matches!(change, windlass_protocol::ask::ObjectChange::Delete { .. });
-                tracing::info!(application = %of.application, %object, deletes, subject, "change asked for");
+                tracing::info!(application = %of.application, %object, deletes, subject, "patching or deleting a resource as a user requested");
                 self.change(&view, &object, &change).await?;
                 Ok(Ready::Lines(Vec::new()))
             }
         }
     }
 
-    /// The objects of an assignment that is here.
+    /// Returns the objects that an assignment manages. Fails if the agent does not have the assignment.
     async fn view(&self, of: &AskedAssignment) -> Result<View, AskError> {
         self.query_executor(of, |application, uid, reply| Command::Managed { application, uid, reply }).await
     }
@@ -212,10 +212,10 @@ impl Answers {
     ) -> Result<T, AskError> {
         let (reply, answer) = oneshot::channel();
         let command = command(of.application.clone(), of.uid.clone(), reply);
-        let stopped = || AskError::new(AskFailure::Unavailable, "the agent stops");
+        let stopped = || AskError::new(AskFailure::Unavailable, "the agent is shutting down or is no longer the active agent");
         self.commands.send(command).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())?.ok_or_else(|| {
-            let message = format!("Application {} has not reached its cluster yet", of.application);
+            let message = format!("the cluster's agent has not received Application {} yet", of.application);
             AskError::new(AskFailure::NotFound, message)
         })
     }
@@ -225,9 +225,9 @@ impl Answers {
     }
 }
 
-/// Gives credit as the hub says; ends when the hub does not want the answer any more.
+/// Adds the flow-control credit that the hub grants. Returns when the hub cancels the request by closing its stream.
 async fn control(receive: &mut FrameReceiver, credit: &Semaphore) {
-    /// A hub never grants more than was sent.
+    /// The upper bound on unused credit, in parts. A correct hub never grants more than the agent has sent.
     const CREDIT_MAX: usize = 64;
     while let Ok(Some(AskControl::More { parts })) = receive.recv::<AskControl>().await {
         let room = CREDIT_MAX.saturating_sub(credit.available_permits());
@@ -256,7 +256,7 @@ fn redacted(error: AskError, key: &ResourceKey, sources: &[&serde_json::Value]) 
     }
 }
 
-/// What the cluster said, for the hub.
+/// Converts a cluster error to the error that is sent to the hub.
 fn failure(error: &ClusterError) -> AskError {
     let reason = match error {
         ClusterError::NoKind { .. } => AskFailure::NotFound,

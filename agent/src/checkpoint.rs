@@ -1,8 +1,9 @@
-//! What the agent works from when no hub answers: the accepted desired state, its content, and how far each assignment is.
+//! The checkpoint: the agent's on-disk copy of the desired state, its manifests, and each assignment's progress. It
+//! lets the agent keep working while no hub is reachable.
 //!
-//! Records live in one small embedded store, manifests in encrypted files next to it. A change of desired state is one
-//! atomic batch, written only after all of its content. Everything read back is checked; what is damaged is forgotten and
-//! asked for again, never used. Calls block on the disk: async callers go through [`Checkpoint::run`].
+//! Records are in a small embedded database, and manifests are in encrypted files next to it. A change of desired state
+//! is written as one atomic batch, after all of its manifests. All reads are verified; damaged data is dropped and
+//! fetched from the hub again. Methods block on disk I/O, so async callers use [`Checkpoint::run`].
 
 mod blobs;
 mod discard;
@@ -31,10 +32,10 @@ use self::{
     store::{Scanned, Store},
 };
 
-/// Largest record: an assignment with its policy, or the resume point of 10,000 objects.
+/// The maximum size of a record. It allows an assignment with its policy, or the resume point for 10,000 objects.
 const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The checkpoint of one agent. Cheap to clone.
+/// An agent's on-disk copy of its desired state and sync progress. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpoint {
     inner: Arc<Inner>,
@@ -48,17 +49,18 @@ struct Inner {
     work: Arc<tokio::sync::RwLock<()>>,
 }
 
-/// Everything that a start needs.
+/// The state that is loaded from the checkpoint when the agent starts or becomes active.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Restored {
-    /// What else the hub says of the cluster and its Applications.
+    /// The settings and rules that the hub sent for the cluster and its Applications.
     pub rules: ClusterRules,
-    /// Newest accepted desired state; zero where something was damaged, so that the hub sends everything.
+    /// The version of the newest stored desired state. It is zero if a record was damaged, so that the hub resends
+    /// everything.
     pub position: Position,
     pub assignments: Vec<AssignmentRecord>,
-    /// Tombstones that are not carried out, or whose receipt is not acknowledged.
+    /// The Application deletions that are still in progress, or whose completion the hub has not acknowledged.
     pub tombstones: Vec<Tombstone>,
-    /// Where each assignment is, by application and uid.
+    /// The saved sync progress of each assignment, keyed by Application name and uid.
     pub resume: BTreeMap<(NamespacedName, String), ResumePoint>,
 }
 
@@ -69,25 +71,26 @@ impl Restored {
     }
 }
 
-/// A point in the order of desired states.
+/// The version of a cluster's desired state, ordered by epoch and then by generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// Raised by restore of the hub.
+    /// A counter that increases when the hub is restored from a backup.
     pub epoch: Epoch,
-    /// Within the epoch.
+    /// A counter of the desired state's changes within the epoch.
     pub generation: Generation,
 }
 
-/// An assignment on disk.
+/// An assignment as stored in the checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AssignmentRecord {
-    /// As the hub sent it.
+    /// The assignment as the hub sent it.
     pub assignment: Assignment,
-    /// The hub's epoch does not know it: kept, reported, not ended.
+    /// Whether the hub no longer lists this assignment but sent no tombstone, as can happen after a restore. The agent
+    /// keeps its resources and reports it as orphaned.
     pub orphaned: bool,
 }
 
-/// Forms of [`AssignmentRecord`] on disk; append-only.
+/// The versioned on-disk format of [`AssignmentRecord`]. New variants must be added at the end.
 #[derive(Debug, Serialize, Deserialize)]
 enum StoredAssignment {
     V1 { assignment: Assignment, orphaned: bool },
@@ -103,36 +106,37 @@ enum StoredTombstone {
     V1(Tombstone),
 }
 
-/// Why the checkpoint cannot be read or written.
+/// An error in reading or writing the checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckpointError {
-    /// The store cannot be opened or written.
+    /// A disk or database operation failed.
     #[error("{what} in {path}")]
     Store {
-        /// What was being done.
+        /// A description of the failed operation, such as "cannot write the checkpoint".
         what: &'static str,
         path: PathBuf,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A record does not have its checksum, or is not what it should be.
+    /// A record has a wrong checksum or cannot be decoded.
     #[error("{record} is damaged: {reason}")]
     Damaged {
         record: String,
-        /// How it was noticed.
+        /// The check that failed.
         reason: String,
     },
-    /// The task that did the work was cancelled: the process is stopping.
-    #[error("the process is stopping")]
+    /// The blocking task was cancelled because the process is shutting down.
+    #[error("the agent is shutting down")]
     Stopping,
 }
 
 impl Checkpoint {
-    /// Opens or creates the checkpoint in a folder, which one process at a time may use. Without a `key`, the key file
-    /// in the folder is used. Manifests that an earlier version stored unencrypted are encrypted before this returns.
+    /// Opens or creates the checkpoint in a directory, which only one process may use at a time. If `key` is `None`,
+    /// the key file in that directory is used. Manifests that an earlier version stored unencrypted are encrypted
+    /// before this returns.
     ///
     /// # Errors
-    /// The folder cannot be written, or another process uses it.
+    /// Fails if the directory is not writable or another process is using it.
     pub(crate) fn open_with_key(
         folder: &Path,
         cache_bytes: u64,
@@ -145,10 +149,10 @@ impl Checkpoint {
         Ok(Self { inner: Arc::new(Inner { store, blobs, work: Arc::default() }) })
     }
 
-    /// Runs disk work off the async threads.
+    /// Runs `work` on a blocking thread, so that disk I/O does not stall async tasks.
     ///
     /// # Errors
-    /// Those of the work.
+    /// Returns the error of `work`, or [`CheckpointError::Stopping`] if the task did not complete.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, CheckpointError> + Send + 'static,
@@ -162,15 +166,15 @@ impl Checkpoint {
         tokio::task::spawn_blocking(work).await.map_err(|_| CheckpointError::Stopping)?
     }
 
-    /// Reads everything back. Damaged records are removed and make [`Restored::position`] zero.
+    /// Loads the stored state. If a record is damaged, removes it and sets [`Restored::position`] to zero.
     ///
     /// # Errors
-    /// The store cannot be read at all.
+    /// Fails if the database cannot be read.
     pub(crate) fn restore(&self) -> Result<Restored, CheckpointError> {
         let mut restored = Restored::default();
         let mut damaged = 0_usize;
         let mut forget = |key: &str, error: &CheckpointError| -> Result<(), CheckpointError> {
-            tracing::warn!(record = key, %error, "a record of the checkpoint is damaged; asking the hub for everything");
+            tracing::warn!(record = key, %error, "a checkpoint record is damaged; the agent will fetch the full desired state from the hub");
             damaged += 1;
             self.inner.store.commit(&[(key.to_owned(), None)])
         };
@@ -216,16 +220,16 @@ impl Checkpoint {
         Ok(restored)
     }
 
-    /// Makes a change of desired state durable, in one batch, after its content. Gives the assignments that the hub's epoch
-    /// does not know (any more) although nothing has ended them.
+    /// Durably stores a change of desired state in one batch, after syncing its manifests. Returns the orphaned
+    /// Applications: those that the hub no longer lists but sent no tombstone for.
     ///
     /// # Errors
-    /// The disk refuses, or content of the change is missing; nothing of the change is then in force.
+    /// Fails if a write fails or a manifest of the change is missing. No part of the change is then stored.
     pub(crate) fn accept(&self, change: &DesiredChange) -> Result<BTreeSet<NamespacedName>, CheckpointError> {
         self.inner.blobs.sync()?;
         if let Some(missing) = change.content.iter().find(|digest| !self.inner.blobs.contains(**digest)) {
-            let reason = format!("content {missing} is not on the disk");
-            return Err(CheckpointError::Damaged { record: "the change of desired state".to_owned(), reason });
+            let reason = format!("blob {missing} is missing from the agent's manifest cache");
+            return Err(CheckpointError::Damaged { record: "the desired state received from the hub".to_owned(), reason });
         }
         let position = Position { epoch: change.epoch, generation: change.to };
         let mut batch = vec![(POSITION.to_owned(), Some(encode(&StoredPosition::V1(position))?))];
@@ -268,36 +272,36 @@ impl Checkpoint {
         Ok(orphans)
     }
 
-    /// Forgets how far the desired state is, so that the hub sends everything again.
+    /// Clears the stored version of the desired state, so that the hub resends everything.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails if the write fails.
     pub(crate) fn reset_position(&self) -> Result<(), CheckpointError> {
         self.commit(&[(POSITION.to_owned(), None)])
     }
 
-    /// The rules that were accepted last; those that say nothing before the first.
+    /// Returns the stored cluster rules, or empty rules if none have been received yet.
     ///
     /// # Errors
-    /// The disk cannot be read, or the record is damaged.
+    /// Fails if the read fails or the record is damaged.
     pub(crate) fn rules(&self) -> Result<RulesDocument, CheckpointError> {
         Ok(self.inner.store.read(RULES)?.map(RulesDocument::new).unwrap_or_default())
     }
 
-    /// Makes rules durable, and reads them.
+    /// Parses the cluster rules, stores them durably, and returns them.
     ///
     /// # Errors
-    /// The disk refuses, or they cannot be read: the former ones stay.
+    /// Fails if parsing or writing fails. The previous rules then remain stored.
     pub(crate) fn save_rules(&self, document: &RulesDocument) -> Result<ClusterRules, CheckpointError> {
         let rules = read_rules(document)?;
         self.commit(&[(RULES.to_owned(), Some(document.content.to_vec()))])?;
         Ok(rules)
     }
 
-    /// Makes an assignment's resume point durable.
+    /// Durably stores an assignment's sync progress.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails if the write fails.
     pub(crate) fn save_resume(&self, application: &NamespacedName, point: &ResumePoint) -> Result<(), CheckpointError> {
         let bytes = serde_json::to_vec(&ResumeToStore { application, point }).map_err(|error| {
             CheckpointError::Damaged { record: format!("resume point of {application}"), reason: error.to_string() }
@@ -305,10 +309,11 @@ impl Checkpoint {
         self.commit(&[(resume_key(application, &point.uid), Some(bytes))])
     }
 
-    /// The assignment with this uid is gone from the cluster: only its tombstone stays, until the hub has heard of it.
+    /// Removes an assignment and its sync progress after its deletion has finished. Its tombstone remains until the hub
+    /// acknowledges the deletion.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails if the write fails.
     pub(crate) fn forget_assignment(&self, application: &NamespacedName, uid: &str) -> Result<(), CheckpointError> {
         let mut batch = vec![(resume_key(application, uid), None)];
         let key = assignment_key(application);
@@ -320,31 +325,31 @@ impl Checkpoint {
         self.commit(&batch)
     }
 
-    /// The hub knows that a tombstone is carried out.
+    /// Removes a tombstone after the hub has acknowledged that the deletion finished.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails if the write fails.
     pub(crate) fn forget_tombstone(&self, application: &NamespacedName, uid: &str) -> Result<(), CheckpointError> {
         self.commit(&[(tombstone_key(application, uid), None)])
     }
 
-    /// Keeps content under its address; durable with the next [`Self::accept`].
+    /// Stores a blob under its digest. It becomes durable with the next [`Self::accept`].
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails if the write fails.
     pub(crate) fn put_blob(&self, digest: Digest, content: &[u8]) -> Result<(), CheckpointError> {
         self.inner.blobs.put(digest, content)
     }
 
-    /// Content by address; `None` also for damaged content, which is removed.
+    /// Returns the blob with this digest, or `None` if it is missing or damaged. A damaged blob is removed.
     ///
     /// # Errors
-    /// The disk cannot be read.
+    /// Fails if the read fails.
     pub(crate) fn blob(&self, digest: Digest) -> Result<Option<Vec<u8>>, CheckpointError> {
         self.inner.blobs.read(digest)
     }
 
-    /// Those of the addresses that have no content here.
+    /// Returns the digests in `digests` for which no blob is stored.
     #[must_use]
     pub(crate) fn missing(&self, digests: &[Digest]) -> Vec<Digest> {
         digests.iter().copied().filter(|digest| !self.inner.blobs.contains(*digest)).collect()
@@ -353,7 +358,7 @@ impl Checkpoint {
     /// Returns the list of a bundle's manifests.
     ///
     /// # Errors
-    /// The disk cannot be read, content is missing or damaged, or over a limit.
+    /// Fails if the read fails, the index is missing or damaged, or the bundle exceeds a limit.
     pub(crate) fn bundle_index(
         &self,
         digest: Digest,
@@ -381,10 +386,10 @@ impl Checkpoint {
         Ok(resources)
     }
 
-    /// Returns the wanted manifests among those of a bundle, without parsing them.
+    /// Returns the manifests of a bundle that `is_wanted` accepts, in packed form.
     ///
     /// # Errors
-    /// The disk cannot be read, or content is missing or damaged.
+    /// Fails if a read fails, or a manifest is missing or damaged.
     pub(crate) fn manifests(
         &self,
         resources: &[ResourceRef],
@@ -397,19 +402,21 @@ impl Checkpoint {
                 .map_err(|error| BundleError::Unreadable { digest: resource.digest, reason: error.to_string() })
         });
         let whole = manifests.by_ref().filter(|read| read.as_ref().ok().is_none_or(&is_wanted)).collect();
-        // Damage is found by reading: one repair is to bring all that is lost.
+        // Read the rest even after an error. Reading detects damaged blobs, so one resend by the hub can replace all of
+        // them.
         manifests.for_each(drop);
         whole
     }
 
-    /// Removes content that no assignment references any more; gives how many files went.
+    /// Removes the blobs that no assignment references, and returns their number.
     ///
     /// # Errors
-    /// The disk cannot be read.
+    /// Fails if a disk operation fails or an assignment record is damaged.
     pub(crate) fn collect_garbage(&self) -> Result<usize, CheckpointError> {
         let mut referenced = BTreeSet::new();
         for Scanned { record, .. } in self.scan::<StoredAssignment>("assignment/")? {
-            // With a damaged record nothing can be told: the next start asks the hub for everything.
+            // A damaged record hides which blobs are in use, so stop. The next start fetches the full state from the
+            // hub.
             let StoredAssignment::V1 { assignment, .. } = record?;
             let asked = assignment.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
             let named = [&assignment.target, &assignment.released, &assignment.last_good];
@@ -451,45 +458,46 @@ impl Checkpoint {
     }
 }
 
-/// A resume point with the name that it belongs to; JSON, as the engine asks.
+/// A resume point with the name of its Application. It is stored as JSON, as the engine requires.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredResume {
     application: NamespacedName,
     point: ResumePoint,
 }
 
-/// The same, on its way to the disk.
+/// A borrowed [`StoredResume`], used for writing.
 #[derive(Debug, Serialize)]
 struct ResumeToStore<'a> {
     application: &'a NamespacedName,
     point: &'a ResumePoint,
 }
 
-/// Why a bundle cannot be handed to the engine.
+/// An error in loading a bundle of manifests from the checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BundleError {
-    /// A part is not on the disk.
-    #[error("content {0} is not on the disk of this agent")]
+    /// A manifest or the bundle's index is not stored.
+    #[error("blob {0} is missing from the agent's manifest cache")]
     Missing(Digest),
-    /// A part is not what it should be.
-    #[error("content {digest} cannot be read: {reason}")]
+    /// A manifest or the bundle's index cannot be decoded.
+    #[error("cannot decode blob {digest} in the agent's manifest cache: {reason}")]
     Unreadable { digest: Digest, reason: String },
-    /// The bundle is larger than this agent takes.
-    #[error("the bundle exceeds limit {name} of this agent: {value} > {limit}")]
+    /// The bundle exceeds one of the agent's limits.
+    #[error("the Application's manifests exceed the agent's limit {name} ({value} > {limit}); split the Application, \
+         or raise the limit with --limit {name}=NUMBER")]
     Limit {
-        /// Name of the limit.
+        /// The name of the limit in the agent's configuration.
         name: &'static str,
-        /// What the bundle has.
+        /// The bundle's actual size or count.
         value: u64,
         limit: u64,
     },
-    /// The disk cannot be read.
+    /// The checkpoint cannot be read.
     #[error(transparent)]
     Disk(#[from] CheckpointError),
 }
 
 const POSITION: &str = "position";
-/// JSON as the hub sent it.
+/// The key of the record with the cluster rules, which are stored as the JSON that the hub sent.
 const RULES: &str = "rules";
 
 fn read_rules(document: &RulesDocument) -> Result<ClusterRules, CheckpointError> {
@@ -510,7 +518,7 @@ fn resume_key(application: &NamespacedName, uid: &str) -> String {
 
 fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, CheckpointError> {
     codec::to_bytes(record, RECORD_BYTES_MAX)
-        .map_err(|error| CheckpointError::Damaged { record: "new record".to_owned(), reason: error.to_string() })
+        .map_err(|error| CheckpointError::Damaged { record: "a new checkpoint record".to_owned(), reason: error.to_string() })
 }
 
 fn decode<T: serde::de::DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, CheckpointError> {

@@ -1,7 +1,7 @@
-//! Asks the checks that the hub wants to know of, in this cluster, as long as it wants to.
+//! Runs the rollout checks that the hub requests, by querying endpoints in this cluster at regular intervals.
 //!
-//! Decides nothing: whether a value is good, and what follows, is the hub's. Without a hub nobody waits for an answer, so that only the
-//! newest one of each check is kept for it.
+//! The agent only reports the results; the hub compares them with the limits and acts on them. While no hub is
+//! connected, only the newest result of each check is kept.
 
 mod config;
 mod endpoint;
@@ -27,10 +27,11 @@ pub use self::config::{EndpointConfig, EndpointConfigError};
 use self::endpoint::Endpoint;
 use crate::executor::Shared;
 
-/// Requests at a time: they must not load what they watch.
+/// The maximum number of concurrent check requests. It is low so that checks do not overload the services that they
+/// monitor.
 const AT_ONCE: usize = 4;
 
-/// A release of an Application that the hub wants checks of.
+/// The Application, and the ordinal of its rolled-out manifests, that a set of checks applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
     application: NamespacedName,
@@ -38,10 +39,10 @@ pub(crate) struct Subject {
     ordinal: Ordinal,
 }
 
-/// What is to be asked at present.
+/// The checks that the hub currently requests, for each Application.
 pub(crate) type Wanted = BTreeMap<Subject, Vec<Question>>;
 
-/// What the hub's rules say is to be asked.
+/// Returns the checks that the cluster rules request.
 pub(crate) fn wanted(rules: &ClusterRules) -> Wanted {
     let asked = rules.applications.iter().filter_map(|(name, said)| {
         let (asked, (namespace, name)) = (said.asked.as_ref()?, name.split_once('/')?);
@@ -51,7 +52,7 @@ pub(crate) fn wanted(rules: &ClusterRules) -> Wanted {
     asked.collect()
 }
 
-/// Asks until told to stop.
+/// Runs the requested checks periodically and queues their results for the hub, until `shutdown` is cancelled.
 pub(crate) async fn run(endpoints: BTreeMap<String, EndpointConfig>, shared: Arc<Shared>, shutdown: CancellationToken) {
     let mut asker = Asker { endpoints, due: BTreeMap::new() };
     let mut news = shared.wanted.subscribe();
@@ -72,12 +73,12 @@ pub(crate) async fn run(endpoints: BTreeMap<String, EndpointConfig>, shared: Arc
 
 struct Asker {
     endpoints: BTreeMap<String, EndpointConfig>,
-    /// When each of them is asked for again.
+    /// The time at which each Application's checks run next.
     due: BTreeMap<Subject, Instant>,
 }
 
 impl Asker {
-    /// Forgets what nobody wants any more; says when something is due.
+    /// Updates the schedule to match `wanted`, and returns the time at which the next checks are due.
     fn plan(&mut self, wanted: &Wanted, now: Instant) -> Option<Instant> {
         self.due.retain(|subject, _| wanted.contains_key(subject));
         for subject in wanted.keys().filter(|subject| !self.due.contains_key(*subject)).cloned().collect::<Vec<_>>() {
@@ -86,7 +87,7 @@ impl Asker {
         self.due.values().min().copied()
     }
 
-    /// Asks everything that is due; what many want to know is asked once.
+    /// Runs all checks that are due and returns their results. A check that several Applications share runs only once.
     async fn round(&mut self, wanted: &Wanted) -> Vec<Receipt> {
         let now = Instant::now();
         let due: Vec<Subject> = self.due.iter().filter(|(_, at)| **at <= now).map(|(it, _)| it.clone()).collect();
@@ -113,7 +114,7 @@ impl Asker {
 
     async fn endpoint(&self, name: &str) -> Result<Endpoint, String> {
         let Some(config) = self.endpoints.get(name) else {
-            return Err(format!("the agent has no endpoint {name:?} in its configuration"));
+            return Err(format!("the agent has no endpoint {name:?} in its configuration; add it with --endpoint {name}=URL"));
         };
         Endpoint::new(config).await.map_err(|why| format!("endpoint {name}: {why}"))
     }
@@ -126,7 +127,7 @@ async fn answer<'a>(
     let answer = match endpoints.get(question.endpoint.as_str()) {
         Some(Ok(endpoint)) => endpoint.ask(question).await,
         Some(Err(why)) => CheckAnswer::unanswered(why),
-        None => CheckAnswer::unanswered("nobody to ask"),
+        None => CheckAnswer::unanswered("the check's endpoint is not configured in the agent"),
     };
     (question, answer)
 }

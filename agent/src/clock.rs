@@ -12,7 +12,7 @@ use windlass_protocol::time::Millis;
 
 pub(crate) use self::shared::{SessionTime, SharedTime};
 
-/// A monotonic clock. Copies agree.
+/// A monotonic clock that starts at the system time. Copies return the same time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     wall: Millis,
@@ -28,13 +28,14 @@ impl Clock {
         self.wall.plus(millis(self.start.elapsed()))
     }
 
-    /// When this clock shows `at`; now when that has passed.
+    /// Returns the instant at which this clock shows `at`, or the clock's start if `at` is earlier than that.
     pub(crate) fn instant(&self, at: Millis) -> Instant {
         self.start + Duration::from_millis(at.since(self.wall).0)
     }
 }
 
-/// Wall time, for what outlives the process (certificates, incarnations).
+/// Returns the system time. Use it for values that outlive the process, such as certificate dates and incarnation
+/// numbers.
 pub(crate) fn wall() -> Millis {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

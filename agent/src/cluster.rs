@@ -1,7 +1,7 @@
-//! The cluster port: everything the agent asks of a cluster, with a real and a simulated implementation.
+//! The [`ClusterPort`] trait, through which the agent accesses a cluster, with a real and a simulated implementation.
 //!
-//! The only place of the agent that names kube. The port carries objects as JSON and never decides anything: what to
-//! apply, heal or delete is the engine's business.
+//! No other part of the agent uses the kube crate. Objects are passed as JSON. The engine, not this module, determines
+//! which objects to apply, heal or delete.
 
 mod embedded;
 mod kubernetes;
@@ -22,26 +22,28 @@ use windlass_protocol::manifest::{self, ResourceKey};
 pub use embedded::EmbeddedCluster;
 pub use kubernetes::{ConnectError, KubernetesCluster, SecretStore, connect};
 
-/// A cluster. Implementations bound their own concurrency and give every request a deadline.
+/// The agent's interface to a Kubernetes cluster. Implementations limit their own concurrency and apply a timeout to
+/// every request.
 pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
-    /// The served resource types; cached until asked to be [`Freshness::Fresh`].
+    /// Returns the resource types that the cluster serves. The result is cached unless `freshness` is
+    /// [`Freshness::Fresh`].
     fn discovery(&self, freshness: Freshness) -> BoxFuture<'_, Result<Arc<Discovery>, ClusterError>>;
 
-    /// What the cluster says about itself, for `status.facts` of the hub.
+    /// Returns the cluster's version, platform and API versions, which the hub shows in the Cluster's `status.facts`.
     fn facts(&self) -> BoxFuture<'_, Result<Value, ClusterError>>;
 
-    /// The same cluster, acting as one of its users.
+    /// Returns a client for the same cluster that impersonates `user`.
     fn acting_as(&self, user: &str) -> Arc<dyn ClusterPort>;
 
-    /// One object, or `None` where there is none (also where its namespace is missing).
+    /// Returns one object, or `None` if the object or its namespace does not exist.
     fn get<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Value>, ClusterError>>;
 
-    /// The same with every entry of `managedFields`, where others are spared the memory.
+    /// Like [`Self::get`], but keeps all `managedFields` entries, which other reads trim to save memory.
     fn get_whole<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Value>, ClusterError>> {
         self.get(target)
     }
 
-    /// Names of the objects of a type in a namespace (of cluster-scoped ones when empty).
+    /// Returns the names of the objects of a type in a namespace. Pass an empty namespace for a cluster-scoped type.
     fn names<'a>(
         &'a self,
         resource: &'a ResourceType,
@@ -53,7 +55,7 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         })
     }
 
-    /// Objects of a type in a namespace (all when empty) that match a label selector.
+    /// Returns the objects of a type that match a label selector. An empty namespace means all namespaces.
     fn list<'a>(
         &'a self,
         resource: &'a ResourceType,
@@ -74,7 +76,8 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         Box::pin(async { Ok(self.get(target).await?.as_ref().map(Packed::of)) })
     }
 
-    /// Like [`Self::list`], but an implementation may avoid parsing the objects. Only the result of `reduce` is kept of each.
+    /// Like [`Self::list`], but an implementation may avoid parsing the objects. Each object is passed through
+    /// `reduce`, and only the result is kept.
     fn list_packed<'a>(
         &'a self,
         resource: &'a ResourceType,
@@ -98,17 +101,18 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         Box::pin(async move { Ok(Packed::of(&self.write(target, write, options).await?)) })
     }
 
-    /// Asks for the deletion of one object.
+    /// Requests the deletion of one object.
     fn delete<'a>(
         &'a self,
         target: &'a Target,
         options: &'a DeleteOptions,
     ) -> BoxFuture<'a, Result<Deletion, ClusterError>>;
 
-    /// Opens the log of a container. The lines come as fast as they are read; dropping them closes the log.
+    /// Opens the log of a container. Lines are fetched only as fast as they are consumed, and dropping the stream
+    /// closes the log.
     fn logs<'a>(&'a self, request: &'a LogRequest) -> BoxFuture<'a, Result<LogLines, ClusterError>>;
 
-    /// Events about the objects with a name in a namespace (all namespaces when empty), and with a uid unless that is empty.
+    /// Returns the Events for the objects with this name. An empty `namespace` or `uid` matches any value.
     fn events<'a>(
         &'a self,
         namespace: &'a str,
@@ -116,8 +120,9 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         uid: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Value>, ClusterError>>;
 
-    /// Reports the objects of a type that carry the owner label, first all of them, then each change, until the guard
-    /// is dropped. Survives every failure of the connection by itself; a full channel slows it down.
+    /// Watches the objects of a type that have the owner label, until the guard is dropped. Sends all existing objects
+    /// first, and then each change. It reconnects automatically after any failure, and pauses while the channel is
+    /// full.
     fn watch(&self, resource: &ResourceType, changes: mpsc::Sender<Change>) -> WatchGuard;
 
     /// Reports changes to the objects of a type that lack the owner label and that `filter` accepts, until the guard is dropped.
@@ -134,35 +139,34 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
 /// Selects the objects that a watch reports. It is called for each event, so its result may change while the watch runs.
 pub type ObjectFilter = Arc<dyn Fn(&ResourceKey) -> bool + Send + Sync>;
 
-/// Lines of a log, each with its time (RFC 3339) before it, without line feeds.
+/// A stream of log lines. Each starts with an RFC 3339 timestamp and has no trailing newline.
 pub type LogLines = BoxStream<'static, Result<String, ClusterError>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogRequest {
-    /// Namespace of the pod.
+    /// The namespace of the Pod.
     pub namespace: String,
-    /// Name of the pod.
+    /// The name of the Pod.
     pub pod: String,
-    /// Name of the container.
     pub container: String,
-    /// Go on as lines are written.
+    /// Whether to keep streaming new lines.
     pub follow: bool,
-    /// Only the last lines.
+    /// Return only the last N lines.
     pub tail_lines: Option<u64>,
-    /// Only lines of the last seconds.
+    /// Return only lines from the last N seconds.
     pub since_seconds: Option<u64>,
-    /// Only lines since a time (RFC 3339).
+    /// Return only lines written since this time (RFC 3339).
     pub since_time: Option<String>,
-    /// Of the container before its last restart.
+    /// Whether to return the log of the previous instance of a restarted container.
     pub previous: bool,
 }
 
-/// Whether a cached answer will do.
+/// Whether API discovery may return a cached result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// The last known answer.
+    /// Use the cached result if there is one.
     Cached,
-    /// Ask again: a CRD was applied, or a type was not found.
+    /// Query the API server again, for example after a CRD was applied or a type was not found.
     Fresh,
 }
 
@@ -173,34 +177,34 @@ pub struct ResourceType {
     pub group: String,
     pub version: String,
     pub kind: String,
-    /// Name in paths.
+    /// The plural name used in API paths, such as `deployments`.
     pub plural: String,
-    /// Whether its objects live in namespaces.
+    /// Whether the type is namespaced.
     pub namespaced: bool,
-    /// Whether it can be listed and watched.
+    /// Whether the type supports the `list` and `watch` verbs.
     pub watchable: bool,
 }
 
 impl ResourceType {
-    /// `apiVersion` of its objects.
+    /// Returns the `apiVersion` of this type's objects.
     #[must_use]
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
     }
 }
 
-/// One object of a cluster.
+/// The resource type, namespace and name that address one object in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub resource: ResourceType,
-    /// Empty for cluster-scoped types.
+    /// The namespace, which is empty for cluster-scoped types.
     pub namespace: String,
-    /// `metadata.name`; empty where the server makes the name.
+    /// The object's `metadata.name`, which is empty if the API server generates it.
     pub name: String,
 }
 
 impl Target {
-    /// The key of the object.
+    /// Returns the object's group, kind, namespace and name.
     #[must_use]
     pub fn key(&self) -> ResourceKey {
         ResourceKey {
@@ -218,62 +222,62 @@ pub enum Write<'a> {
     Apply(&'a Value),
     /// Server-side apply of a manifest that is sent without being parsed.
     ApplyPacked(&'a Packed),
-    /// Create; an existing object is an error.
+    /// Create the object. Fails if it already exists.
     Create(&'a Value),
-    /// Replace the whole object; bound to `metadata.resourceVersion` when it has one.
+    /// Replace the whole object. If it has a `metadata.resourceVersion`, the write is conditional on that version.
     Replace(&'a Value),
     /// JSON merge patch (RFC 7396).
     Merge(&'a Value),
-    /// JSON merge patch of `status`, where it is a resource of its own.
+    /// JSON merge patch of the `status` subresource.
     MergeStatus(&'a Value),
-    /// Strategic merge patch; only types built into Kubernetes take it.
+    /// Strategic merge patch, which only built-in Kubernetes types support.
     Strategic(&'a Value),
     /// JSON patch (RFC 6902): a list of operations.
     Operations(&'a Value),
 }
 
-/// How a write is checked.
+/// The dry-run and field validation options of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// Only say what would happen.
+    /// Whether to perform a server-side dry run, which stores nothing.
     pub dry_run: bool,
-    /// Refuse unknown and duplicate fields instead of dropping them.
+    /// Whether to reject unknown and duplicate fields instead of dropping them.
     pub strict: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteOptions {
-    /// What becomes of the dependents.
+    /// The deletion propagation policy for dependent objects.
     pub propagation: Propagation,
     /// Delete only the object with this uid.
     pub uid: Option<String>,
-    /// Without the time that the object has to end.
+    /// Whether to delete with a grace period of zero.
     pub at_once: bool,
 }
 
-/// What became of a deletion.
+/// The result of a delete request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletion {
-    /// Accepted; the object may stay until its finalizers are done.
+    /// The API server accepted the request. The object may remain until its finalizers have completed.
     Accepted,
-    /// There is no such object, or it has another uid.
+    /// The object does not exist, or has a different uid.
     NotThere,
 }
 
-/// What a watch reports.
+/// An event from a watch on one resource type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// Everything that carried the label when the watch began, or began anew, has been reported.
+    /// The watch has started or restarted, and has sent all existing objects that have the owner label.
     Complete { resource: ResourceType },
-    /// An object is there, new, changed or as it was; its label may be gone.
+    /// An object exists. It may be new, modified or unchanged, and may have lost the owner label.
     Present {
         resource: ResourceType,
-        /// The object as it is now.
+        /// The current state of the object.
         object: Packed,
     },
-    /// An object is gone, which was checked by reading it.
+    /// An object was deleted. The watch confirms this by reading the object.
     Gone { resource: ResourceType, key: ResourceKey, uid: String },
-    /// The watch does not work now; it goes on trying.
+    /// The watch failed and will be retried.
     Interrupted { resource: ResourceType, error: ClusterError },
     /// The watch of unlabelled objects reports every change from now on. It may have missed earlier ones.
     UnlabelledStarted { resource: ResourceType },
@@ -281,12 +285,12 @@ pub enum Change {
     UnlabelledInterrupted { resource: ResourceType, error: ClusterError },
 }
 
-/// Ends a watch when dropped.
+/// A guard that stops a watch when it is dropped.
 #[derive(Debug)]
 pub struct WatchGuard(AbortHandle);
 
 impl WatchGuard {
-    /// Guards a task.
+    /// Creates a guard that aborts `task` when it is dropped.
     #[must_use]
     pub const fn new(task: AbortHandle) -> Self {
         Self(task)
@@ -299,10 +303,10 @@ impl Drop for WatchGuard {
     }
 }
 
-/// Why a request failed, in the API server's own words where it answered.
+/// An error from a request to the cluster. If the API server responded, its message is kept unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterError {
-    /// The API server refused.
+    /// The API server returned an error status.
     #[error("{message}")]
     Refused {
         code: u16,
@@ -310,38 +314,39 @@ pub enum ClusterError {
         reason: String,
         message: String,
     },
-    /// The API server has too much to do, and says when to come back.
+    /// The API server is overloaded and specified when to retry.
     #[error("{message}")]
     Busy {
         code: u16,
         message: String,
-        /// For how long it wants to be left alone.
+        /// The delay that the server requested before a retry.
         pause: Duration,
     },
     /// The cluster does not serve the type.
     #[error("no matches for kind \"{kind}\" in version \"{api_version}\"")]
     NoKind {
-        /// `apiVersion` asked for.
+        /// The requested `apiVersion`.
         api_version: String,
-        /// Kind asked for.
+        /// The requested kind.
         kind: String,
     },
-    /// The API server cannot be reached, or broke off.
+    /// The connection to the API server failed or was interrupted.
     #[error("the API server cannot be reached: {0}")]
     Unreachable(String),
-    /// No answer within the deadline.
-    #[error("the API server did not answer within {0} s")]
+    /// The API server did not respond within this many seconds.
+    #[error("the API server did not respond within {0} s")]
     Timeout(u64),
-    /// The answer makes no sense.
-    #[error("the API server's answer cannot be read: {0}")]
+    /// The request could not be built, or the response could not be parsed.
+    #[error("invalid API server request or response: {0}")]
     Unreadable(String),
-    /// Hubs speak Kubernetes' API, too.
-    #[error("this is a Windlass hub, not a cluster: name the cluster's kubeconfig or context")]
+    /// The server is a Windlass hub. This mistake is easy to make, because hubs also serve the Kubernetes API.
+    #[error("the kubeconfig points to a Windlass hub, not a cluster; select the Kubernetes cluster with --kubeconfig \
+         or --context")]
     Hub,
 }
 
 impl ClusterError {
-    /// HTTP status, or 0 without an answer.
+    /// Returns the HTTP status code, or 0 if there was no usable response.
     #[must_use]
     pub const fn code(&self) -> u16 {
         match self {
@@ -351,7 +356,7 @@ impl ClusterError {
         }
     }
 
-    /// The object, its namespace or its type is not there.
+    /// Returns whether the object, its namespace or its type does not exist.
     #[must_use]
     pub const fn is_not_found(&self) -> bool {
         self.code() == 404
@@ -363,7 +368,7 @@ impl ClusterError {
         self.code() == 401
     }
 
-    /// The server is away or busy: the same request may work later, without any change.
+    /// Returns whether the API server is unreachable or overloaded, so that the same request may succeed later.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         match self {
@@ -373,7 +378,7 @@ impl ClusterError {
         }
     }
 
-    /// How long the server wants to be left alone; zero where it says nothing.
+    /// Returns the delay that the server requested before a retry, or zero if it requested none.
     #[must_use]
     pub const fn pause(&self) -> Duration {
         match self {
@@ -396,7 +401,8 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// From the types in the server's order of preference, and the groups whose types could not be found out.
+    /// Creates a discovery result. `types` is in the server's order of preference, and `unavailable` lists the API
+    /// groups whose discovery failed.
     #[must_use]
     pub fn new(types: Vec<ResourceType>, unavailable: BTreeSet<String>) -> Self {
         let mut kinds = Kinds::new();
@@ -410,19 +416,20 @@ impl Discovery {
         Self { types, kinds: Arc::new(kinds) }
     }
 
-    /// For the engine.
+    /// Returns the served kinds in the form that the sync engine uses.
     #[must_use]
     pub const fn kinds(&self) -> &Arc<Kinds> {
         &self.kinds
     }
 
-    /// One type for each kind: its preferred version.
+    /// Returns the preferred version of each kind.
     pub fn preferred(&self) -> impl Iterator<Item = &ResourceType> {
         let mut seen = BTreeSet::new();
         self.types.iter().filter(move |served| seen.insert((&served.group, &served.kind)))
     }
 
-    /// Each version with its kinds; without any kinds where the text would be longer than `bytes_max`.
+    /// Returns a JSON object that maps each `apiVersion` to its kinds. The kinds are omitted if the JSON would exceed
+    /// `bytes_max`.
     #[must_use]
     pub fn api_versions(&self, bytes_max: usize) -> Value {
         let mut versions: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
@@ -441,17 +448,17 @@ impl Discovery {
         json!(versions)
     }
 
-    /// The kind that a plural name in paths stands for.
+    /// Returns the kind that has this plural resource name in `group`.
     #[must_use]
     pub fn kind_of(&self, group: &str, plural: &str) -> Option<GroupKind> {
         let served = self.types.iter().find(|served| served.group == group && served.plural == plural)?;
         Some(GroupKind::new(&*served.group, &*served.kind))
     }
 
-    /// The type of a kind in a version, the preferred one when `None`.
+    /// Returns the resource type for a kind in `version`, or in the preferred version if `version` is `None`.
     ///
     /// # Errors
-    /// [`ClusterError::NoKind`] when it is not served.
+    /// Returns [`ClusterError::NoKind`] if the cluster does not serve it.
     pub fn find(&self, group: &str, kind: &str, version: Option<&str>) -> Result<&ResourceType, ClusterError> {
         self.types
             .iter()

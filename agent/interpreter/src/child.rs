@@ -1,4 +1,5 @@
-//! The second process: answers questions until nobody asks any more, and ends itself when one does not end.
+//! The child process for Lua and jq. It handles requests until its input closes, and exits if a script exceeds its time
+//! limit.
 
 use std::{
     io::{self, BufReader, BufWriter},
@@ -16,28 +17,29 @@ use serde_json::Value;
 
 use crate::{InterpreterError, LIMIT, Question, frame, jq::Filters, lua};
 
-/// The only argument that makes a program the second process.
+/// The command-line argument that makes the binary run as the Lua and jq child process.
 pub(crate) const ARGUMENT: &str = "--answer-scripts";
-/// Exit code after a question that did not end.
+/// The exit code of the child process when a script exceeds its time limit.
 pub(crate) const TOO_LONG: u8 = 3;
-/// Address space of the process: jq has no limit of its own, and Lua's is far below.
+/// The address space limit of the child process. It bounds jq, which has no limit of its own; Lua has a much lower one.
 const MEMORY_MAX: u64 = 512 * 1024 * 1024;
-/// A machine that is too busy to give a question its processor time does not wait for longer than this.
+/// The wall-clock limit for one request. It applies when the machine is too busy to give a script its CPU time.
 const WALL_MAX: Duration = Duration::from_secs(10);
 
-/// Answers questions on the standard streams if this process was started for it. Belongs at the beginning of `main`.
+/// Runs the Lua and jq child process and returns its exit code, if this process was started as one. Otherwise returns
+/// `None`. Call it at the start of `main`.
 #[must_use]
 pub fn serve_if_asked() -> Option<ExitCode> {
     serve_with(ARGUMENT, serve)
 }
 
-/// Serves if this is the only argument of the process.
+/// Runs `serve` and returns its exit code if `argument` is the only command-line argument. Otherwise returns `None`.
 pub(crate) fn serve_with(argument: &str, serve: fn() -> io::Result<()>) -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     let is_asked = arguments.next().is_some_and(|first| first == argument) && arguments.next().is_none();
     is_asked.then(|| match serve() {
         Ok(()) => ExitCode::SUCCESS,
-        // The other side has gone.
+        // The parent process has most likely closed the pipes.
         Err(_) => ExitCode::FAILURE,
     })
 }
@@ -55,7 +57,7 @@ fn serve() -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             question => question?,
         };
-        let watcher_is_gone = |_| io::Error::other("nobody watches over the time");
+        let watcher_is_gone = |_| io::Error::other("the thread that enforces the script time limit has stopped");
         events.send(Event::Begun).map_err(watcher_is_gone)?;
         let answer = answer(question, &mut filters);
         events.send(Event::Ended).map_err(watcher_is_gone)?;
@@ -63,7 +65,7 @@ fn serve() -> io::Result<()> {
     }
 }
 
-/// What is sent back; errors with whether they are in the script itself.
+/// The response to a request. An error consists of a flag that marks a syntax error, and a message.
 pub(crate) type Answer = Result<Value, (bool, String)>;
 
 fn answer(question: Question, filters: &mut Filters) -> Answer {
@@ -81,7 +83,7 @@ enum Event {
     Ended,
 }
 
-/// Ends the process when a question takes too long.
+/// Exits the process when a request exceeds its CPU time or wall-clock limit.
 fn watch(events: &Receiver<Event>) {
     while let Ok(Event::Begun) = events.recv() {
         let (begun, used) = (Instant::now(), processor_time());

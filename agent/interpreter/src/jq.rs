@@ -1,4 +1,4 @@
-//! Path expressions of jq.
+//! Evaluates jq path expressions and converts their results to JSON pointers.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use serde_json::Value;
 
 use crate::InterpreterError;
 
-/// Expressions that stay compiled.
+/// The maximum number of compiled expressions in the cache.
 const FILTERS_MAX: usize = 256;
 
-/// Expressions by their text.
+/// A cache of compiled jq filters, keyed by expression.
 #[derive(Default)]
 pub(crate) struct Filters(BTreeMap<String, Filter<data::JustLut<Val>>>);
 
 impl Filters {
-    /// JSON pointers to what an expression selects, in its order.
+    /// Returns the JSON pointers of the values that `expression` selects in `object`, in jq's output order.
     pub(crate) fn paths(&mut self, expression: &str, object: &Value) -> Result<Value, InterpreterError> {
         if !self.0.contains_key(expression) {
             let filter = compile(expression).map_err(InterpreterError::Syntax)?;
@@ -43,7 +43,8 @@ impl Filters {
     }
 }
 
-/// The pointers of a path: an index may count from the end, and a slice names several elements.
+/// Converts a jq path to JSON pointers. A negative index counts from the end, and a slice produces one pointer per
+/// element.
 fn pointers(path: &Value, object: &Value) -> Vec<String> {
     let mut places = vec![(String::new(), object)];
     for step in path.as_array().into_iter().flatten() {
@@ -81,7 +82,7 @@ fn pointers(path: &Value, object: &Value) -> Vec<String> {
 }
 
 fn compile(expression: &str) -> Result<Filter<data::JustLut<Val>>, String> {
-    // On lines of its own, so that a comment ends before the parenthesis.
+    // The newlines keep a trailing comment in the expression from hiding the closing parenthesis.
     let code = format!("path(\n{expression}\n)");
     let arena = Arena::default();
     let loader = Loader::new(jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()));
@@ -95,17 +96,17 @@ fn compile(expression: &str) -> Result<Filter<data::JustLut<Val>>, String> {
                 errors.first().map(|(expected, at)| format!("expected {} at {:?}", expected.as_str(), near(at)))
             }
         });
-        format!("this is no jq expression: {}", first.unwrap_or_default())
+        format!("invalid jq expression: {}", first.unwrap_or_default())
     })?;
     let functions = jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs());
     Compiler::default().with_funs(functions).compile(modules).map_err(|errors| {
         let first = errors.into_iter().flat_map(|(_, errors)| errors).next();
         let first = first.map(|(name, undefined)| format!("undefined {} {name}", undefined.as_str()));
-        format!("this is no jq expression: {}", first.unwrap_or_default())
+        format!("invalid jq expression: {}", first.unwrap_or_default())
     })
 }
 
-/// The beginning of what could not be read.
+/// Returns the first characters of the unparsed input, for an error message.
 fn near(text: &str) -> String {
     const SHOWN: usize = 20;
     text.trim().chars().take(SHOWN).collect()
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_where_they_are() {
+    fn syntax_errors_are_distinguished_from_runtime_errors() {
         assert!(matches!(paths(".spec[]", &json!({"spec": 1})), Err(InterpreterError::Failed(_))));
         for expression in [".a |", "] [", "frobnicate(.a)", ") | (."] {
             let error = paths(expression, &json!({})).unwrap_err();

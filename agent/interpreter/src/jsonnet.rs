@@ -1,4 +1,5 @@
-//! Jsonnet, in a process that lives for one file. It opens nothing: each import is a question to the side that has the repository.
+//! Evaluates each Jsonnet file in a new child process. The child opens no files; it requests each import from the
+//! parent, which has the repository.
 //!
 //! ```text
 //! Jsonnet::evaluate ── Order, bytes ──► serve_jsonnet_if_asked
@@ -29,18 +30,19 @@ use windlass_protocol::jsonnet::{Evaluator, Failure, File, Imports, Inputs};
 
 use crate::{child::serve_with, frame, parent::Process};
 
-/// The only argument that makes a program evaluate.
+/// The command-line argument that makes the binary run as the Jsonnet child process.
 const ARGUMENT: &str = "--evaluate-jsonnet";
-/// Bytes of one file, and of a result: as much as all manifests of an Application.
+/// The maximum size in bytes of one Jsonnet file or result. It equals the limit for all manifests of an Application.
 const TEXT_MAX: u32 = 64 << 20;
-/// How long a process runs on after nobody waits for it.
+/// The interval at which the parent checks whether the rendering was cancelled, in order to kill the child process.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Evaluates within bounds that the kernel keeps. Needs [`serve_jsonnet_if_asked`] in the `main` of its program.
+/// A Jsonnet evaluator with CPU and memory limits that the kernel enforces. The binary must call
+/// [`serve_jsonnet_if_asked`] in `main`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Jsonnet {
     pub processor_seconds: u64,
-    /// Address space of the process.
+    /// The address space limit of the child process.
     pub memory_bytes: u64,
 }
 
@@ -58,42 +60,44 @@ enum Said {
     Failed(Failure),
 }
 
-/// Evaluates a file if this process was started for it. Apart from [`crate::serve_if_asked`], so that agents do not carry the language.
+/// Runs the Jsonnet child process and returns its exit code, if this process was started as one. Otherwise returns
+/// `None`. It is separate from [`crate::serve_if_asked`] so that the agent binary does not include Jsonnet.
 #[must_use]
 pub fn serve_jsonnet_if_asked() -> Option<ExitCode> {
     serve_with(ARGUMENT, child::serve)
 }
 
 impl Jsonnet {
-    /// A hub gives up earlier, by `limits.render_seconds`: the time is for the command line, and for a process whose hub was killed.
+    /// The default limits. A hub cancels rendering earlier, after `limits.render_seconds`, so the CPU limit matters
+    /// only for the CLI and for a child whose hub was killed.
     pub const BOUNDED: Self = Self { processor_seconds: 90, memory_bytes: 1 << 30 };
 
-    /// Why a process has ended without an answer.
+    /// Kills the child process and returns a message that explains why it produced no result.
     fn epitaph(self, child: &mut Child) -> String {
-        // Whatever it does, nobody waits for it any more.
+        // The result is no longer needed, so kill the process in case it is still running.
         let _ = child.kill();
         let status = match child.wait() {
             Ok(status) => status,
-            Err(error) => return format!("stopped: {error}"),
+            Err(error) => return format!("Jsonnet evaluation stopped: cannot get the exit status of its process: {error}"),
         };
         match status.signal().and_then(Signal::from_named_raw) {
             Some(Signal::XCPU) => {
-                format!("stopped: it did not end within {} s of processor time", self.processor_seconds)
+                format!("Jsonnet evaluation stopped: it did not finish within {} s of CPU time", self.processor_seconds)
             }
             Some(Signal::ABORT | Signal::SEGV) => {
                 format!(
-                    "stopped: it needs more than {} MiB of memory, or is nested too deeply",
+                    "Jsonnet evaluation stopped: it needs more than {} MiB of memory, or is nested too deeply",
                     self.memory_bytes >> 20
                 )
             }
-            _ => format!("stopped: its process ended with {status}"),
+            _ => format!("Jsonnet evaluation stopped: its process exited with {status}"),
         }
     }
 }
 
 impl Evaluator for Jsonnet {
     fn evaluate(&self, file: &File, inputs: &Inputs, imports: &mut dyn Imports) -> Result<Value, Failure> {
-        let unavailable = |error: io::Error| failure(format!("Jsonnet cannot be evaluated: {error}"));
+        let unavailable = |error: io::Error| failure(format!("cannot start the Jsonnet evaluator: {error}"));
         let mut process = Process::start(ARGUMENT).map_err(unavailable)?;
         let Process { child, questions, answers } = &mut process;
         let order = Order { bounds: *self, path: file.path.clone(), inputs: inputs.clone() };
@@ -105,10 +109,10 @@ impl Evaluator for Jsonnet {
             Ok(talk(questions, answers, &order, file, imports))
         });
         let text = talked.map_err(unavailable)?.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidInput => failure(format!("a file has more than {TEXT_MAX} bytes")),
+            io::ErrorKind::InvalidInput => failure(format!("a Jsonnet file or import is larger than the limit of {TEXT_MAX} bytes")),
             _ => failure(self.epitaph(&mut process.child)),
         })??;
-        serde_json::from_slice(&text).map_err(|error| failure(format!("its value cannot be read: {error}")))
+        serde_json::from_slice(&text).map_err(|error| failure(format!("cannot parse the Jsonnet output as JSON: {error}")))
     }
 }
 
@@ -121,7 +125,7 @@ fn talk(
 ) -> io::Result<Result<Vec<u8>, Failure>> {
     frame::write(to, order)?;
     frame::write_bytes(to, &file.content, TEXT_MAX)?;
-    // Ends with the processor time of the other side.
+    // The child's CPU time limit bounds this loop.
     loop {
         match frame::read(child)? {
             Said::Done => return frame::read_bytes(child, TEXT_MAX).map(Ok),
@@ -137,11 +141,11 @@ fn talk(
     }
 }
 
-/// Kills the process when nobody waits for it, until the talk is over.
+/// Kills the child process if the rendering is cancelled. Returns when the sender of `over` is dropped.
 fn watch(child: &mut Child, given_up: &AtomicBool, over: &Receiver<()>) {
     while over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
         if given_up.load(Ordering::Relaxed) {
-            // It may just have ended by itself.
+            // The process may already have exited.
             let _ = child.kill();
         }
     }

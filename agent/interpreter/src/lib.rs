@@ -1,15 +1,17 @@
-//! Runs what users wrote for Argo CD: Lua for health and actions, jq path expressions.
+//! Runs the scripts that users write for Argo CD: Lua health checks and resource actions, and jq path expressions.
 //!
-//! A pattern or a filter that never ends cannot be stopped from inside of its interpreter. So both run in a second process of the same
-//! program, which is started at the first question, stays, and ends itself when one takes too long.
+//! A Lua pattern or jq filter that never finishes cannot be interrupted from inside its interpreter. Both therefore run
+//! in a child process of the same binary. The child starts at the first request, is reused, and exits if a script takes
+//! too long.
 //!
 //! ```text
 //! Interpreter::ask ── frame ──► serve_if_asked: lua, jq
-//!        ▲                            │ 1 s of processor time: exits
+//!        ▲                            │ exits after 1 s of CPU time
 //!        └────────── frame ───────────┘
 //! ```
 //!
-//! [`Jsonnet`] takes far more time and memory, and runs for many renderings at once: each evaluation has a process of its own.
+//! [`Jsonnet`] needs far more time and memory, and many renderings run concurrently, so each evaluation gets its own
+//! process.
 
 mod child;
 mod frame;
@@ -31,18 +33,18 @@ pub use self::{
     scripts::{Change, Scripts, merge_patch},
 };
 
-/// Processor time that one question may take; Argo CD gives as much.
+/// The CPU time limit for one Lua or jq evaluation. Argo CD also allows one second.
 pub const LIMIT: std::time::Duration = std::time::Duration::from_secs(1);
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Question {
-    /// What a health script says of an object: a table, or nothing.
+    /// Run a health script on an object. The result is a table or null.
     Health { script: String, object: Value },
-    /// What a discovery script offers for an object.
+    /// Run a discovery script, which lists the actions available for an object.
     Offers { script: String, object: Value },
-    /// What an action makes of an object.
+    /// Run an action script on an object.
     Act { script: String, object: Value, parameters: BTreeMap<String, String> },
-    /// JSON pointers to what a path expression selects in an object.
+    /// Evaluate a jq path expression on an object. The result is a list of JSON pointers.
     Paths { expression: String, object: Value },
 }
 
@@ -57,19 +59,19 @@ impl Question {
     }
 }
 
-/// Why there is no answer.
+/// An error in running a Lua script or jq expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InterpreterError {
-    /// It cannot be read as the language.
+    /// The script has a syntax error.
     #[error("{0}")]
     Syntax(String),
-    /// It ended with an error on this object.
+    /// The script raised an error for this object.
     #[error("{0}")]
     Failed(String),
-    /// It did not end, or took too much memory.
+    /// The script exceeded its time or memory limit.
     #[error("{0}")]
     Stopped(String),
-    /// The second process cannot be used.
-    #[error("scripts cannot be run: {0}")]
+    /// The child process could not be started.
+    #[error("cannot start the process that runs Lua and jq scripts: {0}")]
     Unavailable(String),
 }

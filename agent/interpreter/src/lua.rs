@@ -1,4 +1,4 @@
-//! Argo CD's Lua scripts on Lua 5.4, without files, programs, bytecode and the debug library.
+//! Runs Argo CD's Lua scripts on Lua 5.4, without access to files, processes, bytecode or the debug library.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 
 use crate::InterpreterError;
 
-/// Memory of one script.
+/// The memory limit for one script, in bytes.
 const MEMORY_MAX: usize = 64 * 1024 * 1024;
 
-/// What scripts for Lua 5.1 expect, and without what reaches out of a script. What is printed would end up among the answers.
+/// Lua code that runs before each script. It adds the functions that Lua 5.1 scripts expect, and removes those that
+/// could escape the sandbox. `print` is disabled because standard output carries the responses to the parent process.
 const PRELUDE: &str = r#"
 for _, name in ipairs({"load", "loadfile", "dofile", "collectgarbage", "warn"}) do _G[name] = nil end
 print = function() end
@@ -34,7 +35,7 @@ math.mod = math.fmod
 string.gfind = string.gmatch
 "#;
 
-/// `status` and `message` of what a health script returns; null when it returns nothing.
+/// Runs a health script and returns its `status` and `message`, or null if the script returns nothing.
 pub(crate) fn health(script: &str, object: &Value) -> Result<Value, InterpreterError> {
     match run(script, object, &BTreeMap::new())? {
         Value::Null => Ok(Value::Null),
@@ -46,7 +47,7 @@ pub(crate) fn health(script: &str, object: &Value) -> Result<Value, InterpreterE
     }
 }
 
-/// The table of actions that a discovery script returns.
+/// Runs a discovery script and returns its table of actions.
 pub(crate) fn offers(script: &str, object: &Value) -> Result<Value, InterpreterError> {
     match run(script, object, &BTreeMap::new())? {
         offers @ Value::Object(_) => Ok(offers),
@@ -54,7 +55,7 @@ pub(crate) fn offers(script: &str, object: &Value) -> Result<Value, InterpreterE
     }
 }
 
-/// What an action returns: the object, or a list of `{operation, resource}`.
+/// Runs an action script and returns the modified object, or a list of `{operation, resource}`.
 pub(crate) fn act(
     script: &str,
     object: &Value,
@@ -89,7 +90,7 @@ fn sandbox() -> mlua::Result<Lua> {
     Ok(lua)
 }
 
-/// The first line: the rest is where in Lua's own machinery it happened.
+/// Returns the first line of a Lua error without its prefix. The other lines are a stack trace.
 fn words(error: &mlua::Error) -> String {
     let text = error.to_string();
     let text = text.strip_prefix("runtime error: ").or_else(|| text.strip_prefix("syntax error: ")).unwrap_or(&text);
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_reaches_out_of_a_script() {
+    fn scripts_cannot_escape_the_sandbox() {
         for name in ["io", "debug", "package", "load", "dofile", "os.execute", "os.getenv", "string.dump"] {
             let script = format!("return {{status = {name} == nil and \"Healthy\" or \"Degraded\"}}");
             assert_eq!(said(&script, &json!({})), "Healthy ", "{name}");

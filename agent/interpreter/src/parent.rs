@@ -1,4 +1,5 @@
-//! The side that asks: keeps the second process warm and starts another when it has ended itself.
+//! The parent side of the Lua and jq interpreter. It reuses one child process, and starts a new one after the child
+//! exits.
 
 use std::{
     collections::BTreeMap,
@@ -18,12 +19,14 @@ use crate::{
     frame,
 };
 
-/// What did not end on an object is not tried on it again for this long.
+/// How long a script is not run again on an object for which it exceeded its limits.
 const PENALTY: Duration = Duration::from_secs(60);
-/// A script that did not end on so many objects within that time is tried on none: a fleet of them would hold up everything else.
+/// The number of objects on which a script may exceed its limits within [`PENALTY`] before it is skipped for all
+/// objects. Otherwise many such objects would block all other scripts.
 const STOPS_MAX: usize = 5;
 
-/// Answers questions about scripts, one at a time. Needs [`crate::serve_if_asked`] in the `main` of its program.
+/// Runs Lua scripts and jq expressions in a child process, one at a time. The binary must call
+/// [`crate::serve_if_asked`] in `main`.
 #[derive(Debug, Default)]
 pub struct Interpreter {
     state: Mutex<State>,
@@ -32,7 +35,8 @@ pub struct Interpreter {
 #[derive(Debug, Default)]
 struct State {
     process: Option<Process>,
-    /// By script and object: when it may be tried again, and what came of it.
+    /// The runs that exceeded a limit, keyed by script and object digest. Each has the earliest retry time and the
+    /// error to return until then.
     stopped: BTreeMap<(Digest, Digest), (Instant, InterpreterError)>,
 }
 
@@ -44,26 +48,26 @@ pub(crate) struct Process {
 }
 
 impl Interpreter {
-    /// What a health script says of a live object: `status` and `message`, or null.
+    /// Runs a health script on a live object. Returns its `status` and `message`, or null.
     ///
     /// # Errors
-    /// [`InterpreterError`]
+    /// Fails if the script is invalid, raises an error, exceeds a limit or cannot be started.
     pub fn health(&self, script: &str, object: &Value) -> Result<Value, InterpreterError> {
         self.ask(script, Question::Health { script: script.to_owned(), object: object.clone() })
     }
 
-    /// What a discovery script offers for a live object, by the name of the action.
+    /// Runs a discovery script on a live object. Returns the available actions, keyed by name.
     ///
     /// # Errors
-    /// [`InterpreterError`]
+    /// Fails if the script is invalid, raises an error, exceeds a limit or cannot be started.
     pub fn offers(&self, script: &str, object: &Value) -> Result<Value, InterpreterError> {
         self.ask(script, Question::Offers { script: script.to_owned(), object: object.clone() })
     }
 
-    /// What an action makes of a live object: the object, or a list of what to create and change.
+    /// Runs an action script on a live object. Returns the modified object, or a list of objects to create or patch.
     ///
     /// # Errors
-    /// [`InterpreterError`]
+    /// Fails if the script is invalid, raises an error, exceeds a limit or cannot be started.
     pub fn act(
         &self,
         script: &str,
@@ -75,10 +79,11 @@ impl Interpreter {
         self.ask(script, question)
     }
 
-    /// JSON pointers to what a jq path expression selects in an object; nothing where it fails on this object, as Argo CD reads it.
+    /// Returns the JSON pointers of the values that a jq path expression selects in an object. As in Argo CD, an
+    /// expression that raises an error for this object selects nothing.
     ///
     /// # Errors
-    /// [`InterpreterError`]
+    /// Fails if the expression is invalid, exceeds a limit or cannot be started.
     pub fn paths(&self, expression: &str, object: &Value) -> Result<Vec<String>, InterpreterError> {
         let question = Question::Paths { expression: expression.to_owned(), object: object.clone() };
         match self.ask(expression, question) {
@@ -88,7 +93,8 @@ impl Interpreter {
         }
     }
 
-    /// Blocks until the answer is here: for a moment as a rule, for [`LIMIT`] when a script does not end.
+    /// Sends a request to the child process and blocks until it responds. A script that never finishes blocks for about
+    /// [`LIMIT`].
     fn ask(&self, script: &str, question: Question) -> Result<Value, InterpreterError> {
         let script = Digest::of(script.as_bytes());
         let object = Digest::of(&serde_json::to_vec(question.object()).unwrap_or_default());
@@ -111,7 +117,7 @@ impl Interpreter {
                     if is_syntax { InterpreterError::Syntax(message) } else { InterpreterError::Failed(message) }
                 })
             }
-            // Nothing was sent: the process can go on.
+            // The request was too large and was not sent, so the process is still usable.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 state.process = Some(process);
                 Err(InterpreterError::Failed(error.to_string()))
@@ -139,7 +145,7 @@ impl Process {
             .stderr(Stdio::null())
             .spawn()?;
         let (questions, answers) = (child.stdin.take(), child.stdout.take());
-        let missing = || io::Error::other("no pipe to the second process");
+        let missing = || io::Error::other("the interpreter process has no input or output pipe");
         Ok(Self { questions: questions.ok_or_else(missing)?, answers: answers.ok_or_else(missing)?, child })
     }
 
@@ -148,15 +154,15 @@ impl Process {
         frame::read(&mut self.answers)
     }
 
-    /// Why the process has ended.
+    /// Kills the child process and returns a message that explains why it did not respond.
     fn epitaph(&mut self) -> String {
-        // Whatever it does, nobody waits for it any more.
+        // The result is no longer needed, so kill the process in case it is still running.
         let _ = self.child.kill();
         match self.child.wait() {
             Ok(status) if status.code() == Some(i32::from(TOO_LONG)) => {
-                format!("stopped: it did not end within {} s", LIMIT.as_secs())
+                format!("the script was stopped because it did not finish within {} s", LIMIT.as_secs())
             }
-            _ => "stopped: it took too much memory".to_owned(),
+            _ => "the script was stopped because it used too much memory".to_owned(),
         }
     }
 }
@@ -168,7 +174,8 @@ impl Drop for Process {
     }
 }
 
-/// This program: on Linux also when its file has been replaced since it was started.
+/// Returns the path of the running binary. On Linux the path works even if the file was replaced after the process
+/// started.
 fn program() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") { Ok(PathBuf::from("/proc/self/exe")) } else { std::env::current_exe() }
 }

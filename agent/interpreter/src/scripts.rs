@@ -1,4 +1,4 @@
-//! The scripts of one set of settings, with what runs them.
+//! Runs the resource customizations of `argocd-cm`: health checks, actions and jq path expressions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,19 +15,19 @@ use windlass_protocol::{
 
 use crate::{Interpreter, InterpreterError};
 
-/// What `argocd-cm` says of kinds, ready to run. Cheap to clone.
+/// The resource customizations from `argocd-cm`, with the interpreter that runs them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Scripts {
     customizations: Arc<Customizations>,
     interpreter: Arc<Interpreter>,
 }
 
-/// One change that an action asks for.
+/// One change to the cluster that an action script requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// A new object.
+    /// Create this object.
     Create(Value),
-    /// An object as it shall be.
+    /// Patch an existing object so that it matches this value.
     Patch(Value),
 }
 
@@ -37,7 +37,7 @@ impl Scripts {
         Self { customizations, interpreter }
     }
 
-    /// The same interpreter with other settings.
+    /// Returns a copy that uses other customizations and shares the interpreter.
     #[must_use]
     pub fn with(&self, customizations: Arc<Customizations>) -> Self {
         Self { customizations, interpreter: Arc::clone(&self.interpreter) }
@@ -48,10 +48,10 @@ impl Scripts {
         &self.customizations
     }
 
-    /// What users' scripts offer for a live object, sorted by name.
+    /// Returns the custom actions that are available for a live object, sorted by name.
     ///
     /// # Errors
-    /// The discovery script cannot be run.
+    /// Fails if the discovery script fails.
     pub fn offers(&self, actions: &Actions, live: &Value) -> Result<Vec<ActionOffer>, InterpreterError> {
         let offered = self.interpreter.offers(&actions.discovery, live)?;
         let offer = |(name, said): (&String, &Value)| {
@@ -65,10 +65,10 @@ impl Scripts {
         Ok(offered.as_object().into_iter().flatten().map(offer).collect())
     }
 
-    /// What an action changes.
+    /// Runs an action script and returns the changes that it requests.
     ///
     /// # Errors
-    /// The script cannot be run, or returns something else than objects.
+    /// Fails if the script fails, or returns something other than objects to create or patch.
     pub fn act(
         &self,
         script: &str,
@@ -77,7 +77,7 @@ impl Scripts {
     ) -> Result<Vec<Change>, InterpreterError> {
         let asked = match self.interpreter.act(script, live, parameters)? {
             Value::Array(asked) => asked,
-            // The usual form: the object itself.
+            // Most actions return the modified object itself.
             object => return Ok(vec![Change::Patch(object)]),
         };
         let change = |asked: Value| {
@@ -85,7 +85,7 @@ impl Scripts {
             match json::text(&asked, &["operation"]) {
                 "create" => Ok(Change::Create(resource)),
                 "patch" | "" => Ok(Change::Patch(resource)),
-                other => Err(InterpreterError::Failed(format!("an action cannot {other:?}: create or patch"))),
+                other => Err(InterpreterError::Failed(format!("the action returned the unsupported operation {other:?}: expected create or patch"))),
             }
         };
         asked.into_iter().map(change).collect()
@@ -102,7 +102,7 @@ impl Extension for Scripts {
                 let status = json::text(&said, &["status"]);
                 match serde_json::from_value(Value::from(status)) {
                     Ok(status) => Some(Health::new(status, json::text(&said, &["message"]))),
-                    Err(_) => unknown(format!("the health script returned {status:?}, which is no status")),
+                    Err(_) => unknown(format!("the health script returned {status:?}, which is not a valid health status")),
                 }
             }
             Err(error) => unknown(format!("the health script failed: {error}")),
@@ -114,7 +114,7 @@ impl Extension for Scripts {
     }
 }
 
-/// The merge patch (RFC 7396) that makes one value of another.
+/// Returns the JSON merge patch (RFC 7396) that turns `from` into `to`.
 #[must_use]
 pub fn merge_patch(from: &Value, to: &Value) -> Value {
     let (Value::Object(from), Value::Object(to)) = (from, to) else { return to.clone() };
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patches_hold_what_differs() {
+    fn a_merge_patch_contains_only_the_differences() {
         let from = json!({"a": 1, "b": {"c": 1, "d": [1]}, "e": {}});
         let to = json!({"a": 1, "b": {"c": 2, "d": [1]}, "f": {"g": 1}});
         assert_eq!(merge_patch(&from, &to), json!({"b": {"c": 2}, "e": null, "f": {"g": 1}}));

@@ -1,4 +1,5 @@
-//! The second process: stays warm, ends what does not end, and is there again afterwards. Its program is this test.
+//! Tests that the child process is reused, stops scripts that exceed their limits, and is restarted afterwards. The
+//! test binary is also the child process.
 
 use std::{
     process::ExitCode,
@@ -25,7 +26,7 @@ fn answers_survive_what_does_not_end() {
     let fine = "return {status = \"Healthy\", message = obj.metadata.name}";
     let healthy = json!({"status": "Healthy", "message": "a".repeat(40)});
     assert_eq!(interpreter.health(fine, &object), Ok(healthy.clone()));
-    // A hook that counts instructions would not see the pattern: it is one instruction.
+    // A Lua hook that counts instructions could not stop this pattern match, which is a single instruction.
     let patterns = "return {status = string.find(obj.metadata.name, string.rep(\"a-\", 40) .. \"b\") and \"Healthy\" or \"Degraded\"}";
     for (endless, in_jq) in [
         ("while true do end", false),
@@ -43,15 +44,15 @@ fn answers_survive_what_does_not_end() {
         let error = ask().expect_err(endless);
         assert!(matches!(&error, InterpreterError::Stopped(_)), "{endless}: {error:?}");
         let begun = Instant::now();
-        assert_eq!(ask(), Err(error), "what was stopped is not tried again at once");
-        assert!(begun.elapsed() < windlass_interpreter::LIMIT, "{endless}: the second answer is ready");
+        assert_eq!(ask(), Err(error), "a stopped script is not run again immediately");
+        assert!(begun.elapsed() < windlass_interpreter::LIMIT, "{endless}: the second call returns the cached error");
         assert_eq!(interpreter.health(fine, &object), Ok(healthy.clone()), "after {endless}");
     }
     assert_eq!(interpreter.paths(".items[]", &object), Ok(vec!["/items/0".to_owned(), "/items/1".to_owned()]));
     assert_eq!(interpreter.paths(".items.a", &object), Ok(Vec::new()), "an error on this object selects nothing");
 }
 
-/// No files, and whether its rendering was given up.
+/// An import resolver without any files. The field specifies whether the rendering is cancelled.
 struct Nothing(bool);
 
 impl Imports for Nothing {

@@ -1,4 +1,4 @@
-//! Does with an object what a person asks for: a built-in action, or one of the user's own.
+//! Lists and runs the resource actions of an object, both built-in and user-defined.
 
 use windlass_engine::actions::{Deed, deed};
 use windlass_protocol::{
@@ -30,10 +30,10 @@ impl Answers {
         let Some(offer) = offers.iter().find(|offer| offer.name == action) else {
             let known: Vec<&str> = offers.iter().map(|offer| offer.name.as_str()).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            return Err(invalid(format!("{key} has no action {action:?} (it has {known})")));
+            return Err(invalid(format!("{key} has no action {action:?} (available actions: {known})")));
         };
         if offer.disabled {
-            return Err(invalid(format!("action {action:?} of {key} is disabled: it is so already")));
+            return Err(invalid(format!("action {action:?} is disabled for {key} in its current state")));
         }
         let scripts = self.shared.scripts();
         if let Some(script) = scripts.customizations().actions(&live).and_then(|own| own.scripts.get(action)) {

@@ -1,4 +1,4 @@
-//! Changes of single objects by hand: `app delete-resource` and `app patch-resource`.
+//! Patches or deletes a single object for `windlass app patch-resource` and `windlass app delete-resource`.
 
 use serde_json::{Value, json};
 use windlass_engine::Propagation;
@@ -12,13 +12,14 @@ use super::{Answers, View, failure, redacted};
 use crate::cluster::{DeleteOptions, Write, WriteOptions};
 
 impl Answers {
-    /// Bound to the object that was looked at.
+    /// Patches or deletes an object of the Application. The write is conditional on the uid whose ownership was
+    /// checked.
     pub(super) async fn change(&self, view: &View, key: &ResourceKey, change: &ObjectChange) -> Result<(), AskError> {
         let live = self.owned(view, key).await?;
         let uid = json::text(&live, &["metadata", "uid"]);
         let target = self.target(key, None).await?;
         let read = |patch: &str| -> Result<Value, AskError> {
-            let invalid = |error: serde_json::Error| AskError::new(AskFailure::Invalid, format!("patch: {error}"));
+            let invalid = |error: serde_json::Error| AskError::new(AskFailure::Invalid, format!("the patch is not valid JSON: {error}"));
             serde_json::from_str(patch).map_err(invalid)
         };
         let bound = |patch: &str| -> Result<Value, AskError> {
@@ -47,7 +48,7 @@ impl Answers {
                 let mut operations = vec![json!({"op": "test", "path": "/metadata/uid", "value": uid})];
                 match read(patch)? {
                     Value::Array(given) => operations.extend(given),
-                    _ => return Err(AskError::new(AskFailure::Invalid, "patch: a list of operations is expected")),
+                    _ => return Err(AskError::new(AskFailure::Invalid, "invalid JSON patch: expected an array of operations")),
                 }
                 self.port.write(&target, Write::Operations(&Value::Array(operations)), options).await.map(drop)
             }

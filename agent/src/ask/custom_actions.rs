@@ -1,4 +1,4 @@
-//! Actions that users define in Lua (`resource.customizations.actions`), beside the built-in ones.
+//! Resource actions that users define in Lua (`resource.customizations.actions`).
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ use crate::cluster::{Write, WriteOptions};
 const WRITTEN: WriteOptions = WriteOptions { dry_run: false, strict: false };
 
 impl Answers {
-    /// What an object offers. Users' actions stand for the built-in ones of their kind, unless they ask for both.
+    /// Returns the actions available for an object. Custom actions replace the built-in actions of their kind, unless
+    /// they are configured to merge with them.
     pub(super) async fn offered(&self, key: &ResourceKey, live: &Value) -> Result<Vec<ActionOffer>, AskError> {
         let built_in = actions::offers(key, live);
         let scripts = self.shared.scripts();
@@ -31,7 +32,7 @@ impl Answers {
         Ok(offers)
     }
 
-    /// Runs an action of the user's and writes what it asks for.
+    /// Runs a custom action script and writes the changes that it returns.
     pub(super) async fn run(
         &self,
         key: &ResourceKey,
@@ -46,9 +47,9 @@ impl Answers {
             match change {
                 Change::Create(object) => self.create(key, &object).await?,
                 Change::Patch(object) if ResourceKey::of(&object) == *key => self.patch(key, &live, &object).await?,
-                // Only the object that the person may change.
+                // The user was authorized to change only the object that the action runs on.
                 Change::Patch(object) => {
-                    let message = format!("the action changes {}, not only {key}", ResourceKey::of(&object));
+                    let message = format!("the action tried to modify {}, but it may modify only {key}", ResourceKey::of(&object));
                     return Err(AskError::new(AskFailure::Forbidden, message));
                 }
             }
@@ -56,18 +57,19 @@ impl Answers {
         Ok(())
     }
 
-    /// A new object in the namespace of the one that was acted on.
+    /// Creates an object for an action. It must be in the same namespace as `beside`, the object that the action runs
+    /// on.
     async fn create(&self, beside: &ResourceKey, object: &Value) -> Result<(), AskError> {
         let key = ResourceKey::of(object);
         if key.namespace != beside.namespace {
-            let message = format!("the action creates {key}, outside of the namespace {:?}", beside.namespace);
+            let message = format!("the action tried to create {key}, but it may create resources only in namespace {:?}", beside.namespace);
             return Err(AskError::new(AskFailure::Forbidden, message));
         }
         let target = self.target(&key, Some(manifest::group_version(object).1)).await?;
         self.port.write(&target, Write::Create(object), WRITTEN).await.map(drop).map_err(|error| failure(&error))
     }
 
-    /// Writes what differs; `status` first, where it is a resource of its own.
+    /// Patches the fields in which `object` differs from `live`. Writes `status` first if it is a subresource.
     async fn patch(&self, key: &ResourceKey, live: &Value, object: &Value) -> Result<(), AskError> {
         let mut patch = merge_patch(live, object);
         let target = self.target(key, None).await?;
@@ -88,11 +90,11 @@ impl Answers {
     }
 }
 
-/// Off the threads that everything else runs on: a script may take a second.
+/// Runs a script on a blocking thread, because it may take up to a second.
 async fn run<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, InterpreterError> + Send + 'static,
 ) -> Result<T, AskError> {
     let invalid = |message: String| AskError::new(AskFailure::Invalid, message);
     let answer = spawn_blocking(work).await.map_err(|error| invalid(error.to_string()))?;
-    answer.map_err(|error| invalid(format!("the script of argocd-cm failed: {error}")))
+    answer.map_err(|error| invalid(format!("the resource action script in argocd-cm failed: {error}")))
 }

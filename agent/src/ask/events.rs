@@ -1,4 +1,4 @@
-//! Events about an object of an assignment.
+//! Lists the Kubernetes Events for an object of an Application.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,12 @@ use windlass_protocol::{
 
 use super::{Answers, View, failure, owned::not_ours};
 
-/// The newest are kept.
+/// The maximum number of Events in a response. Older Events are omitted.
 const EVENTS_MAX: usize = 500;
 
 impl Answers {
-    /// Oldest first. Without a kind, the object is found by namespace and name, as Argo CD's clients ask.
+    /// Returns the Events for an object, oldest first. If the key has no kind, as in requests from Argo CD clients, the
+    /// object is matched by namespace and name.
     pub(super) async fn events(&self, view: &View, object: ResourceKey, uid: &str) -> Result<Vec<Value>, AskError> {
         let mut events = self.events_about(&object, uid).await?;
         let mut about = BTreeSet::new();
@@ -35,7 +36,7 @@ impl Answers {
         let mut admitted = BTreeSet::new();
         for key in about {
             let listed = view.get(&key).is_some_and(|managed| managed.withheld.is_empty());
-            // One that is gone may have left Events.
+            // A deleted object may still have Events.
             if listed || self.owned(view, &key).await.is_ok() {
                 admitted.insert(key);
             }

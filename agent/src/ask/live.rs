@@ -1,4 +1,4 @@
-//! Desired beside live objects, with what an apply would make of them. Values of Secrets never leave the cluster.
+//! Returns desired and live objects, with the predicted result of applying them. Secret values never leave the cluster.
 
 use std::sync::Arc;
 
@@ -17,24 +17,25 @@ use crate::{
     executor::{merge, perform::Performer},
 };
 
-/// Objects whose apply is tried in one answer; the rest is shown without.
+/// The maximum number of dry-run applies per response. Further objects are returned without a predicted state.
 const PREDICTIONS_MAX: usize = 200;
 
-/// The objects of one answer.
+/// The objects to return for one request for live objects.
 pub(super) struct Live {
     port: Arc<dyn ClusterPort>,
     scripts: Scripts,
     objects: Vec<Managed>,
-    /// What managed objects own, such as Pods: nothing is desired of them.
+    /// Objects that managed objects own, such as Pods. They have no desired state.
     owned: Vec<LiveObject>,
 }
 
 impl Answers {
-    /// All objects, or those with the given keys.
+    /// Returns the objects with the given keys, or all managed objects if `keys` is empty.
     pub(super) async fn live(&self, mut view: View, keys: &[ResourceKey]) -> Result<Live, AskError> {
         let mut owned = Vec::new();
         for key in keys.iter().filter(|key| !view.contains_key(*key)) {
-            // Only what a tree shows: a Secret that an operator has made is nobody's business.
+            // Allow only the kinds that the resource tree shows. For example, a Secret that an operator created must
+            // not be readable.
             if !MADE.contains(&(key.group.as_str(), key.kind.as_str())) {
                 return Err(not_ours(key));
             }
@@ -70,7 +71,7 @@ impl Live {
         managed.shown(predicted.as_ref(), &self.scripts)
     }
 
-    /// What the API server says would become of it.
+    /// Returns the predicted state of an object after a sync, using a server-side dry run.
     async fn predicted(&self, managed: &Managed, target: &Value) -> Option<Value> {
         let discovery = self.port.discovery(Freshness::Cached).await.ok()?;
         let resource = discovery.find(&managed.key.group, &managed.key.kind, Some(&managed.version)).ok()?.clone();
@@ -79,7 +80,7 @@ impl Live {
         let replicas = |object: &Value| json::at(object, &["spec", "replicas"]).cloned();
         let is_scaled =
             replicas(target).is_some() && live.as_ref().is_some_and(|live| replicas(live) != replicas(target));
-        // A sync leaves the number to an autoscaler, wherever that comes from.
+        // A sync keeps the replica count that an autoscaler set, even if the autoscaler is not part of the Application.
         let kept = match is_scaled {
             true => Performer { port: Arc::clone(&self.port), discovery }.scaled(&place, target).await.ok().flatten(),
             false => None,
@@ -88,7 +89,7 @@ impl Live {
         let options = WriteOptions { dry_run: true, strict: false };
         match self.port.write(&place, Write::Apply(target), options).await {
             Ok(mut predicted) => {
-                // What another tool had applied is taken over first.
+                // A sync first takes over the fields that another tool applied, so include that in the prediction.
                 if let Some(live) = &live
                     && let Some(patch) = takeover(live, target)
                 {
@@ -100,9 +101,10 @@ impl Live {
                 Some(predicted)
             }
             Err(error) => {
-                // What an apply cannot do at once, such as another number for a port, is done in two steps.
+                // A sync makes some changes that one apply rejects, such as a new port number, in two steps. Predict
+                // them locally.
                 // Only the status code is logged: the message may quote a Secret.
-                tracing::debug!(key = %managed.key, code = error.code(), "no prediction by the API server");
+                tracing::debug!(key = %managed.key, code = error.code(), "the dry-run apply failed; predicting the result locally");
                 let mut laid = live?;
                 merge::lay_over(&mut laid, target);
                 Some(laid)
@@ -110,7 +112,8 @@ impl Live {
         }
     }
 
-    /// What the API server would make of a manifest alone, under another name; nothing is written.
+    /// Returns the object with its defaults, as the API server would create it from the manifest alone. Uses a dry run
+    /// with a generated name.
     async fn made(&self, place: &Target, target: &Value) -> Option<Value> {
         let mut manifest = target.clone();
         drop(json::remove(&mut manifest, &["metadata", "name"]));

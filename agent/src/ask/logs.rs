@@ -1,4 +1,5 @@
-//! Logs of the pods of an assignment: found through owner references, read side by side, merged line by line.
+//! Streams the logs of an Application's Pods. It finds the Pods through owner references, and merges their logs line by
+//! line.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,11 +23,11 @@ use super::{
 };
 use crate::cluster::{ClusterError, LogLines, LogRequest};
 
-/// Lines of a followed log wait so long for others.
+/// How long lines of a followed log are buffered, so that they are sent in batches.
 const GATHER: Duration = Duration::from_millis(100);
-/// Names the container that a person wants.
+/// The annotation that selects a Pod's default container.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
-/// Kinds with pods, of which all logs of an assignment are made.
+/// The groups and kinds whose Pods are included when a request names no kind.
 const WORKLOADS: [(&str, &str); 9] = [
     ("", "Pod"),
     ("", "ReplicationController"),
@@ -39,7 +40,7 @@ const WORKLOADS: [(&str, &str); 9] = [
     ("argoproj.io", "Rollout"),
 ];
 
-/// Logs that are open.
+/// The open log streams for one request.
 pub(super) struct Logs {
     pods: Vec<(String, LogLines)>,
     follow: bool,
@@ -52,7 +53,7 @@ struct Filter {
 }
 
 impl Answers {
-    /// Opens the logs of all pods that are asked for.
+    /// Opens the logs of all Pods that match `query`.
     pub(super) async fn logs(&self, view: &View, query: LogQuery) -> Result<Logs, AskError> {
         let pods = self.pods(view, &query).await?;
         let mut open = Vec::new();
@@ -71,7 +72,7 @@ impl Answers {
             };
             match self.port.logs(&request).await {
                 Ok(lines) => open.push((request.pod, lines)),
-                // A container that has not started has no log: the others do.
+                // A container that has not started has no log. Continue with the other Pods.
                 Err(error) if error.code() == 400 || error.is_not_found() => trouble = Some(error),
                 Err(error) => return Err(failure(&error)),
             }
@@ -80,7 +81,7 @@ impl Answers {
             return Err(failure(error));
         }
         if open.is_empty() {
-            let message = format!("no pod has a container {:?}", query.container);
+            let message = format!("none of the selected Pods has a container named {:?}", query.container);
             return Err(AskError::new(AskFailure::NotFound, message));
         }
         let (text, negated) = match query.filter.strip_prefix('!') {
@@ -90,7 +91,7 @@ impl Answers {
         Ok(Logs { pods: open, follow: query.follow, filter: Filter { text, negated } })
     }
 
-    /// The pods that a query means, sorted by name.
+    /// Returns the Pods that match `query`, sorted by namespace and name.
     async fn pods(&self, view: &View, query: &LogQuery) -> Result<Vec<Value>, AskError> {
         let roots = self.roots(view, query).await?;
         let mut pods: BTreeMap<(String, String), Value> = BTreeMap::new();
@@ -111,19 +112,19 @@ impl Answers {
         let chosen: Vec<Value> = chosen.map(|(_, pod)| pod).collect();
         match chosen.len() {
             0 if !query.pod.is_empty() => {
-                let message = format!("Pod {:?} is not one of the Application's", query.pod);
+                let message = format!("Pod {:?} was not found among the Pods of the selected resources of this Application", query.pod);
                 Err(AskError::new(AskFailure::NotFound, message))
             }
-            0 => Err(AskError::new(AskFailure::NotFound, "there are no pods to read logs of")),
+            0 => Err(AskError::new(AskFailure::NotFound, "cannot show logs: the selected resources have no Pods")),
             count if count > PODS_MAX => {
-                let message = format!("{count} pods are more than {PODS_MAX}: name an object or a pod");
+                let message = format!("cannot show logs of {count} Pods at once (the limit is {PODS_MAX}); select a resource or a Pod");
                 Err(AskError::new(AskFailure::Invalid, message))
             }
             _ => Ok(chosen),
         }
     }
 
-    /// The objects whose pods are meant.
+    /// Returns the objects that `query` selects, such as Deployments, whose Pods' logs are read.
     async fn roots(&self, view: &View, query: &LogQuery) -> Result<Vec<Arc<Value>>, AskError> {
         let object = &meant(view, &query.object);
         if !object.kind.is_empty() && !object.name.is_empty() {
@@ -144,7 +145,7 @@ impl Answers {
             managed.filter_map(|(_, managed)| Some(Arc::new(managed.live.as_ref()?.parse()))).collect();
         if roots.is_empty() {
             return Err(if object.name.is_empty() {
-                AskError::new(AskFailure::NotFound, "the Application has no objects with pods")
+                AskError::new(AskFailure::NotFound, "cannot show logs: the Application has no matching Pods or workloads")
             } else {
                 not_ours(object)
             });
@@ -152,7 +153,7 @@ impl Answers {
         Ok(roots)
     }
 
-    /// Pods that the roots own, themselves or through a ReplicaSet or a Job.
+    /// Returns the Pods that `roots` own, directly or through a ReplicaSet or Job.
     async fn pods_of(&self, namespace: &str, roots: &[&Value]) -> Result<Vec<Value>, AskError> {
         let selector = match roots {
             [one] => match_labels(one),
@@ -175,7 +176,8 @@ impl Answers {
     }
 }
 
-/// The only object of the assignment that a kind and a name stand for, as people leave out the rest.
+/// Completes a partial key, because users often omit the group and namespace. Returns `object` unchanged unless exactly
+/// one managed object matches.
 fn meant(view: &View, object: &ResourceKey) -> ResourceKey {
     let fits = |pattern: &str, text: &str| pattern.is_empty() || pattern == text;
     let mut found = view.keys().filter(|key| {
@@ -196,7 +198,7 @@ fn extend(owners: &mut BTreeSet<String>, between: &[Value]) {
     owners.extend(uids);
 }
 
-/// `spec.selector.matchLabels` as a selector, where that is the whole selector.
+/// Returns `spec.selector.matchLabels` as a label selector, or an empty string if the selector has other parts.
 fn match_labels(object: &Value) -> String {
     let Some(Value::Object(selector)) = json::at(object, &["spec", "selector"]) else { return String::new() };
     let Some(Value::Object(labels)) = selector.get("matchLabels").filter(|_| selector.len() == 1) else {
@@ -207,7 +209,8 @@ fn match_labels(object: &Value) -> String {
     terms.join(",")
 }
 
-/// The container of a pod that is meant; `None` when the pod has none of this name.
+/// Returns the requested container's name, or the Pod's default container if `asked` is empty. Returns `None` if the
+/// Pod has no such container.
 fn container(pod: &Value, asked: &str) -> Option<String> {
     let of = |field: &str| json::at(pod, &["spec", field]).and_then(Value::as_array).into_iter().flatten();
     let mut names = of("containers").chain(of("initContainers")).chain(of("ephemeralContainers"));
@@ -229,7 +232,7 @@ impl Logs {
         if self.follow { self.follow(writer).await } else { self.merge(writer).await }
     }
 
-    /// In the order of time; each pod's own lines stay in their order.
+    /// Writes the logs merged in timestamp order. The lines of each Pod keep their order.
     async fn merge(self, writer: &mut Writer<'_>) -> Result<(), AskError> {
         let mut heads: Vec<(LogLine, LogLines)> = Vec::new();
         for (pod, mut lines) in self.pods {
@@ -237,7 +240,7 @@ impl Logs {
                 heads.push((head, lines));
             }
         }
-        // A handful of pods: looking at all heads is cheaper than keeping them sorted.
+        // There are few Pods, so scanning their next lines is cheaper than keeping them sorted.
         while let Some(first) = earliest(&heads) {
             let Some((head, lines)) = heads.get_mut(first) else { break };
             let following = next(&head.pod.clone(), lines).await?;
@@ -252,7 +255,7 @@ impl Logs {
         Ok(())
     }
 
-    /// As they come.
+    /// Writes log lines as they arrive.
     async fn follow(self, writer: &mut Writer<'_>) -> Result<(), AskError> {
         let mut all = SelectAll::new();
         for (pod, lines) in self.pods {
@@ -290,12 +293,12 @@ async fn next(pod: &str, lines: &mut LogLines) -> Result<Option<LogLine>, AskErr
 }
 
 fn earliest(heads: &[(LogLine, LogLines)]) -> Option<usize> {
-    // Without the Z, a time with a fraction is behind the same one without.
+    // Strip the Z so that a timestamp with a fraction sorts after the same second without one.
     let time = |(line, _): &(LogLine, LogLines)| line.time.trim_end_matches('Z').to_owned();
     heads.iter().enumerate().min_by_key(|(_, head)| time(head)).map(|(index, _)| index)
 }
 
-/// The API server puts the time before each line.
+/// Splits a log line into the timestamp that the API server prepends, and its content.
 fn log_line(pod: &str, text: &str) -> LogLine {
     let is_time = |word: &str| word.len() >= 20 && word.ends_with('Z') && word.as_bytes().get(10) == Some(&b'T');
     let (time, content) = match text.split_once(' ') {
@@ -331,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_take_or_leave() {
+    fn filters_include_or_exclude_lines() {
         let filter = |text: &str, negated| Filter { text: text.to_owned(), negated };
         assert!(filter("", false).passes("x") && filter("x", false).passes("axb") && !filter("x", false).passes("ab"));
         assert!(filter("x", true).passes("ab") && !filter("x", true).passes("axb"));

@@ -1,4 +1,4 @@
-//! What belongs to an assignment: its own objects, and what these own by `ownerReferences`, a few levels deep.
+//! Checks whether an object belongs to an Application, directly or through a chain of `ownerReferences`.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,11 @@ use windlass_protocol::{
 use super::{Answers, View, failure};
 use crate::cluster::Target;
 
-/// Deployment, ReplicaSet, Pod are two steps; CronJob, Job, Pod as well.
+/// The maximum number of owner references to follow. Going from a Pod to its Deployment or CronJob takes two.
 const LEVELS_MAX: usize = 5;
 
 impl Answers {
-    /// The live object, if it is the assignment's or owned by something that is.
+    /// Returns the live object if the Application manages it or one of its owners. Otherwise fails with `NotFound`.
     pub(super) async fn owned(&self, view: &View, key: &ResourceKey) -> Result<Value, AskError> {
         let live = self.fetch(key, None).await?.ok_or_else(|| not_ours(key))?;
         let (mut object, mut levels) = (live.clone(), 0);
@@ -36,7 +36,7 @@ impl Answers {
         }
     }
 
-    /// The live object with this key.
+    /// Reads the live object with this key, or returns `None` if it does not exist.
     pub(super) async fn fetch(&self, key: &ResourceKey, version: Option<&str>) -> Result<Option<Value>, AskError> {
         let target = self.target(key, version).await?;
         self.port.get(&target).await.map_err(|error| failure(&error))
@@ -69,7 +69,7 @@ impl Answers {
     }
 }
 
-/// Whether a live object is one of the assignment's.
+/// Returns whether the Application directly manages this live object, matched by key and uid.
 pub(super) fn is_managed(view: &View, object: &Value) -> bool {
     let managed = view.get(&ResourceKey::of(object)).filter(|managed| managed.ours);
     let known = managed.and_then(|managed| managed.live.as_ref());
@@ -80,13 +80,13 @@ pub(super) fn uid(object: &Value) -> &str {
     json::text(object, &["metadata", "uid"])
 }
 
-/// The uids of all owners of an object.
+/// Returns the uids in an object's `ownerReferences`.
 pub(super) fn owner_uids(object: &Value) -> BTreeSet<&str> {
     let owners = json::at(object, &["metadata", "ownerReferences"]).and_then(Value::as_array);
     owners.into_iter().flatten().map(|owner| json::text(owner, &["uid"])).filter(|uid| !uid.is_empty()).collect()
 }
 
-/// Key and version of the controlling owner, else of the first.
+/// Returns the key and API version of an object's controlling owner, or else of its first owner.
 fn controller(object: &Value) -> Option<(ResourceKey, String)> {
     let owners = json::at(object, &["metadata", "ownerReferences"])?.as_array()?;
     let controls = |owner: &&Value| owner.get("controller") == Some(&Value::Bool(true));
@@ -102,5 +102,5 @@ fn controller(object: &Value) -> Option<(ResourceKey, String)> {
 }
 
 pub(super) fn not_ours(key: &ResourceKey) -> AskError {
-    AskError::new(AskFailure::NotFound, format!("{key} is not an object of the Application"))
+    AskError::new(AskFailure::NotFound, format!("{key} does not exist or does not belong to this Application"))
 }

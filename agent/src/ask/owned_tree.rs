@@ -1,4 +1,4 @@
-//! What the objects of an assignment have made: ReplicaSets, Pods, Jobs and the like, by `ownerReferences`.
+//! Builds an Application's resource tree: its objects, and the ReplicaSets, Pods and other objects that they own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use windlass_protocol::{
 
 use super::{Answers, View, owned::owner_uids};
 
-/// Kinds that Kubernetes' own controllers make, owners before what they own.
+/// The kinds that built-in controllers create, which the resource tree includes. Owners come before the kinds that they
+/// own.
 pub(super) const MADE: [(&str, &str); 5] = [
     ("batch", "Job"),
     ("apps", "ReplicaSet"),
@@ -20,13 +21,13 @@ pub(super) const MADE: [(&str, &str); 5] = [
     ("discovery.k8s.io", "EndpointSlice"),
     ("", "Pod"),
 ];
-/// Kinds of the core that own something; the others would only cost lists.
+/// The core kinds that can own other objects. Other core kinds are skipped to avoid needless list requests.
 const CORE_OWNERS: [&str; 3] = ["Service", "ReplicationController", "Pod"];
-/// Nodes of one answer.
+/// The maximum number of nodes in a resource tree.
 const NODES_MAX: usize = 5_000;
 
 impl Answers {
-    /// The managed objects that are there, then what they own.
+    /// Returns the nodes of the resource tree: the managed objects that exist, followed by the objects that they own.
     pub(super) async fn tree(&self, view: &View) -> Result<Vec<TreeNode>, AskError> {
         let scripts = self.shared.scripts();
         let node = |object: &Value, owner: Option<TreeOwner>| TreeNode {
@@ -69,7 +70,7 @@ impl Answers {
     }
 }
 
-/// Images of a Pod's containers.
+/// Returns the container images of a Pod, or an empty list for any other kind.
 fn images(object: &Value) -> Vec<String> {
     if manifest::kind(object) != "Pod" {
         return Vec::new();

@@ -19,7 +19,8 @@ use crate::executor::Command;
 /// The project rules of an assignment, and the user that it acts as.
 pub(crate) type AssignmentAccess = (Permitted, Option<ActsAs>);
 
-/// Read permissions that are checked at a time; the same as the parallel reads of one observation.
+/// The number of concurrent read permission checks. It matches the number of concurrent reads when the executor reads
+/// live objects.
 const PARALLEL_CHECKS: usize = 8;
 
 impl Answers {

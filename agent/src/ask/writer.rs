@@ -1,4 +1,4 @@
-//! The bytes of an answer on their way: cut into parts, paid with credit, bounded in size or in rate.
+//! Sends a response to the hub in parts, with credit-based flow control and a limit on its size or rate.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use tokio::{
 use windlass_protocol::ask::{ANSWER_BYTES_MAX, AskError, AskFailure, AskReply, PART_BYTES, STALL_SECONDS};
 use windlass_transport::stream::FrameSender;
 
-/// A followed log brings at most so much in a second; the cluster's end of it waits.
+/// The rate limit for a followed log. Above it, the agent pauses reading from the API server.
 const FOLLOW_BYTES_PER_SECOND: usize = 1024 * 1024;
-/// A reader that takes nothing for so long is given up.
+/// How long to wait for flow-control credit from the hub before the response is aborted.
 const STALL: Duration = Duration::from_secs(STALL_SECONDS);
 
-/// Writes the parts of one answer.
+/// A buffered writer for the parts of one response.
 pub(super) struct Writer<'a> {
     send: &'a mut FrameSender,
     credit: &'a Semaphore,
     follows: bool,
     buffer: Vec<u8>,
-    /// In all, or within this second of a followed log.
+    /// The bytes sent in total or, for a followed log, in the current second.
     sent: usize,
     second: Instant,
 }
@@ -30,16 +30,16 @@ impl<'a> Writer<'a> {
         Self { send, credit, follows, buffer: Vec::new(), sent: 0, second: Instant::now() }
     }
 
-    /// The question will be answered.
+    /// Notifies the hub that the request is accepted and that a response follows.
     pub(super) async fn accept(&mut self) -> Result<(), AskError> {
         self.frame(&AskReply::Accepted).await
     }
 
-    /// One line more; sent when there is enough for a part.
+    /// Appends a line to the response, and flushes once the buffer contains a full part.
     pub(super) async fn line(&mut self, line: Vec<u8>) -> Result<(), AskError> {
         let after = self.sent.saturating_add(self.buffer.len()).saturating_add(line.len());
         if !self.follows && after > ANSWER_BYTES_MAX {
-            let message = format!("the answer is longer than {} MiB: ask for less", ANSWER_BYTES_MAX >> 20);
+            let message = format!("the response exceeds the limit of {} MiB; request fewer resources or log lines", ANSWER_BYTES_MAX >> 20);
             return Err(AskError::new(AskFailure::Invalid, message));
         }
         self.buffer.extend_from_slice(&line);
@@ -47,12 +47,12 @@ impl<'a> Writer<'a> {
         if self.buffer.len() >= PART_BYTES { self.flush().await } else { Ok(()) }
     }
 
-    /// Whether something waits for [`Self::flush`].
+    /// Returns whether the buffer has data for [`Self::flush`] to send.
     pub(super) const fn waits(&self) -> bool {
         !self.buffer.is_empty()
     }
 
-    /// Sends what waits.
+    /// Sends the buffered data, waiting for credit before each part.
     pub(super) async fn flush(&mut self) -> Result<(), AskError> {
         let buffer = std::mem::take(&mut self.buffer);
         for part in buffer.chunks(PART_BYTES) {
@@ -60,7 +60,7 @@ impl<'a> Writer<'a> {
             match timeout(STALL, self.credit.acquire()).await {
                 Ok(Ok(permit)) => permit.forget(),
                 _ => {
-                    let message = format!("the reader took nothing for {STALL_SECONDS} s");
+                    let message = format!("the response was aborted because the client read nothing for {STALL_SECONDS} s");
                     return Err(AskError::new(AskFailure::Timeout, message));
                 }
             }

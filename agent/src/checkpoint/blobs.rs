@@ -1,8 +1,10 @@
-//! Content by address in encrypted files. What one change brings is one file: written beside, synced once, renamed; a disk takes as long
-//! for one file as for one of hundreds.
+//! The manifest cache: content-addressed blobs in encrypted pack files.
 //!
-//! The addresses of Secrets are keyed by the hub, so that each content carries a checksum of its own. Files are readable by the agent's
-//! user only. Every content is encrypted, not only Secrets, so no manifest can be misclassified.
+//! All blobs of one change go into one temporary file, which is synced once and renamed. This avoids one slow sync per
+//! blob.
+//!
+//! The hub computes the digests of Secrets with a key that the agent lacks, so each blob has its own checksum. Only the
+//! agent's user can read the files. Every blob is encrypted, not only Secrets, so no manifest can be misclassified.
 
 mod pack;
 mod plaintext;
@@ -21,10 +23,10 @@ use windlass_protocol::ids::Digest;
 use self::pack::{Entry, Pack};
 use super::{CheckpointError, CheckpointKey};
 
-/// The extension of files with encrypted contents. Earlier versions ignore these files and fetch the contents again.
+/// The extension of encrypted pack files. Earlier versions ignore these files and fetch the blobs again.
 const EXTENSION: &str = "enc";
 
-/// A folder of content.
+/// A directory of encrypted blobs, addressed by digest.
 #[derive(Debug)]
 pub(super) struct BlobFiles {
     folder: PathBuf,
@@ -32,19 +34,19 @@ pub(super) struct BlobFiles {
     contents: Mutex<Contents>,
 }
 
-/// Where everything is.
+/// The in-memory index of the stored blobs, and the open pack files.
 #[derive(Debug, Default)]
 struct Contents {
     places: HashMap<Digest, Place>,
-    /// The number of the next file.
+    /// The number of the next pack file.
     next: u64,
-    /// What was put since the last sync.
+    /// The number and writer of the pack file with the blobs added since the last sync.
     unsynced: Option<(u64, Pack)>,
-    /// The file that was read last: a bundle is read content by content.
+    /// The most recently read pack file. It stays open because the blobs of a bundle are read one after another.
     last: Option<(u64, Arc<File>)>,
 }
 
-/// The file that has a content, and where in it.
+/// The location of a blob: its pack file and its position in that file.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     file: u64,
@@ -58,17 +60,17 @@ impl BlobFiles {
             .recursive(true)
             .mode(0o700)
             .create(folder)
-            .map_err(|error| files.failed("cannot make the folder of contents", error))?;
-        let found = files.find().map_err(|error| files.failed("cannot read the folder of contents", error))?;
+            .map_err(|error| files.failed("cannot create the manifest cache directory", error))?;
+        let found = files.find().map_err(|error| files.failed("cannot read the manifest cache directory", error))?;
         *files.contents() = found;
         let migrated = files.encrypt_plaintext_files();
-        migrated.map_err(|error| files.failed("cannot encrypt the manifests of an earlier version", error))?;
+        migrated.map_err(|error| files.failed("cannot encrypt the manifests that an earlier agent version cached", error))?;
         Ok(files)
     }
 
-    /// Writes content that counts once [`Self::sync`] has returned.
+    /// Writes a blob. It is durable once [`Self::sync`] has returned.
     pub(super) fn put(&self, digest: Digest, content: &[u8]) -> Result<(), CheckpointError> {
-        self.put_encrypted(digest, content).map_err(|error| self.failed("cannot write content", error))
+        self.put_encrypted(digest, content).map_err(|error| self.failed("cannot write to the manifest cache", error))
     }
 
     fn put_encrypted(&self, digest: Digest, content: &[u8]) -> io::Result<()> {
@@ -76,20 +78,21 @@ impl BlobFiles {
         self.append(&mut self.contents(), digest, &encrypted)
     }
 
-    /// Brings everything put so far to the disk.
+    /// Makes all blobs written so far durable.
     pub(super) fn sync(&self) -> Result<(), CheckpointError> {
-        self.keep(&mut self.contents()).map_err(|error| self.failed("cannot keep content", error))
+        self.keep(&mut self.contents()).map_err(|error| self.failed("cannot sync the manifest cache", error))
     }
 
     pub(super) fn contains(&self, digest: Digest) -> bool {
         self.contents().places.contains_key(&digest)
     }
 
-    /// Checked content. What is damaged or was encrypted with another key is forgotten: the next delta brings it again.
+    /// Returns a blob after verifying it. If it is damaged or was encrypted with another key, drops it and returns
+    /// `None`, so that it is fetched from the hub again.
     pub(super) fn read(&self, digest: Digest) -> Result<Option<Vec<u8>>, CheckpointError> {
         let mut contents = self.contents();
         let Some(place) = contents.places.get(&digest).copied() else { return Ok(None) };
-        let file = self.file(&mut contents, place.file).map_err(|error| self.failed("cannot read content", error))?;
+        let file = self.file(&mut contents, place.file).map_err(|error| self.failed("cannot read from the manifest cache", error))?;
         drop(contents);
         let problem = match place.entry.read(&file) {
             Ok(Some(encrypted)) => match self.key.decrypt(digest, encrypted) {
@@ -98,21 +101,21 @@ impl BlobFiles {
             },
             Ok(None) => "is damaged",
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => "is damaged",
-            Err(error) => return Err(self.failed("cannot read content", error)),
+            Err(error) => return Err(self.failed("cannot read from the manifest cache", error)),
         };
-        tracing::warn!(%digest, "content on the disk {problem}: it is asked for again");
+        tracing::warn!(%digest, "a blob in the manifest cache {problem}; it will be fetched from the hub again");
         self.contents().places.remove(&digest);
         Ok(None)
     }
 
-    /// Removes what is not referenced; content that is not synced yet belongs to a change on its way and stays. Gives how many contents
-    /// went.
+    /// Removes the blobs that are not in `referenced`, and returns their number. Unsynced blobs are kept, because they
+    /// belong to a change that is still being received.
     pub(super) fn retain(&self, referenced: &BTreeSet<Digest>) -> Result<usize, CheckpointError> {
         let mut contents = self.contents();
-        self.clear(&mut contents, referenced).map_err(|error| self.failed("cannot remove content", error))
+        self.clear(&mut contents, referenced).map_err(|error| self.failed("cannot remove unused blobs from the manifest cache", error))
     }
 
-    /// Everything that is in the folder.
+    /// Scans the directory and returns the index of its blobs.
     fn find(&self) -> io::Result<Contents> {
         let (mut contents, mut packs) = (Contents::default(), BTreeSet::new());
         for entry in fs::read_dir(&self.folder)? {
@@ -120,13 +123,13 @@ impl BlobFiles {
             let (name, extension) = (path.file_stem(), path.extension().and_then(|extension| extension.to_str()));
             let name = name.and_then(|name| name.to_str()).unwrap_or_default();
             match extension {
-                // What a dead process left half-written has no reader.
+                // Remove a temporary file that a crashed process left behind.
                 Some("new") => fs::remove_file(&path)?,
                 Some(EXTENSION) => packs.extend(name.parse::<u64>().ok()),
                 Some(_) | None => {}
             }
         }
-        // Later ones replace what was found to be damaged in earlier ones.
+        // Entries in later files override damaged copies in earlier files.
         for number in packs {
             for (digest, entry) in pack::entries(&File::open(self.path(number))?)? {
                 contents.places.insert(digest, Place { file: number, entry });
@@ -177,7 +180,7 @@ impl BlobFiles {
             if used.saturating_mul(2) >= file.metadata()?.len() {
                 continue;
             }
-            // Most of it is of no use: the rest moves.
+            // More than half of this file is unused, so move the remaining blobs to a new file.
             for (digest, entry) in entries {
                 match entry.read(&file)? {
                     Some(content) => self.append(contents, digest, &content)?,
@@ -240,12 +243,12 @@ mod tests {
     }
 
     #[test]
-    fn contents_survive_once_they_are_synced() {
+    fn blobs_survive_a_restart_once_they_are_synced() {
         let folder = tempfile::tempdir().unwrap();
         let open = || open_folder(folder.path());
         let files = open();
         (0..300).for_each(|number| files.put(digest(number), &content(number)).unwrap());
-        assert_eq!(files.read(digest(7)).unwrap(), Some(content(7)), "before it is synced, too");
+        assert_eq!(files.read(digest(7)).unwrap(), Some(content(7)), "a blob is readable before it is synced");
         files.sync().unwrap();
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "one file, synced once");
         files.put(digest(300), &content(300)).unwrap();
@@ -256,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn files_without_use_go_and_what_is_used_moves() {
+    fn unused_files_are_removed_and_mostly_unused_files_are_compacted() {
         let folder = tempfile::tempdir().unwrap();
         let files = open_folder(folder.path());
         for change in 0..3 {
             (change * 100..change * 100 + 100).for_each(|number| files.put(digest(number), &content(number)).unwrap());
             files.sync().unwrap();
         }
-        // Nothing of the first, little of the second, all of the third.
+        // Reference none of the first file, two blobs of the second, and all of the third.
         let referenced: BTreeSet<Digest> = [101, 102].into_iter().chain(200..300).map(digest).collect();
         assert_eq!(files.retain(&referenced).unwrap(), 198);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);

@@ -1,4 +1,4 @@
-//! Empties a checkpoint that this process must not work from any more.
+//! Clears a checkpoint that may be outdated, so that the agent does not apply it.
 
 use super::{Checkpoint, CheckpointError, POSITION, RULES};
 
@@ -6,13 +6,14 @@ use super::{Checkpoint, CheckpointError, POSITION, RULES};
 const DESIRED_STATE: [&str; 5] = [POSITION, RULES, "assignment/", "tombstone/", "resume/"];
 
 impl Checkpoint {
-    /// Removes all desired state and progress in one batch. Content stays until it is collected, so it is not fetched again.
+    /// Removes all desired state and sync progress in one batch. Blobs remain until garbage collection, so they need
+    /// not be fetched again.
     ///
-    /// The caller has stopped the executor and the session. Disk work that they began is awaited, because it would otherwise
-    /// leave a part of the old state behind.
+    /// The caller must have stopped the executor and the session. This first waits for their pending disk writes, which
+    /// could otherwise restore part of the old state.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// Fails if a disk operation fails.
     pub(crate) async fn discard(&self) -> Result<(), CheckpointError> {
         drop(self.inner.work.write().await);
         self.run(|checkpoint| {

@@ -1,7 +1,7 @@
 //! The key that encrypts the manifests in the checkpoint, and the places where it is stored.
 //!
-//! The key never comes from a hub, so an agent that restarts without one can still heal. Losing the key loses nothing else: the agent
-//! fetches the manifests again.
+//! The key never comes from a hub, so an agent that restarts while no hub is reachable can still self-heal. If the key
+//! is lost, the agent fetches the manifests again.
 
 use std::{
     fmt,
@@ -22,11 +22,11 @@ use windlass_protocol::ids::Digest;
 use super::CheckpointError;
 use crate::cluster::SecretStore;
 
-/// The least key material that is accepted, and the amount that is generated.
+/// The minimum length of the key material in bytes, which is also the length that is generated.
 const MATERIAL_BYTES: usize = 32;
 /// The name of the key file in the data folder.
 const FILE_NAME: &str = "checkpoint.key";
-/// The pause between attempts to read the key from the API server, without which the agent cannot work either.
+/// The delay between attempts to read the key from the identity Secret.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A ChaCha20-Poly1305 key.
@@ -71,7 +71,7 @@ impl CheckpointKey {
             return Err(io::Error::other(format!("the key has fewer than {MATERIAL_BYTES} bytes")));
         }
         let bytes = blake3::derive_key("windlass agent checkpoint contents v1", material);
-        let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).map_err(|_| io::Error::other("the key is unusable"))?;
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).map_err(|_| io::Error::other("cannot create an encryption key from the key material"))?;
         Ok(Self(Box::new(LessSafeKey::new(key))))
     }
 
@@ -91,14 +91,15 @@ impl CheckpointKey {
         })
     }
 
-    /// Returns the ciphertext, its tag and a random nonce. The result is bound to the content's address.
+    /// Encrypts a blob and returns the ciphertext, its tag and a random nonce. The result can be decrypted only with
+    /// the same `address`.
     pub(super) fn encrypt(&self, address: Digest, content: &[u8]) -> io::Result<Vec<u8>> {
         let nonce = random::<NONCE_LEN>()?;
         let mut encrypted = Vec::with_capacity(content.len().saturating_add(CHACHA20_POLY1305.tag_len() + NONCE_LEN));
         encrypted.extend_from_slice(content);
         self.0
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(address.0), &mut encrypted)
-            .map_err(|_| io::Error::other("the content is too large to encrypt"))?;
+            .map_err(|_| io::Error::other("the blob is too large to encrypt"))?;
         encrypted.extend_from_slice(&nonce);
         Ok(encrypted)
     }

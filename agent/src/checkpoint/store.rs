@@ -1,8 +1,8 @@
-//! Small records in sled: the only module of the agent that names it.
+//! Stores small, checksummed records in sled. No other module of the agent uses sled.
 //!
-//! A value is cut into chunks of at most 4,000 bytes, because sled moves larger pages to files that it never syncs. Its
-//! `flush` alone is not durable on Linux either: the database file is synced besides. `flush_async` is never called (it
-//! deadlocks under load). Every record has a checksum.
+//! A value is split into chunks of at most 4,000 bytes, because sled moves larger pages to files that it never syncs.
+//! sled's `flush` alone is not durable on Linux either, so the database file is also synced. `flush_async` is never
+//! called, because it deadlocks under load.
 
 use std::{
     fs::{self, File, Permissions},
@@ -13,21 +13,21 @@ use std::{
 
 use super::CheckpointError;
 
-/// Bytes of a record in one value of the store.
+/// The maximum number of bytes of a record in one sled value.
 const CHUNK: usize = 4_000;
-/// Between the key of a record and the number of its chunk; sorts below every character of a key.
+/// The byte between a record's key and its chunk number. It sorts before every character of a key.
 const SEPARATOR: u8 = 0;
-/// Checksum and length in front of a record.
+/// The size of the checksum and length that precede a record.
 const HEADER: usize = 16 + 8;
 
-/// A record of a scan, with its own verdict: one that is damaged does not hide the others.
+/// One result of a prefix scan. Each record has its own `Result`, so a damaged record does not hide the others.
 #[derive(Debug)]
 pub(super) struct Scanned<T> {
     pub(super) key: String,
     pub(super) record: Result<T, CheckpointError>,
 }
 
-/// Records by text key.
+/// A durable key-value store with string keys.
 #[derive(Debug)]
 pub(super) struct Store {
     database: sled::Db,
@@ -42,20 +42,22 @@ impl Store {
             path: path.to_owned(),
             source,
         };
-        make_private(path).map_err(|error| failed("cannot make the folder of the checkpoint", error.into()))?;
+        make_private(path).map_err(|error| failed("cannot create the checkpoint directory", error.into()))?;
         let config = sled::Config::new()
             .path(path)
             .cache_capacity(cache_bytes)
             .mode(sled::Mode::LowSpace)
-            // Every commit syncs by itself.
+            // Each commit syncs explicitly.
             .flush_every_ms(None);
         let database = match open_patiently(&config) {
             Err(error) if is_damage(&error) => {
-                // The hub has everything; what is in the cluster is found again.
+                // Starting empty is safe: the hub resends the desired state, and live objects are read from the
+                // cluster.
                 let aside = path.with_extension("damaged");
-                tracing::error!(%error, aside = %aside.display(), "the checkpoint is damaged: asking the hub for everything");
+                tracing::error!(%error, aside = %aside.display(), "the checkpoint database is damaged; moving it aside and fetching the full desired state from \
+                     the hub");
                 let moved = remove(&aside).and_then(|()| fs::rename(path, &aside)).and_then(|()| make_private(path));
-                moved.map_err(|error| failed("cannot set the damaged checkpoint aside", error.into()))?;
+                moved.map_err(|error| failed("cannot move aside the damaged checkpoint", error.into()))?;
                 open_patiently(&config)
             }
             opened => opened,
@@ -66,11 +68,11 @@ impl Store {
             .read(true)
             .write(true)
             .open(path.join("db"))
-            .map_err(|error| failed("cannot open the file of the checkpoint", error.into()))?;
+            .map_err(|error| failed("cannot open the checkpoint database file", error.into()))?;
         Ok(Self { database, file, path: path.to_owned() })
     }
 
-    /// Writes (or with `None` removes) records in one atomic batch; durable on return.
+    /// Writes records in one atomic batch, which is durable on return. A value of `None` removes the record.
     pub(super) fn commit(&self, records: &[(String, Option<Vec<u8>>)]) -> Result<(), CheckpointError> {
         let mut batch = sled::Batch::default();
         for (key, record) in records {
@@ -99,7 +101,7 @@ impl Store {
         if whole.is_empty() { Ok(None) } else { opened(key, &whole).map(Some) }
     }
 
-    /// All records whose keys begin with a prefix, sorted; each with its own verdict.
+    /// Returns all records whose keys start with `prefix`, sorted by key. Each record is verified separately.
     pub(super) fn scan(&self, prefix: &str) -> Result<Vec<Scanned<Vec<u8>>>, CheckpointError> {
         let mut records: Vec<(String, Vec<u8>)> = Vec::new();
         for entry in self.database.scan_prefix(prefix) {
@@ -127,7 +129,7 @@ impl Store {
     }
 }
 
-/// Whether another try would meet the same: the files are not what they were.
+/// Returns whether the error means that the database files are corrupt, so that retrying cannot help.
 fn is_damage(error: &sled::Error) -> bool {
     match error {
         sled::Error::Corruption { .. } | sled::Error::ReportableBug(_) | sled::Error::Unsupported(_) => true,
@@ -136,13 +138,13 @@ fn is_damage(error: &sled::Error) -> bool {
     }
 }
 
-/// A folder that nobody else looks into, whatever the modes of the database's files are.
+/// Creates a directory that only the agent's user can access, regardless of the modes of the files in it.
 fn make_private(folder: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     if fs::metadata(folder)?.permissions().mode() & 0o077 != 0 {
-        // On some volumes modes cannot be changed, or belong to the system: no reason to run without a checkpoint.
+        // Some volumes do not allow changing the mode. That is no reason to run without a checkpoint.
         if let Err(error) = fs::set_permissions(folder, Permissions::from_mode(0o700)) {
-            tracing::warn!(%error, folder = %folder.display(), "others may read the checkpoint");
+            tracing::warn!(%error, folder = %folder.display(), "cannot restrict the checkpoint directory to mode 0700; other users may be able to read it");
         }
     }
     Ok(())
@@ -155,7 +157,7 @@ fn remove(folder: &Path) -> std::io::Result<()> {
     }
 }
 
-/// A predecessor may need a moment to let go of its lock.
+/// Opens the database, retrying while it is locked. The previous agent process may still be shutting down.
 fn open_patiently(config: &sled::Config) -> sled::Result<sled::Db> {
     for _ in 1..LOCK_ATTEMPTS {
         match config.open() {
@@ -168,11 +170,11 @@ fn open_patiently(config: &sled::Config) -> sled::Result<sled::Db> {
     config.open()
 }
 
-/// Together 10 s, the time that a Pod has to stop.
+/// The number of attempts to lock the database. They span 10 s, the time that the agent's Pod has to terminate.
 const LOCK_ATTEMPTS: u32 = 40;
 const LOCK_WAIT: std::time::Duration = std::time::Duration::from_millis(250);
 
-/// Checksum, length and content, in chunks.
+/// Prepends a checksum and length to a record, and splits the result into chunks.
 fn sealed(record: &[u8]) -> Vec<Vec<u8>> {
     let mut whole = Vec::with_capacity(HEADER.saturating_add(record.len()));
     let length = u64::try_from(record.len()).unwrap_or(u64::MAX).to_le_bytes();
@@ -217,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_of_any_size_come_back() {
+    fn records_of_any_size_can_be_read_back() {
         let folder = tempfile::tempdir().unwrap();
         let large: Vec<u8> = (0..20_000_u32).flat_map(u32::to_le_bytes).collect();
         {
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_looks_into_a_folder_that_was_open() {
+    fn an_existing_directory_is_made_private() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state");
         fs::create_dir(&path).unwrap();
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_open_is_set_aside() {
+    fn a_database_that_cannot_be_opened_is_moved_aside() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state");
         Store::open(&path, 1 << 20).unwrap().commit(&[("a".into(), Some(vec![1]))]).unwrap();

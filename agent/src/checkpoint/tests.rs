@@ -1,4 +1,4 @@
-//! What a restart finds.
+//! Tests for the state that the checkpoint restores after a restart.
 
 use windlass_protocol::{
     ids::Ordinal,
@@ -41,7 +41,7 @@ fn change(generation: u64, assignments: Vec<Assignment>) -> DesiredChange {
     }
 }
 
-/// Puts a bundle of one ConfigMap; gives its address.
+/// Stores a bundle with one ConfigMap and returns the bundle's digest.
 fn put_bundle(checkpoint: &Checkpoint, name: &str) -> Digest {
     let manifest = serde_json::json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
     let content = windlass_protocol::manifest::canonical(&manifest);
@@ -87,14 +87,14 @@ fn an_accepted_change_survives() {
 }
 
 #[test]
-fn garbage_goes_and_references_stay() {
+fn garbage_collection_removes_only_unreferenced_blobs() {
     let folder = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
     let kept = put_bundle(&checkpoint, "kept");
     let lost = put_bundle(&checkpoint, "lost");
     checkpoint.accept(&change(1, vec![assignment("a", kept)])).unwrap();
     let coming = put_bundle(&checkpoint, "coming");
-    // Its hooks run at the end of the application, whatever is released by then.
+    // This bundle's hooks run when the Application is deleted, so it must be kept even if a newer bundle is rolled out.
     let farewell = put_bundle(&checkpoint, "farewell");
     let bundle = BundleRef { digest: farewell, revision: String::new() };
     let point = ResumePoint { farewell: Some(bundle), ..ResumePoint::default() };
@@ -117,7 +117,7 @@ fn damaged_content_is_missing_and_not_used() {
     std::fs::write(&path, bytes).unwrap();
     assert_eq!(checkpoint.blob(bundle).unwrap(), None);
     assert_eq!(checkpoint.missing(&[bundle]), [bundle]);
-    // It is brought again, and also a restart finds the one that is whole.
+    // After the blob is fetched again, a restart must find the intact copy.
     assert_eq!(put_bundle(&checkpoint, "a"), bundle);
     checkpoint.accept(&change(2, vec![assignment("a", bundle)])).unwrap();
     drop(checkpoint);
@@ -152,7 +152,7 @@ fn limits_of_bundles_are_named() {
 }
 
 #[test]
-fn what_a_whole_change_does_not_know_is_orphaned_and_kept() {
+fn an_assignment_missing_from_the_full_state_is_orphaned_and_kept() {
     let folder = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
     let (a, b) = (assignment("a", Digest::of(b"x")), assignment("b", Digest::of(b"x")));
@@ -180,7 +180,7 @@ fn rules_survive_and_unreadable_ones_change_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let open = || Checkpoint::open(folder.path(), 1 << 20).unwrap();
     let checkpoint = open();
-    assert_eq!(checkpoint.rules().unwrap(), RulesDocument::default(), "none before the first");
+    assert_eq!(checkpoint.rules().unwrap(), RulesDocument::default(), "the rules are empty until the first are saved");
     let settings = BTreeMap::from([("installationID".to_owned(), "one".repeat(10_000))]);
     let document = ClusterRules { settings, ..ClusterRules::default() }.document().unwrap();
     let rules = checkpoint.save_rules(&document).unwrap();

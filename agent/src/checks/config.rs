@@ -40,7 +40,7 @@ impl fmt::Debug for EndpointConfig {
 /// A mistake in the configuration of an endpoint. No message quotes the URL or a header value, which may contain credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointConfigError {
-    #[error("url is not an HTTP or HTTPS URL, such as http://prometheus.monitoring:9090")]
+    #[error("url is not an HTTP or HTTPS URL; expected a value such as http://prometheus.monitoring:9090")]
     NotHttp,
     #[error("url contains credentials; set username and password_file, or token_file, instead")]
     CredentialsInUrl,
@@ -52,7 +52,8 @@ pub enum EndpointConfigError {
     ForbiddenHost(String),
     #[error("Basic authentication needs both username and password_file")]
     IncompleteBasicAuth,
-    #[error("more than one Authorization is set; keep one of token_file, username and the header")]
+    #[error("more than one form of authorization is set; keep only one of token_file, username and the Authorization \
+         header")]
     SeveralAuthorizations,
     #[error("{0:?} is not a valid header name")]
     HeaderName(String),
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_without_their_secrets() {
+    fn errors_name_the_mistake_and_omit_secrets() {
         for (text, expected) in [
             ("url = 'prometheus:9090?key=s3cret'", "not an HTTP or HTTPS URL"),
             ("url = 'file:///s3cret'", "not an HTTP or HTTPS URL"),
@@ -147,8 +148,8 @@ mod tests {
             ("url = 'http://me:s3cret@prometheus'", "password_file"),
             ("url = 'http://prometheus/#s3cret'", "fragment"),
             ("url = 'http://prometheus/?query=s3cret'", "`query`"),
-            ("url = 'http://169.254.169.254/latest'", "may not be asked"),
-            ("url = 'http://[fe80::1]/'", "may not be asked"),
+            ("url = 'http://169.254.169.254/latest'", "not allowed"),
+            ("url = 'http://[fe80::1]/'", "not allowed"),
             ("url = 'http://p'\nusername = 'u'", "both username and password_file"),
             ("url = 'http://p'\ntoken_file = '/t'\nheaders = {authorization = 's3cret'}", "more than one"),
             ("url = 'http://p'\nheaders = {'a b' = 's3cret'}", "not a valid header name"),

@@ -1,4 +1,5 @@
-//! One named endpoint of the cluster: bounded in time and size, and never where machines get their credentials.
+//! The HTTP client for one check endpoint. It limits time and response size, and never connects to cloud metadata
+//! addresses.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -17,14 +18,14 @@ use super::{
     prometheus,
 };
 
-/// One request, with everything that belongs to it.
+/// The timeout for one request, including connecting and reading the body.
 const TIME_MAX: Duration = Duration::from_secs(10);
-/// Of an answer: thousands of series.
+/// The maximum size of a response body. It allows thousands of Prometheus series.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// Of a token or a certificate file.
+/// The maximum size of a credential or certificate file.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// An endpoint that can be asked.
+/// An HTTP client for one configured check endpoint.
 pub(super) struct Endpoint {
     url: Url,
     client: reqwest::Client,
@@ -37,13 +38,13 @@ impl Endpoint {
             .user_agent("windlass-agent")
             .default_headers(read_headers(config).await?)
             .timeout(TIME_MAX)
-            // A way around the addresses that are never asked, both of them.
+            // Redirects and proxies could both bypass the check for forbidden addresses.
             .redirect(Policy::none())
             .no_proxy()
             .dns_resolver(Arc::new(Addresses));
         if let Some(path) = &config.ca_file {
             let roots = Certificate::from_pem_bundle(&read(path).await?);
-            builder = builder.tls_certs_merge(roots.map_err(|error| format!("{}: {error}", path.display()))?);
+            builder = builder.tls_certs_merge(roots.map_err(|error| format!("invalid certificates in ca_file {}: {error}", path.display()))?);
         }
         let client = builder.build().map_err(describe)?;
         Ok(Self { url, client })
@@ -63,7 +64,7 @@ impl Endpoint {
         let mut body = Vec::new();
         while let Some(part) = response.chunk().await.map_err(describe)? {
             if body.len().saturating_add(part.len()) > BODY_BYTES_MAX {
-                return Err(format!("the answer has more than {BODY_BYTES_MAX} bytes"));
+                return Err(format!("the response is larger than the limit of {BODY_BYTES_MAX} bytes"));
             }
             body.extend_from_slice(&part);
         }
@@ -71,21 +72,21 @@ impl Endpoint {
     }
 }
 
-/// Where a question goes: below the endpoint's own path, whatever the question says.
+/// Returns the URL for a check. Fails if the check's path would lead outside the endpoint's origin or base path.
 fn address(endpoint: &Url, question: &Question) -> Result<Url, String> {
     let mut base = endpoint.clone();
     base.set_query(None);
     let base = base.as_str().trim_end_matches('/');
     let path = if question.query.is_empty() { question.path.as_str() } else { "/api/v1/query" };
-    let mut url = Url::parse(&format!("{base}{path}")).map_err(|error| format!("path {path:?}: {error}"))?;
+    let mut url = Url::parse(&format!("{base}{path}")).map_err(|error| format!("invalid check path {path:?}: {error}"))?;
     let own = endpoint.path().trim_end_matches('/');
     let is_below = url.path().strip_prefix(own).is_some_and(|rest| rest.starts_with('/'));
     if url.origin() != endpoint.origin() || !is_below {
-        return Err(format!("path {path:?} leaves the endpoint"));
+        return Err(format!("check path {path:?} points outside the endpoint's URL"));
     }
     // A policy must not override a parameter of the endpoint, such as its tenant.
     if let Some((name, _)) = url.query_pairs().find(|(name, _)| endpoint.query_pairs().any(|(own, _)| own == *name)) {
-        return Err(format!("path {path:?} sets the parameter {name}, which the endpoint already sets"));
+        return Err(format!("check path {path:?} sets the query parameter {name}, which the endpoint already sets"));
     }
     if endpoint.query().is_some() {
         url.query_pairs_mut().extend_pairs(endpoint.query_pairs());
@@ -120,9 +121,9 @@ async fn read_line(path: &Path) -> Result<String, String> {
 }
 
 async fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let content = tokio::fs::read(path).await.map_err(|error| format!("{}: {error}", path.display()))?;
+    let content = tokio::fs::read(path).await.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if content.len() > FILE_BYTES_MAX {
-        return Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display()));
+        return Err(format!("{} is larger than the limit of {FILE_BYTES_MAX} bytes", path.display()));
     }
     Ok(content)
 }
@@ -130,7 +131,7 @@ async fn read(path: &Path) -> Result<Vec<u8>, String> {
 /// Returns the innermost cause, never the URL: its parameters may be credentials.
 fn describe(error: reqwest::Error) -> String {
     if error.is_timeout() {
-        return format!("nothing within {} s", TIME_MAX.as_secs());
+        return format!("the endpoint did not respond within {} s", TIME_MAX.as_secs());
     }
     let error = error.without_url();
     let mut cause: &dyn std::error::Error = &error;
@@ -140,7 +141,8 @@ fn describe(error: reqwest::Error) -> String {
     cause.to_string()
 }
 
-/// Resolves names as the system does, without the addresses that are never asked.
+/// A DNS resolver that uses the system resolver and drops forbidden addresses, such as those of cloud metadata
+/// services.
 struct Addresses;
 
 impl Resolve for Addresses {
@@ -162,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_stay_below_their_endpoint() {
+    fn check_urls_stay_within_their_endpoint() {
         let at = |endpoint: &str, path: &str| {
             let question = Question { path: path.to_owned(), ..Question::default() };
             address(&Url::parse(endpoint).unwrap(), &question).map(String::from)
@@ -173,7 +175,7 @@ mod tests {
         assert!(at("http://shop?tenant=a", "/ok?tenant=b").unwrap_err().contains("already sets"));
         assert_eq!(at("http://shop", "//other/x").unwrap(), "http://shop//other/x");
         for path in ["/../admin", "/%2e%2e/admin", "@other/", ":81/x", "x"] {
-            assert!(at("http://shop/api", path).unwrap_err().contains("leaves the endpoint"), "{path}");
+            assert!(at("http://shop/api", path).unwrap_err().contains("outside the endpoint"), "{path}");
         }
         let question = Question { query: "sum(rate(a[5m])) / 2".to_owned(), ..Question::default() };
         let url = address(&Url::parse("http://p:9090/prefix").unwrap(), &question).unwrap();

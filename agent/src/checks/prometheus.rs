@@ -29,7 +29,7 @@ struct QueryData {
     result: Value,
 }
 
-/// Why a response cannot be compared with the limits of a check.
+/// The reason why a Prometheus response cannot be compared with the limits of a check.
 #[derive(Debug, thiserror::Error)]
 enum UnusableResponse {
     #[error("HTTP {0}, and the body is not a Prometheus response")]
@@ -50,7 +50,7 @@ enum UnusableResponse {
     NotANumber,
 }
 
-/// Returns the result of a response of `/api/v1/query`: the lowest and the highest value of its series.
+/// Parses a response from `/api/v1/query` and returns the lowest and highest values of its series.
 pub(super) fn read(status: u16, body: &[u8]) -> CheckAnswer {
     let mut samples = match parse_samples(status, body) {
         Ok(samples) => samples,

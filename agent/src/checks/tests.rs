@@ -1,4 +1,4 @@
-//! Checks against a small server on loopback that answers as Prometheus does.
+//! Tests for rollout checks against a mock Prometheus server on loopback.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -15,7 +15,7 @@ use windlass_protocol::{
 use super::*;
 use crate::{limits::Limits, reporter::Cursor};
 
-/// Answers every request, and remembers its first line and its authorization.
+/// Starts a server with a fixed response. It records each request line, and the authorization and `x-` headers.
 async fn server(status: u16, body: String) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
@@ -32,7 +32,7 @@ async fn server(status: u16, body: String) -> (String, Arc<Mutex<Vec<String>>>) 
             heard.lock().unwrap().extend(request.lines().filter(is_told).map(str::to_owned));
             let length = body.len();
             let head = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n");
-            // Who has had enough hangs up.
+            // The client may disconnect before it has read the whole body.
             let _ = stream.write_all(format!("{head}{body}").as_bytes()).await;
         }
     });
@@ -48,7 +48,7 @@ fn question(endpoint: &str, query: &str, path: &str) -> Question {
     Question { name: format!("of-{endpoint}"), endpoint: text(endpoint), query: text(query), path: text(path) }
 }
 
-/// What is asked for each of these Applications.
+/// Returns cluster rules that request the same checks for each of `applications`.
 fn rules(applications: &[&str], questions: Vec<Question>) -> ClusterRules {
     let asked = Asked { questions: "q".to_owned(), ordinal: Ordinal(7) };
     let said = ApplicationRules { uid: "u".to_owned(), asked: Some(asked), ..ApplicationRules::default() };
@@ -64,7 +64,7 @@ fn vector(value: &str) -> String {
 }
 
 #[tokio::test]
-async fn what_is_asked_is_told_once_for_each_application() {
+async fn each_check_result_is_reported_once_per_application() {
     windlass_transport::install_crypto_provider();
     let folder = tempfile::tempdir().unwrap();
     let token_file = folder.path().join("token");
@@ -92,7 +92,7 @@ async fn what_is_asked_is_told_once_for_each_application() {
         other => panic!("{other:?}"),
     });
     let answers = |name: &str| {
-        let missing = "no answer: the agent has no endpoint \"mimir\" in its configuration";
+        let missing = "no answer: the agent has no endpoint \"mimir\" in its configuration; add it with --endpoint mimir=URL";
         [
             format!("{name} of-prometheus: 0.25"),
             format!("{name} of-shop: HTTP 503"),
@@ -134,16 +134,16 @@ async fn a_request_carries_the_parameters_headers_and_basic_authentication_of_it
 }
 
 #[tokio::test]
-async fn an_answer_without_an_end_is_none() {
+async fn an_oversized_response_is_rejected() {
     windlass_transport::install_crypto_provider();
     let (large, _) = server(200, " ".repeat((1 << 20) + 1)).await;
     let endpoint = Endpoint::new(&at(&large)).await.unwrap();
     let answer = endpoint.ask(&question("a", "a", "")).await;
-    assert_eq!(answer, CheckAnswer::unanswered("the answer has more than 1048576 bytes"));
+    assert!(matches!(&answer, CheckAnswer::Unanswered(why) if why.contains("1048576 bytes")), "{answer}");
 }
 
 #[test]
-fn a_newer_answer_replaces_one_that_nobody_has_taken() {
+fn a_newer_result_replaces_an_unsent_one() {
     let shared = Shared::new(&Limits::default());
     let answer = |check: &str, status: u16| Receipt::Checked {
         application: NamespacedName::new("argocd", "a"),

@@ -1,4 +1,5 @@
-//! The time of day as the uplink and the executor share it: the uplink records the hub's time, and the executor reads the result.
+//! The time of day that the uplink and the executor share. The uplink records the hub's time, and the executor reads
+//! the result.
 
 use serde_json::Value;
 use tokio::{sync::watch, time::Instant};
@@ -75,11 +76,12 @@ impl TimeChanges {
     }
 }
 
-/// The part of one session in the time of day. Dropping it ends the session's priority over the system clock.
+/// A session's handle for recording the hub's time. While it exists, the hub's time overrides changes to the system
+/// clock.
 #[derive(Debug)]
 pub(crate) struct SessionTime {
     time: SharedTime,
-    /// The skew in the facts that this session sent last.
+    /// The clock skew that this session last reported to the hub.
     reported_skew: Option<ClockOffset>,
 }
 
@@ -88,36 +90,38 @@ impl SessionTime {
         Self { time: time.clone(), reported_skew: None }
     }
 
-    /// Records that the hub has admitted the agent.
+    /// Records that the hub has accepted the session. Stops waiting for the hub's time if the hub is too old to send
+    /// it.
     pub(crate) fn connected(&self, agreed: &Agreed) {
         if !agreed.knows(TIME_CAPABILITY) {
             self.time.source.send_modify(TimeSource::stop_waiting);
         }
     }
 
-    /// Records a time message of the hub.
+    /// Records the time that the hub sent.
     pub(crate) fn record(&self, hub: Millis) {
         self.time.source.send_modify(|source| source.record(hub, self.time.read()));
     }
 
-    /// Returns whether the facts have to be sent again. Small changes are ignored, since each report is a write on every hub.
+    /// Returns whether the clock skew has changed enough to be reported again. Small changes are ignored, because each
+    /// report causes a write on every hub.
     pub(crate) fn has_new_skew(&self) -> bool {
         match (self.skew(), self.reported_skew) {
             (Some(skew), Some(reported)) => skew.distance(reported) > SKEW_TOLERATED,
-            // Keeps a skew near the threshold from being reported and withdrawn in turn.
+            // Hysteresis: a skew near the threshold must not be reported and withdrawn repeatedly.
             (None, Some(reported)) => reported.distance(self.difference()).0 > SKEW_TOLERATED.0 / 2,
             (skew, None) => skew.is_some(),
         }
     }
 
-    /// Adds a large skew to the facts that are about to be sent.
+    /// Adds the clock skew, if it is large, to the cluster facts that are about to be sent.
     pub(crate) fn add_skew(&mut self, facts: &mut Value) {
         let skew = self.skew();
         if let Some(skew) = skew {
             if self.has_new_skew() {
                 tracing::warn!(
                     seconds = skew.as_secs(),
-                    "the system clock differs from the hub's: using the hub's time"
+                    "the system clock differs from the hub's clock; the agent uses the hub's time"
                 );
             }
             json::set(facts, &[CLOCK_SKEW], skew.as_secs().into());

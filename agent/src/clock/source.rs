@@ -1,4 +1,5 @@
-//! Decides whose time of day the agent uses. It reads no clock.
+//! Chooses between the hub's time and the system clock for the agent's time of day. The caller supplies the clock
+//! readings.
 //!
 //! - During a session it is the hub's, advanced by the monotonic clock.
 //! - After a session it stays the hub's until the system clock is set, since a wrong clock is still wrong when the hub is gone.
@@ -10,10 +11,11 @@ use windlass_protocol::{clock::ClockOffset, time::Millis};
 /// How long a starting agent waits for a hub's time before it evaluates sync windows by its system clock. It allows for several
 /// attempts to connect.
 const HUB_WAIT: Millis = Millis::from_secs(20);
-/// A jump of the system clock against the monotonic clock beyond this means that it was set, or that the machine was suspended.
+/// The largest drift between the system clock and the monotonic clock that is ignored. A larger one means that the
+/// system clock was set, or that the machine was suspended.
 const STEP_MIN: Millis = Millis::from_secs(5);
 
-/// Both local clocks at one moment.
+/// Simultaneous readings of the monotonic clock and the system clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) monotonic: Millis,
@@ -26,20 +28,21 @@ impl Reading {
     }
 }
 
-/// One time message of a hub. Both offsets are from the monotonic clock.
+/// The offsets of the hub's clock and of the system clock from the monotonic clock, measured when the hub sent its
+/// time.
 #[derive(Clone, Copy, Debug)]
 struct HubSample {
     hub: ClockOffset,
     system: ClockOffset,
 }
 
-/// The state from which the time of day follows.
+/// The hub's recent time samples, from which the time of day is computed.
 #[derive(Debug)]
 pub(super) struct TimeSource {
     /// The monotonic time until which the agent waits for a hub; `None` once one has responded.
     waits_until: Option<Millis>,
     sample: Option<HubSample>,
-    /// The offset of the newest message of the current session.
+    /// The hub's clock offset according to its latest time message, or `None` outside a session.
     in_session: Option<ClockOffset>,
 }
 

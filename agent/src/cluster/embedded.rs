@@ -1,7 +1,7 @@
-//! A simulated cluster behind the same port: the engine's simulation, moved along by tokio's time.
+//! A [`ClusterPort`] backed by the engine's simulated cluster and driven by tokio's clock.
 //!
-//! For `windlass demo`, chaos and tests. Its owner may reach into it with [`EmbeddedCluster::with`], to edit objects behind
-//! the agent's back or to make it fail; watches see that as they would a real change.
+//! `windlass demo` and the tests use it. They can edit objects or inject failures with [`EmbeddedCluster::with`], and
+//! watches report those edits like any other change.
 
 mod logs;
 mod unlabelled;
@@ -34,10 +34,10 @@ use super::{
 };
 use crate::clock::Clock;
 
-/// Changes that a slow watch may lag behind before it lists again.
+/// The number of events that a slow watch may lag behind before it has to list again.
 const LAG: usize = 4_096;
 
-/// A cluster in this process. Clones share it.
+/// A simulated cluster that runs in this process. Clones refer to the same cluster.
 #[derive(Clone)]
 pub struct EmbeddedCluster {
     inner: Arc<Inner>,
@@ -47,7 +47,7 @@ struct Inner {
     cluster: Mutex<Simulated>,
     clock: Clock,
     events: broadcast::Sender<Event>,
-    /// Something was done: the time of the next event may be another.
+    /// Wakes the simulation task after an access that may have changed the time of its next event.
     poked: Notify,
 }
 
@@ -61,7 +61,7 @@ struct Simulated {
 #[derive(Clone, Debug)]
 enum Event {
     Change(LiveChange),
-    /// The API server went away or came back.
+    /// The simulated API server went down or came back up.
     Interrupted,
 }
 
@@ -72,7 +72,8 @@ impl fmt::Debug for EmbeddedCluster {
 }
 
 impl EmbeddedCluster {
-    /// A fresh cluster; the seed goes into its uids. To be called inside a tokio runtime, whose time moves it.
+    /// Creates a simulated cluster whose uids derive from `seed`. Must be called inside a tokio runtime, whose clock
+    /// drives the simulation.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let clock = Clock::start();
@@ -86,14 +87,14 @@ impl EmbeddedCluster {
         Self { inner }
     }
 
-    /// Looks at the cluster or changes it, at the present time.
+    /// Advances the simulation to the current time, and calls `visit` to inspect or modify the cluster.
     pub fn with<T>(&self, visit: impl FnOnce(&mut SimulatedCluster) -> T) -> T {
         let result = self.inner.visit(|simulated| visit(&mut simulated.cluster));
         self.inner.poked.notify_one();
         result
     }
 
-    /// A request: takes the simulated time, and fails while the simulated API server is away.
+    /// Simulates an API request. It waits for the configured latency, and fails while the simulated API server is down.
     async fn request<T>(
         &self,
         visit: impl FnOnce(&mut Simulated) -> Result<T, ClusterError> + Send,
@@ -112,7 +113,7 @@ impl EmbeddedCluster {
 }
 
 impl Inner {
-    /// Never held across an await. Brings the cluster to the present and tells what changed.
+    /// Advances the simulation to the current time, calls `visit` under the lock, and broadcasts the resulting changes.
     fn visit<T>(&self, visit: impl FnOnce(&mut Simulated) -> T) -> T {
         let mut guard = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
         let simulated = &mut *guard;
@@ -126,7 +127,7 @@ impl Inner {
         let down = simulated.cluster.faults.down.is_some();
         if down != simulated.was_down {
             simulated.was_down = down;
-            // Without a watch nobody listens: no error.
+            // Sending fails only if no watch is subscribed.
             let _ = self.events.send(Event::Interrupted);
         }
         while let Some(change) = simulated.cluster.poll_change() {
@@ -136,9 +137,9 @@ impl Inner {
     }
 }
 
-/// Lets time pass in the cluster as long as it exists.
+/// Advances the simulation over time until the cluster is dropped.
 async fn drive(inner: Weak<Inner>) {
-    // A look at this period notices that the cluster is gone; events and pokes come sooner.
+    // Wake at least this often to notice that the cluster was dropped.
     const IDLE: Duration = Duration::from_secs(5);
     while let Some(strong) = inner.upgrade() {
         let next = strong.visit(|simulated| simulated.cluster.next_event_at());
@@ -160,7 +161,7 @@ impl ClusterPort for EmbeddedCluster {
         Box::pin(self.request(|_| Ok(json!({"kubernetesVersion": "simulated", "platform": "embedded"}))))
     }
 
-    /// It has no users.
+    /// Returns the same cluster, because the simulation has no users or RBAC.
     fn acting_as(&self, _user: &str) -> Arc<dyn ClusterPort> {
         Arc::new(self.clone())
     }
@@ -211,7 +212,7 @@ impl ClusterPort for EmbeddedCluster {
                     let patched = simulated.cluster.patch_by_operations(&target.key(), patch, FIELD_MANAGER);
                     return patched.map(|object| (*object).clone()).map_err(translate);
                 }
-                // Lists are replaced as a whole: what is applied here has the whole lists.
+                // A merge patch replaces whole lists. That is enough here, because the patches contain complete lists.
                 Write::Merge(patch) | Write::MergeStatus(patch) | Write::Strategic(patch) => {
                     let patched = simulated.cluster.patch(&target.key(), patch, FIELD_MANAGER);
                     return patched.map(|object| (*object).clone()).map_err(translate);
@@ -220,7 +221,7 @@ impl ClusterPort for EmbeddedCluster {
             match simulated.cluster.perform(&Work::Apply(work)) {
                 Outcome::Applied(object) => Ok((*object).clone()),
                 Outcome::Failed(failure) => Err(translate(failure)),
-                other => Err(ClusterError::Unreadable(format!("{other:?}"))),
+                other => Err(ClusterError::Unreadable(format!("the simulated cluster returned an unexpected result for a write"))),
             }
         }))
     }
@@ -271,7 +272,8 @@ impl ClusterPort for EmbeddedCluster {
     }
 }
 
-/// One filtered watch; as the real one, a label that is taken away is no deletion.
+/// A simulated watch of the objects with the owner label. Like the real watch, it does not report a removed label as a
+/// deletion.
 struct Watch {
     cluster: EmbeddedCluster,
     resource: ResourceType,
@@ -282,7 +284,7 @@ struct Watch {
 impl Watch {
     async fn run(mut self) {
         loop {
-            // Subscribed before it lists, both at one time: nothing is lost between them.
+            // Subscribe and list under the same lock, so that no change is lost in between.
             let kind = kind_of(&self.resource);
             let (mut events, listed) = self.cluster.inner.visit(|simulated| {
                 let listed = match &simulated.cluster.faults.down {
@@ -375,7 +377,8 @@ fn discovery_of(kinds: &Kinds) -> Discovery {
     Discovery::new(types.collect(), std::collections::BTreeSet::new())
 }
 
-/// `key=value`, `key`, or nothing.
+/// Returns whether an object matches a label selector. Supports `key=value` and `key` terms, or a single `key in
+/// (...)`.
 fn selected(object: &Value, selector: &str) -> bool {
     if let Some((key, values)) = selector.split_once(" in (") {
         let mut values = values.trim_end_matches(')').split(',');

@@ -1,8 +1,7 @@
-//! A real cluster, through kube.
+//! The [`ClusterPort`] for a real Kubernetes cluster, built on the kube crate.
 //!
-//! Objects are read and written as JSON values: no type of `k8s-openapi` stands between a manifest and the API server.
-//! Requests are bounded in number and time; watches have a deadline of their own, because a connection can die
-//! without a word.
+//! Objects are read and written as JSON, so manifests never pass through `k8s-openapi` types. Requests have a
+//! concurrency limit and a timeout. Watches have their own timeout, because a connection can fail without any error.
 
 mod connection;
 mod discovery;
@@ -44,23 +43,23 @@ use super::{
 use crate::limits::Limits;
 
 const JSON_PATCH: &str = "application/json-patch+json";
-/// Names the agent in the cluster's audit log.
+/// The User-Agent header, which identifies the agent in the cluster's audit log.
 const USER_AGENT: &str = concat!("windlass-agent/", env!("CARGO_PKG_VERSION"));
-/// Of the kinds that a cluster serves, in its facts: some hundred definitions fit.
+/// The maximum size of the list of served kinds that is reported to the hub. It fits several hundred CRDs.
 const API_VERSIONS_BYTES_MAX: usize = 12 * 1024;
-/// Metadata alone is small.
+/// The page size for listing names. It is large because these lists contain only metadata.
 const NAMES_PAGE: u32 = 2_000;
 
-/// A cluster behind an API server. Cheap to clone.
+/// A client for a real Kubernetes cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct KubernetesCluster {
     client: Client,
-    /// Whom requests for objects act as.
+    /// The user to impersonate in requests for objects, if any.
     user: Option<Arc<str>>,
     shared: Arc<Shared>,
 }
 
-/// What all clones share.
+/// The request limits and discovery cache that all clones of a [`KubernetesCluster`] share.
 struct Shared {
     requests: Semaphore,
     discovery: Mutex<Option<Arc<Discovery>>>,
@@ -76,7 +75,7 @@ impl std::fmt::Debug for KubernetesCluster {
 }
 
 impl KubernetesCluster {
-    /// Over a connected client.
+    /// Wraps a kube client, applying the request limits in `limits`.
     #[must_use]
     pub fn new(client: Client, limits: &Limits) -> Self {
         let shared = Shared {
@@ -89,13 +88,14 @@ impl KubernetesCluster {
         Self { client, user: None, shared: Arc::new(shared) }
     }
 
-    /// Returns a port to the same cluster whose requests do not wait for those of this port.
+    /// Returns a client for the same cluster with a separate concurrency limit, so its requests do not queue behind
+    /// this client's.
     #[must_use]
     pub fn with_own_limits(&self, limits: &Limits) -> Self {
         Self::new(self.client.clone(), limits)
     }
 
-    /// Runs one request under the limits.
+    /// Runs one request within the concurrency limit and the request timeout.
     async fn bounded<T, E>(&self, request: impl Future<Output = Result<T, E>>) -> Result<T, ClusterError>
     where
         ClusterError: From<E>,
@@ -108,7 +108,7 @@ impl KubernetesCluster {
         }
     }
 
-    /// One request with an answer in JSON.
+    /// Sends a request and parses its JSON response.
     async fn send<T: DeserializeOwned>(
         &self,
         request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
@@ -135,7 +135,7 @@ impl KubernetesCluster {
         Ok(body)
     }
 
-    /// Makes a request act as the user of this port, if it has one.
+    /// Adds the impersonation header to a request if this client impersonates a user.
     fn impersonate(&self, request: &mut http::Request<Vec<u8>>) -> Result<(), ClusterError> {
         if let Some(user) = &self.user {
             let user =
@@ -151,7 +151,7 @@ impl KubernetesCluster {
 
     async fn get_untrimmed<T: DeserializeOwned>(&self, target: &Target) -> Result<Option<T>, ClusterError> {
         let path = collection(&target.resource, &target.namespace);
-        // Nothing can have a name that is refused.
+        // An object with an invalid name cannot exist.
         let Ok(name) = segment(target) else { return Ok(None) };
         match self.send(Request::new(path).get(&name, &GetParams::default())).await {
             Ok(object) => Ok(Some(object)),
@@ -160,7 +160,7 @@ impl KubernetesCluster {
         }
     }
 
-    /// Page by page, without anything but metadata.
+    /// Lists the names of objects, using paginated metadata-only requests.
     async fn list_names(&self, resource: &ResourceType, namespace: &str) -> Result<BTreeSet<String>, ClusterError> {
         let (mut names, mut params) = (BTreeSet::new(), ListParams::default().limit(NAMES_PAGE));
         loop {
@@ -201,7 +201,8 @@ impl KubernetesCluster {
                 request.patch_subresource("status", &name, &patch_params, &Patch::Merge(patch))
             }
             Write::Strategic(patch) => request.patch(&name, &patch_params, &Patch::Strategic(patch)),
-            // The client takes operations only as types of another crate; the text is the same.
+            // kube accepts JSON patches only as types from another crate. The body is the same, so only change the
+            // content type.
             Write::Operations(patch) => request.patch(&name, &patch_params, &Patch::Merge(patch)).map(|mut request| {
                 request.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(JSON_PATCH));
                 request
@@ -235,7 +236,7 @@ impl KubernetesCluster {
         match self.send::<IgnoredAny>(Request::new(path).delete(&name, &params)).await {
             Ok(_) => Ok(Deletion::Accepted),
             Err(error) if error.is_not_found() => Ok(Deletion::NotThere),
-            // A failed precondition and a concurrent change are both conflicts: the object itself tells them apart.
+            // Both a failed uid precondition and a concurrent change return 409. Read the object to distinguish them.
             Err(error) if error.code() == 409 && options.uid.is_some() => match self.get_object(target).await? {
                 Some(live) if options.uid.as_deref() == Some(live.uid()) => Err(error),
                 _ => Ok(Deletion::NotThere),
@@ -269,7 +270,7 @@ impl ClusterPort for KubernetesCluster {
                 "kubernetesVersion": version.git_version,
                 "platform": version.platform,
             });
-            // Charts ask for them.
+            // Helm charts read these through `.Capabilities.APIVersions`.
             if let Ok(served) = self.discover(Freshness::Cached).await {
                 json::set(&mut facts, &["apiVersions"], served.api_versions(API_VERSIONS_BYTES_MAX));
             }
@@ -366,11 +367,11 @@ impl ClusterPort for KubernetesCluster {
     }
 }
 
-/// A page of a list; the items keep whatever they hold.
+/// One page of a list response, with its items as untyped JSON.
 #[derive(Debug, Deserialize)]
 struct Page {
     metadata: PageMetadata,
-    /// Null in an empty list of metadata.
+    /// The listed objects. The API server sends null for an empty metadata-only list.
     items: Option<Vec<Value>>,
 }
 
@@ -382,7 +383,7 @@ struct PageMetadata {
     next: Option<String>,
 }
 
-/// Path of a collection.
+/// Returns the API path for the objects of a type in a namespace, or in all namespaces if `namespace` is empty.
 fn collection(resource: &ResourceType, namespace: &str) -> String {
     let root = if resource.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", resource.group) };
     let version = &resource.version;
@@ -395,7 +396,8 @@ fn collection(resource: &ResourceType, namespace: &str) -> String {
     }
 }
 
-/// The name as a part of a path. Kubernetes refuses the same ones; what else is wrong with a name, the API server says itself.
+/// Returns the object's name, percent-encoded for use in a URL path. Rejects the names that Kubernetes forbids in
+/// paths; the API server validates the rest.
 fn segment(target: &Target) -> Result<String, ClusterError> {
     let (kind, name) = (&target.resource.kind, &target.name);
     if matches!(name.as_str(), "." | "..") || name.contains(['/', '%']) {
@@ -415,7 +417,7 @@ fn pack_live(resource: &ResourceType, json: CanonicalJson) -> Packed {
     Packed::from_json(&json.into_live_object(&resource.api_version(), &resource.kind))
 }
 
-/// Asks for the validation of whole objects, for which kube has no parameter.
+/// Adds the `fieldValidation` parameter to a create or replace request, because kube has no option for it.
 fn validated(request: http::Request<Vec<u8>>, options: WriteOptions) -> http::Request<Vec<u8>> {
     let (mut head, body) = request.into_parts();
     let validation = if options.strict { "Strict" } else { "Ignore" };
@@ -426,8 +428,8 @@ fn validated(request: http::Request<Vec<u8>>, options: WriteOptions) -> http::Re
     http::Request::from_parts(head, body)
 }
 
-/// What a server says that did not do what it was asked for. Not everything that answers is an API server: proxies and paths that are
-/// not there yet speak plain text.
+/// Converts an HTTP error response to a [`ClusterError`]. The body may be plain text instead of a Status object, for
+/// example from a proxy or for an API path that does not exist yet.
 fn refusal(head: &http::response::Parts, body: &[u8]) -> ClusterError {
     let code = head.status.as_u16();
     let status: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -459,15 +461,16 @@ fn translate(error: kube::Error) -> ClusterError {
             message: if status.message.is_empty() { status.reason } else { status.message },
         },
         kube::Error::SerdeError(error) => ClusterError::Unreadable(error.to_string()),
-        kube::Error::Auth(error) => ClusterError::Unreachable(format!("authentication: {error}")),
+        kube::Error::Auth(error) => ClusterError::Unreachable(format!("authentication failed: {error}")),
         other => ClusterError::Unreachable(chain(&other)),
     }
 }
 
-/// Characters of a plain text that are shown.
+/// The maximum number of characters kept from a plain-text error response.
 const TEXT_MAX: usize = 1_000;
 
-/// A message with its causes: kube's own text often says only "client error (Connect)".
+/// Returns an error's message followed by those of its causes. kube's own message is often only "client error
+/// (Connect)".
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -504,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_never_leads_elsewhere() {
+    fn a_name_cannot_change_the_request_path() {
         let named = |name: &str| {
             segment(&Target { resource: ResourceType::default(), namespace: String::new(), name: name.to_owned() })
         };
@@ -516,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_say_when_to_come_back() {
+    fn error_responses_keep_their_retry_delay() {
         let check = |code: u16, after: Option<&str>, body: &str, expected: ClusterError| {
             let mut response = http::Response::builder().status(code);
             if let Some(after) = after {

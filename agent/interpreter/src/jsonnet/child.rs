@@ -1,4 +1,4 @@
-//! The process that evaluates one file of Jsonnet.
+//! The child process that evaluates one Jsonnet file.
 
 use std::{
     collections::BTreeMap,
@@ -21,12 +21,14 @@ use windlass_protocol::{
 use super::{Order, Said, TEXT_MAX, failure, words};
 use crate::frame;
 
-/// go-jsonnet allows 500 calls inside one another. Here fields and variables count as frames, too: what passes there has to pass here.
+/// The maximum stack depth. go-jsonnet allows 500 nested calls, but this library also counts fields and variables as
+/// frames. The limit is higher so that any file that works in go-jsonnet works here.
 const FRAMES_MAX: usize = 5_000;
-/// Characters of a message: `error` takes any text.
+/// The maximum length of an error message in characters. Jsonnet's `error` accepts a string of any length.
 const MESSAGE_MAX: usize = 2_000;
 
-/// Stands before each file, on its first line: go-jsonnet takes texts as UTF-8, and reads YAML as Kubernetes does.
+/// Jsonnet code that is prepended to the first line of each file for compatibility with go-jsonnet. It makes the base64
+/// functions use UTF-8, and `parseYaml` parse like Kubernetes.
 const PRELUDE: &str = "local __std = std; local std = __std + { \
     base64(input):: __std.base64(if __std.isString(input) then __std.encodeUTF8(input) else input), \
     base64Decode(str):: __std.decodeUTF8(__std.base64DecodeBytes(str)), \
@@ -36,7 +38,7 @@ pub(super) fn serve() -> io::Result<()> {
     let order: Order = frame::read(&mut stdin())?;
     let (memory, seconds) = (order.bounds.memory_bytes, order.bounds.processor_seconds);
     for (resource, most) in [(Resource::As, memory), (Resource::Cpu, seconds), (Resource::Core, 0)] {
-        // Only the soft limit: its signal tells why the process ended.
+        // Set only the soft limit, because its signal shows the parent which limit was exceeded.
         let maximum = getrlimit(resource).maximum;
         setrlimit(resource, Rlimit { current: Some(most.min(maximum.unwrap_or(most))), maximum })?;
     }
@@ -63,15 +65,16 @@ struct Text {
     content: Rc<[u8]>,
 }
 
-/// What was read so far.
+/// The files loaded during one evaluation.
 #[derive(Default)]
 struct Files<'p> {
     loaded: Vec<(SpanContextId, Text)>,
-    /// By who imports and what it writes: an import in a function is met at each call.
+    /// Resolved imports, keyed by importing file and import path. They are cached because an import inside a function
+    /// is resolved on every call.
     found: BTreeMap<(String, String), Text>,
-    /// By path: a file is evaluated once.
+    /// The value of each file, keyed by path, so that a file is evaluated only once.
     values: BTreeMap<String, Thunk<'p>>,
-    /// Why an import failed; the library carries no reason.
+    /// The reason for the last failed import or native call. The library's error types cannot carry it.
     refused: Option<Failure>,
 }
 
@@ -93,7 +96,7 @@ impl<'p> Files<'p> {
         }
         let text = program.manifest_json(&value, false).map_err(|error| self.explain(program, &error))?;
         let fits = u32::try_from(text.len()).is_ok_and(|length| length <= TEXT_MAX);
-        if fits { Ok(text) } else { Err(failure(format!("its value has more than {TEXT_MAX} bytes"))) }
+        if fits { Ok(text) } else { Err(failure(format!("the Jsonnet output is larger than the limit of {TEXT_MAX} bytes"))) }
     }
 
     fn input(&mut self, program: &mut Program<'p>, path: String, input: &Input) -> Result<Thunk<'p>, Failure> {
@@ -135,7 +138,7 @@ impl<'p> Files<'p> {
         ImportError
     }
 
-    /// The file of a span, and where it begins in it; `None` in the standard library.
+    /// Returns the file that contains a span and the span's start offset, or `None` for a span in the standard library.
     fn text(&self, program: &Program<'p>, span: SpanId) -> Option<(&Text, usize)> {
         let (context, start, _) = program.span_manager().get_span(span);
         self.loaded.iter().find(|(known, _)| *known == context).map(|(_, text)| (text, start))
@@ -147,7 +150,7 @@ impl<'p> Files<'p> {
         Some((text.path.clone(), u32::try_from(line).ok()?))
     }
 
-    /// An error at the innermost place that its author wrote.
+    /// Converts an evaluation error to a failure located at the innermost stack frame in the user's code.
     fn explain(&mut self, program: &Program<'p>, error: &EvalError) -> Failure {
         self.refused.take().unwrap_or_else(|| {
             let (span, message) = words::of_evaluation(&error.kind);
@@ -171,10 +174,10 @@ impl<'p> Callbacks<'p> for Files<'p> {
         Ok(self.find(program, from, path)?.content.to_vec())
     }
 
-    /// What is traced may be a secret.
+    /// Discards `std.trace` output, which may contain secrets.
     fn trace(&mut self, _: &mut Program<'p>, _: &str, _: &[EvalStackTraceItem]) {}
 
-    /// The only one is that of [`PRELUDE`].
+    /// Parses YAML for `std.parseYaml`. This is the only native function; [`PRELUDE`] calls it.
     fn native_call(
         &mut self,
         _: &mut Program<'p>,

@@ -1,4 +1,4 @@
-//! Sentences and places for the errors of Jsonnet, which the library gives as data alone.
+//! Builds messages and source locations for Jsonnet errors. The library reports errors only as structured data.
 
 use std::fmt::Debug;
 
@@ -84,7 +84,7 @@ pub(super) fn of_evaluation(error: &EvalErrorKind) -> (Option<SpanId>, String) {
         | Kind::RepeatedFieldName { span, name }
         | Kind::UnknownObjectField { span, field_name: name } => (Some(*span), with(name)),
         Kind::NumericIndexOutOfRange { span, index, length } => {
-            (Some(*span), format!("index {index} is not within [0, {length})"))
+            (Some(*span), format!("index {index} is out of range [0, {length})"))
         }
         Kind::FieldOfNonObject { span }
         | Kind::SuperWithoutSuperObject { span }
@@ -93,7 +93,7 @@ pub(super) fn of_evaluation(error: &EvalErrorKind) -> (Option<SpanId>, String) {
         Kind::UnknownCallParam { span, param_name } => (*span, format!("the function has no parameter {param_name}")),
         Kind::RepeatedCallParam { span, param_name } => (*span, with(param_name)),
         Kind::InvalidBinaryOpTypes { span, op, lhs_type, rhs_type } => {
-            (*span, format!("the operator `{}` does not take {} and {}", named(op), named(lhs_type), named(rhs_type)))
+            (*span, format!("the operator `{}` cannot be applied to {} and {}", named(op), named(lhs_type), named(rhs_type)))
         }
         Kind::CalleeIsNotFunction { span, .. }
         | Kind::TooManyCallArgs { span, .. }
@@ -108,7 +108,7 @@ pub(super) fn of_evaluation(error: &EvalErrorKind) -> (Option<SpanId>, String) {
         }
         Kind::AssertEqualFailed { lhs, rhs } => (None, format!("assertion failed: {lhs} != {rhs}")),
         Kind::UnknownExtVar { name } => {
-            (None, format!("undefined external variable {name}: give it in directory.jsonnet.extVars"))
+            (None, format!("undefined external variable {name}: set it in directory.jsonnet.extVars"))
         }
         Kind::ManifestFunction => (None, "a function cannot be part of a manifest".to_owned()),
         _ => (None, named(error)),
@@ -125,7 +125,7 @@ pub(super) const fn span(frame: &EvalStackTraceItem) -> Option<SpanId> {
     }
 }
 
-/// The name of a variant as words: `UnfinishedString` says all that a sentence would.
+/// Returns the name of an enum variant as lower-case words, such as "unfinished string" for `UnfinishedString`.
 fn named(variant: &impl Debug) -> String {
     let mut words = String::new();
     for letter in format!("{variant:?}").chars().take_while(char::is_ascii_alphanumeric) {

@@ -1,4 +1,4 @@
-//! A file of contents, one behind the other: address, checksum and length, then the content.
+//! The pack file format: a sequence of blobs, each preceded by its digest, checksum and length.
 
 use std::{
     fs::File,
@@ -9,20 +9,20 @@ use std::{
 
 use windlass_protocol::ids::Digest;
 
-/// Address, checksum and length.
+/// The size of a blob's header in bytes: digest, checksum and length.
 const HEADER: usize = 32 + 32 + 8;
 
-/// A file that is being written.
+/// A pack file that is open for appending.
 #[derive(Debug)]
 pub(super) struct Pack {
     file: File,
     end: u64,
 }
 
-/// Where a content is.
+/// The position and length of a blob in a pack file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
-    /// Of its header.
+    /// The file offset of the blob's header.
     at: u64,
     length: u64,
 }
@@ -40,7 +40,7 @@ impl Pack {
         whole.extend_from_slice(blake3::hash(content).as_bytes());
         whole.extend_from_slice(&entry.length.to_le_bytes());
         whole.extend_from_slice(content);
-        // Where an earlier attempt has failed, what it left is written over.
+        // Write at an explicit offset, to overwrite the remains of a failed earlier write.
         self.file.write_all_at(&whole, entry.at)?;
         self.end = entry.at.saturating_add(entry.size());
         Ok(entry)
@@ -52,12 +52,12 @@ impl Pack {
 }
 
 impl Entry {
-    /// Bytes that it takes in its file.
+    /// Returns the size of the entry in bytes, including its header.
     pub(super) const fn size(self) -> u64 {
         (HEADER as u64).saturating_add(self.length)
     }
 
-    /// The content; `None` when it is not what was written.
+    /// Reads the blob. Returns `None` if it is truncated or its checksum is wrong.
     pub(super) fn read(self, file: &File) -> io::Result<Option<Vec<u8>>> {
         let size = usize::try_from(self.size()).map_err(io::Error::other)?;
         if file.metadata()?.len() < self.at.saturating_add(self.size()) {
@@ -71,7 +71,8 @@ impl Entry {
     }
 }
 
-/// The contents of a file, in order. Behind a damaged header nothing is found: it is missing, and asked for again.
+/// Returns the entries of a pack file in order. Entries after a damaged header are not found, so the agent fetches
+/// those blobs again.
 pub(super) fn entries(file: &File) -> io::Result<Vec<(Digest, Entry)>> {
     let (end, mut at, mut found) = (file.metadata()?.len(), 0_u64, Vec::new());
     let mut header = [0; HEADER];

@@ -1,7 +1,7 @@
-//! Encrypts the contents that earlier versions stored in plain text.
+//! Encrypts the blobs that earlier versions stored in plain text.
 //!
-//! A plaintext file is removed only after its contents are durable in encrypted form, so an interrupted migration is repeated at the
-//! next start.
+//! A plaintext file is removed only after its blobs are durable in encrypted form, so an interrupted migration is
+//! repeated at the next start.
 
 use std::{
     fs::{self, File},
@@ -13,7 +13,7 @@ use windlass_protocol::ids::Digest;
 
 use super::{BlobFiles, pack};
 
-/// Bytes of the checksum in front of a content that has its own file.
+/// The size of the checksum that precedes a blob in the old one-file-per-blob format.
 const CHECKSUM_BYTES: usize = 32;
 
 impl BlobFiles {

@@ -1,7 +1,7 @@
-//! What pods of the simulated cluster write, and the Events about its objects: made up from the objects, the same at each look.
+//! Generates deterministic Pod logs and Events for the simulated cluster.
 //!
-//! A pod writes a line each [`windlass_engine::sim::Delays::log_line`] from the moment that it is ready. A pod that ends writes a few
-//! lines. One that never starts has no log, as in a real cluster.
+//! A ready Pod writes one line every [`windlass_engine::sim::Delays::log_line`]. A completed Pod has a few lines. A Pod
+//! that has not started has no log, as in a real cluster.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ use windlass_protocol::{
 use super::EmbeddedCluster;
 use crate::cluster::{ClusterError, LogLines, LogRequest};
 
-/// Older lines are rotated away.
+/// The number of log lines kept per Pod, which simulates log rotation.
 const KEPT: u64 = 1_000;
-/// Lines of a pod that ends.
+/// The number of log lines of a completed Pod.
 const FINITE: u64 = 3;
-/// Words of a line that is written without a pause.
+/// The number of filler words added to each line when the interval between lines is zero.
 const CHATTER: usize = 1_000;
-/// What a program of a demonstration says.
+/// Sample messages for the simulated logs.
 const SAYINGS: [&str; 6] = [
     "request served method=GET path=/ status=200 duration=3ms",
     "request served method=GET path=/healthz status=200 duration=0ms",
@@ -35,13 +35,13 @@ const SAYINGS: [&str; 6] = [
     "connection to the database reused pool=4",
 ];
 
-/// The log of one pod.
+/// The generator of one simulated Pod's log.
 struct Log {
     pod: String,
     salt: u64,
     ready: Millis,
     every: Millis,
-    /// Lines so far.
+    /// The number of lines written so far.
     lines: u64,
     ends: bool,
 }
@@ -72,7 +72,8 @@ impl EmbeddedCluster {
             } else {
                 tokio::task::yield_now().await;
             }
-            // The log ends with its pod; asked less often where lines come without a pause, for asking costs more than a line.
+            // End the log when its Pod is deleted. At full rate, check only every 64 lines, because the check costs
+            // more than a line.
             if log.every.0 > 0 || log.lines % 64 == 0 {
                 let key = pod_key(&request);
                 cluster.with(|cluster| cluster.get(&key).is_some()).then_some(())?;
@@ -122,7 +123,7 @@ impl Log {
                 SAYINGS.get(choice).copied().unwrap_or("working")
             }
         };
-        // Whoever writes without a pause says much.
+        // A zero interval simulates a high-volume log, so make the lines long too.
         let more = if self.every.0 == 0 { "more ".repeat(CHATTER) } else { String::new() };
         format!("{seconds}.{fraction:03}000000Z level=info pod={} line={number} msg=\"{what}\" {more}", self.pod)
             .trim_end()
@@ -163,7 +164,7 @@ fn refused(code: u16, reason: &str, message: String) -> ClusterError {
     ClusterError::Refused { code, reason: reason.to_owned(), message }
 }
 
-/// What controllers and the kubelet would have said about an object.
+/// Returns the Events that controllers and the kubelet would have recorded for an object.
 fn events(cluster: &SimulatedCluster, key: &ResourceKey, object: &Value) -> Vec<Value> {
     let text = |path: &[&str]| json::text(object, path);
     let born = text(&["metadata", "creationTimestamp"]);
@@ -213,7 +214,7 @@ fn events(cluster: &SimulatedCluster, key: &ResourceKey, object: &Value) -> Vec<
     all
 }
 
-/// Names and replicas of what an object owns.
+/// Returns the name and replica count of each object of `kind` that `owner` owns.
 fn dependents(cluster: &SimulatedCluster, owner: &Value, kind: &str) -> Vec<(String, u64)> {
     let uid = json::text(owner, &["metadata", "uid"]);
     let owned = |object: &Value| {

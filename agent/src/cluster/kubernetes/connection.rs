@@ -1,4 +1,4 @@
-//! Finds the API server: a kubeconfig file or the ServiceAccount of the Pod.
+//! Creates the Kubernetes client from a kubeconfig file or from the Pod's ServiceAccount.
 
 mod plugin;
 mod renewal;
@@ -15,13 +15,13 @@ use self::plugin::PluginError;
 use super::KubernetesCluster;
 use crate::{config::ClusterConfig, limits::Limits};
 
-/// Why there is no cluster to connect to.
+/// An error in creating the Kubernetes client.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The kubeconfig cannot be used.
     #[error("cannot use kubeconfig {path}")]
     Kubeconfig {
-        /// The file, or where it was looked for.
+        /// The path of the kubeconfig, or a description of the default locations.
         path: String,
         #[source]
         source: Box<kube::config::KubeconfigError>,
@@ -32,20 +32,20 @@ pub enum ConnectError {
     #[error(transparent)]
     Proxy(#[from] proxy::ProxyError),
     /// The client cannot be built.
-    #[error("cannot build a client of the API server")]
+    #[error("cannot create a client for the API server")]
     Client(#[source] Box<kube::Error>),
     /// The exec credential plugin of the kubeconfig cannot be started.
     #[error(transparent)]
     Plugin(#[from] PluginError),
-    /// The configuration asks for a simulated cluster.
-    #[error("the configuration names no real cluster")]
+    /// The configuration selects the simulated cluster.
+    #[error("cannot connect to a Kubernetes cluster, because the configuration selects the embedded (simulated) cluster")]
     Embedded,
 }
 
-/// A client of the configured cluster. Does not talk to it yet.
+/// Returns a client for the configured cluster, without contacting the API server.
 ///
 /// # Errors
-/// Missing or unusable credentials; the message names the file.
+/// Fails if the credentials are missing or unusable. The message names the kubeconfig.
 pub async fn connect(cluster: &ClusterConfig, limits: &Limits) -> Result<KubernetesCluster, ConnectError> {
     let mut config = match cluster {
         ClusterConfig::Embedded => return Err(ConnectError::Embedded),
@@ -55,12 +55,12 @@ pub async fn connect(cluster: &ClusterConfig, limits: &Limits) -> Result<Kuberne
         ClusterConfig::Kubeconfig { path, context } => from_file(path.as_ref(), context.clone()).await?,
     };
     config.connect_timeout = Some(CONNECT_TIMEOUT);
-    // Watches are quiet for minutes; they have a deadline of their own.
+    // A watch can be idle for minutes, and has its own timeout.
     config.read_timeout = None;
-    // The executor retries by reading everything afresh; a retry below it would only hide the delay.
+    // The executor retries after reading the current state. Retries in the client would only add hidden delay.
     config.default_retry = false;
     let plugin = plugin::take(&mut config.auth_info);
-    // Also built if there is a plugin, so that a mistake in the rest of the kubeconfig stops the agent at its start.
+    // Build the client even if a plugin replaces it, so that other mistakes in the kubeconfig fail at startup.
     let mut client = Client::try_from(config.clone()).map_err(|error| ConnectError::Client(Box::new(error)))?;
     if let Some(plugin) = plugin {
         client = renewal::client(config, plugin, renewal::RERUN_PAUSE).await?;
@@ -69,7 +69,7 @@ pub async fn connect(cluster: &ClusterConfig, limits: &Limits) -> Result<Kuberne
 }
 
 async fn from_file(path: Option<&PathBuf>, context: Option<String>) -> Result<KubeConfig, ConnectError> {
-    let shown = path.map_or_else(|| "of the environment".to_owned(), |path| path.display().to_string());
+    let shown = path.map_or_else(|| "from $KUBECONFIG or ~/.kube/config".to_owned(), |path| path.display().to_string());
     let failed = |source| ConnectError::Kubeconfig { path: shown.clone(), source: Box::new(source) };
     let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
     let kubeconfig = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Which types the API server serves: aggregated discovery in two requests, cached, the slow way as a fallback.
+//! Discovers and caches the resource types that the API server serves, using aggregated discovery (two requests).
 
 use std::sync::Arc;
 
@@ -7,11 +7,12 @@ use kube::core::discovery::v2::{APIGroupDiscovery, APIGroupDiscoveryList, APIRes
 use super::KubernetesCluster;
 use crate::cluster::{ClusterError, Discovery, Freshness, ResourceType};
 
-/// Only hubs serve it.
+/// The API group that only Windlass hubs serve. It is used to detect a kubeconfig that points to a hub.
 const HUB_GROUP: &str = "windlass.io";
 
 impl KubernetesCluster {
-    /// The served types. One refresh at a time: those who wait take its answer if they asked for a cached one.
+    /// Returns the served resource types. Only one refresh runs at a time, and waiting callers that accept a cached
+    /// result reuse it.
     pub(super) async fn discover(&self, freshness: Freshness) -> Result<Arc<Discovery>, ClusterError> {
         let mut cached = self.shared.discovery.lock().await;
         if let (Some(discovery), Freshness::Cached) = (cached.as_ref(), freshness) {
@@ -33,7 +34,7 @@ impl KubernetesCluster {
         let types: Vec<ResourceType> = flatten(core).chain(flatten(groups)).collect();
         if types.is_empty() {
             return Err(ClusterError::Unreadable(
-                "aggregated discovery is empty: Kubernetes 1.26 or newer is needed".to_owned(),
+                "aggregated API discovery returned no resource types; the agent requires Kubernetes 1.26 or newer".to_owned(),
             ));
         }
         Ok(Discovery::new(types, unavailable))
@@ -55,12 +56,14 @@ fn name_of(group: &APIGroupDiscovery) -> String {
     group.metadata.as_ref().and_then(|metadata| metadata.name.clone()).unwrap_or_default()
 }
 
-/// An aggregated API server that does not answer: its kinds may exist although they are not listed.
+/// Returns whether discovery of an API version is stale because its aggregated API server is not responding. Its kinds
+/// may then exist without being listed.
 fn is_stale(version: &APIVersionDiscovery) -> bool {
     version.freshness.as_deref() == Some("Stale")
 }
 
-/// Types that cannot be read or patched (reviews, bindings) are left out: nothing can be applied to them.
+/// Converts a discovered resource to a [`ResourceType`]. Returns `None` for types without the `get` verb, such as
+/// reviews and bindings, which cannot be applied.
 fn served(group: &str, version: &str, resource: APIResourceDiscovery) -> Option<ResourceType> {
     let has = |verb: &str| resource.verbs.iter().any(|known| known == verb);
     if !has("get") {

@@ -1,5 +1,5 @@
-//! Lists that are read item by item while they arrive. A page is limited by its number of objects and not by their size, so neither
-//! its text nor its tree is ever in memory as a whole.
+//! Parses list responses item by item as they arrive. The API server limits a page by object count, not by size, so a
+//! whole page is never kept in memory.
 
 use http_body_util::BodyExt as _;
 use kube::{api::ListParams, core::Request};
@@ -72,21 +72,22 @@ impl KubernetesCluster {
     }
 }
 
-/// The way that a page of a list ends.
+/// The pagination state at the end of one page of a list.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PageEnd {
-    /// Another page, with this token.
+    /// More pages follow. This is the continue token.
     Continue(String),
-    /// Nothing; the list has this resource version.
+    /// This was the last page. `version` is the list's `resourceVersion`.
     Last { version: String },
 }
 
-/// Cuts the items out of the text of a list. The JSON parser validates each item and the remaining text.
+/// An incremental splitter that extracts the items from the JSON of a list. The JSON parser validates each item and the
+/// remaining text.
 #[derive(Default)]
 struct ItemSplitter {
     /// The list without its items.
     envelope: Vec<u8>,
-    /// The beginning of the current item.
+    /// The bytes of the current item received so far.
     item: Vec<u8>,
     depth: usize,
     in_items: bool,
@@ -137,7 +138,8 @@ impl ItemSplitter {
         is_between_items && matches!(byte, b',' | b']' | b'}')
     }
 
-    /// Fails if the text was cut short, so that a partial list is never taken for a whole one.
+    /// Returns the pagination state of the page. Fails if the JSON is truncated, so that a partial list is never
+    /// treated as complete.
     fn finish(self) -> Result<PageEnd, serde_json::Error> {
         let Page { metadata, .. } = serde_json::from_slice(&self.envelope)?;
         Ok(match metadata.next {

@@ -1,4 +1,4 @@
-//! Logs of pods and Events, as the API server gives them.
+//! Reads Pod logs and Events from the API server.
 
 use std::{fmt::Write as _, pin::Pin};
 
@@ -12,9 +12,9 @@ use windlass_protocol::percent;
 use super::{KubernetesCluster, Page};
 use crate::cluster::{ClusterError, LogLines, LogRequest};
 
-/// Longer lines are cut: container runtimes themselves cut at 16 KiB.
+/// The length at which log lines are truncated. Container runtimes already split lines at 16 KiB.
 const LINE_BYTES_MAX: usize = 64 * 1024;
-/// Events about one object; older ones are left out.
+/// The maximum number of Events that are fetched for one object.
 const EVENTS_MAX: usize = 1_000;
 
 impl KubernetesCluster {
@@ -80,7 +80,7 @@ fn get(path: &str) -> Result<http::Request<Vec<u8>>, ClusterError> {
     http::Request::get(path).body(Vec::new()).map_err(|error| ClusterError::Unreadable(error.to_string()))
 }
 
-/// A line without its end, cut where it is too long; `None` at the end of the log.
+/// Reads one log line without its line ending, truncated to [`LINE_BYTES_MAX`]. Returns `None` at the end of the log.
 async fn line(reader: &mut Pin<Box<dyn AsyncBufRead + Send>>) -> std::io::Result<Option<String>> {
     let (mut line, mut any) = (Vec::new(), false);
     loop {
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lines_are_cut_and_ended() {
+    async fn lines_are_split_and_truncated() {
         let long = "x".repeat(LINE_BYTES_MAX + 10);
         let text = format!("one\r\n\n{long}\nlast");
         let mut reader: Pin<Box<dyn AsyncBufRead + Send>> = Box::pin(futures::io::Cursor::new(text.into_bytes()));

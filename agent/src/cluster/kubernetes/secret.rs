@@ -1,6 +1,6 @@
-//! The agent's identity as a Secret of its own namespace, so that a Pod on another node is the same agent.
+//! Stores the agent's identity in a Secret in its namespace, so that it survives when the Pod moves to another node.
 //!
-//! Replicas share the Secret, so every write is bound to the version that was read.
+//! Replicas share the Secret, so every write is conditional on the `resourceVersion` that was read.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,19 @@ use windlass_protocol::manifest::FIELD_MANAGER;
 use super::KubernetesCluster;
 use crate::cluster::ClusterError;
 
-/// Name of the Secret.
+/// The name of the identity Secret.
 const NAME: &str = "windlass-agent-identity";
-/// Type of the Secret.
+/// The `type` of the identity Secret.
 const TYPE: &str = "windlass.io/agent-identity";
-/// Key of the record inside the Secret.
+/// The Secret's data key for the identity record.
 const ENTRY: &str = "identity";
-/// Key of the checkpoint's encryption key inside the Secret.
+/// The Secret's data key for the checkpoint encryption key.
 const CHECKPOINT_KEY_ENTRY: &str = "checkpoint-key";
-/// Field manager of that entry. It differs from the identity's, so applying the identity does not remove the entry.
+/// The field manager of the checkpoint key. It differs from the identity's manager, so applying the identity does not
+/// remove the key.
 const CHECKPOINT_KEY_MANAGER: &str = "windlass-checkpoint";
 
-/// One record of bytes in a Secret.
+/// The Kubernetes Secret that stores the agent's identity record and checkpoint encryption key.
 #[derive(Debug)]
 pub struct SecretStore {
     cluster: KubernetesCluster,
@@ -38,20 +39,21 @@ impl SecretStore {
         Self { cluster, namespace }
     }
 
-    /// Returns the record, if there is one, and the `resourceVersion` of the Secret, if that exists.
+    /// Returns the identity record and the Secret's `resourceVersion`. Each is `None` if it does not exist.
     ///
     /// # Errors
-    /// The API server's refusal, or that it cannot be reached.
+    /// Fails if the API server is unreachable or rejects the request.
     pub async fn read(&self) -> Result<(Option<Vec<u8>>, Option<String>), ClusterError> {
         let Some(secret) = self.cluster.bounded(self.secrets().get_opt(NAME)).await? else { return Ok((None, None)) };
         let record = secret.data.and_then(|mut data| data.remove(ENTRY)).map(|bytes| bytes.0);
         Ok((record, secret.metadata.resource_version))
     }
 
-    /// Writes the record, if the Secret still has the `version` that [`Self::read`] returned.
+    /// Writes the identity record if the Secret still has the `version` that [`Self::read`] returned.
     ///
     /// # Errors
-    /// A conflict (409) if the Secret has changed; any other refusal of the API server, or that it cannot be reached.
+    /// Fails with a conflict (409) if the Secret has changed, or if the API server is unreachable or rejects the
+    /// request.
     pub async fn write(&self, record: &[u8], version: Option<String>) -> Result<(), ClusterError> {
         let mut secret = Secret {
             data: Some(BTreeMap::from([(ENTRY.to_owned(), ByteString(record.to_vec()))])),
@@ -73,7 +75,8 @@ impl SecretStore {
     /// Returns the checkpoint's encryption key. Stores `candidate` first if the Secret has no key yet.
     ///
     /// # Errors
-    /// The API server's refusal, or that it cannot be reached. A conflict means that another replica wrote first: call again.
+    /// Fails if the API server is unreachable or rejects the request. After a conflict, call it again: another replica
+    /// wrote first.
     pub async fn checkpoint_key(&self, candidate: &[u8]) -> Result<Vec<u8>, ClusterError> {
         let secrets = self.secrets();
         let existing = self.cluster.bounded(secrets.get_opt(NAME)).await?;

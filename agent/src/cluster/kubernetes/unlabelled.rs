@@ -27,16 +27,17 @@ use super::{
 };
 use crate::cluster::{Change, ClusterError, ObjectFilter, ResourceType, Target};
 
-/// Asks for metadata only. An aggregated API server that cannot provide that sends whole objects.
+/// The Accept header for watching only metadata. An aggregated API server that does not support it sends whole objects.
 const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
-/// The same for a list.
+/// The Accept header for listing only metadata.
 const ACCEPT_METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-/// Events that are handled together, so that a burst of changes to one object costs one read.
+/// The maximum number of events that are handled together. A burst of changes to one object then costs only one read.
 const BATCH_MAX: usize = 64;
-/// Concurrent reads of one watch: half of the default `api_requests`, which leaves room for syncs.
+/// The maximum number of concurrent reads per watch. It is half of the default `api_requests`, which leaves room for
+/// syncs.
 const READS_MAX: usize = 8;
 
-/// The watch of one type. It runs until its receiver or its guard is dropped.
+/// A watch of the objects of one type that lack the owner label. It runs until its receiver or its guard is dropped.
 pub(super) struct UnlabelledWatch {
     cluster: KubernetesCluster,
     resource: ResourceType,
@@ -60,7 +61,7 @@ struct Metadata {
     resource_version: String,
 }
 
-/// The accepted objects that a batch of events names, each with the uids that it had.
+/// The objects in a batch of events that the filter accepts, each with the uids seen for it.
 type ChangedObjects = BTreeMap<ResourceKey, BTreeSet<String>>;
 
 impl UnlabelledWatch {

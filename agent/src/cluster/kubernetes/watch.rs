@@ -1,8 +1,10 @@
-//! One filtered watch: list, then follow; 410 lists again, silence and broken connections start over. Whatever the reason, a watch that
-//! brings nothing between two lists waits longer each time: a list is the dearest request there is.
+//! Lists and then watches the objects of one type that have the owner label.
 //!
-//! A filtered watch says DELETED also when an object only lost its label. Such an event is checked by reading the
-//! object, so that a removed label is a drift and not a deletion.
+//! After a 410, a timeout or a broken connection, it lists again. Lists are expensive for the API server, so the delay
+//! grows while no event arrives between them.
+//!
+//! A watch with a label selector also reports DELETED when an object only loses the label. Each such event is therefore
+//! confirmed by reading the object, so that a removed label is treated as drift.
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
@@ -21,26 +23,27 @@ use windlass_protocol::manifest::{OWNER_LABEL, ResourceKey};
 use super::{KubernetesCluster, collection, list::PageEnd, pack_live, translate};
 use crate::cluster::{Change, ClusterError, ResourceType, Target};
 
-/// Follows one type until its receiver is gone or its guard is dropped.
+/// A watch of the objects of one type that have the owner label. It runs until its receiver or its guard is dropped.
 #[derive(Debug)]
 pub(super) struct Watch {
     cluster: KubernetesCluster,
     resource: ResourceType,
     changes: mpsc::Sender<Change>,
     failures: u32,
-    /// What was reported as there, by key with its uid: what a new list lacks is gone or has lost its label.
+    /// The uid of each object that was reported as present. An object that is missing from a new list was deleted or
+    /// has lost its label.
     known: BTreeMap<ResourceKey, String>,
 }
 
-/// Why following ended.
+/// The reason why a watch request ended.
 enum End {
-    /// The server closed the watch; it can be resumed from the version.
+    /// The server closed the watch. It can be resumed from this `resourceVersion`.
     Closed(String),
-    /// The version is too old: list again.
+    /// The `resourceVersion` has expired, so a new list is needed.
     Expired,
-    /// It failed; try again later, from a new list.
+    /// The request failed. Retry later with a new list.
     Failed(ClusterError),
-    /// Nobody listens.
+    /// The receiver was dropped.
     Unwanted,
 }
 
@@ -66,7 +69,7 @@ impl Watch {
             };
             self.failures = self.failures.saturating_add(1);
             let pause = self.pause().max(error.pause().min(PAUSE_MAX));
-            tracing::debug!(kind = %self.resource.kind, %error, "watch interrupted");
+            tracing::debug!(kind = %self.resource.kind, %error, "the watch failed; retrying");
             let interrupted = Change::Interrupted { resource: self.resource.clone(), error };
             if self.changes.send(interrupted).await.is_err() {
                 return;
@@ -75,7 +78,8 @@ impl Watch {
         }
     }
 
-    /// Reports a whole list page by page, and then the objects that it no longer has. Returns its resource version.
+    /// Lists and reports all objects, and then rechecks known objects that are no longer listed. Returns the list's
+    /// `resourceVersion`.
     async fn list(&mut self) -> Result<String, End> {
         let mut before = self.known.clone();
         let mut params = self.cluster.list_params(OWNER_LABEL);
@@ -104,7 +108,7 @@ impl Watch {
         self.changes.send(change).await.map_err(|_| End::Unwanted)
     }
 
-    /// Watches from a version on, again and again, until it cannot be resumed.
+    /// Watches from `version`, and resumes whenever the server closes the watch. Returns when it cannot be resumed.
     async fn follow(&mut self, mut version: String) -> End {
         loop {
             let opened = Instant::now();
@@ -112,7 +116,7 @@ impl Watch {
                 End::Closed(next) => version = next,
                 end => return end,
             }
-            // A server that closes at once is asked again after a moment.
+            // Limit the request rate if the server closes the watch immediately.
             if opened.elapsed() < FIRST_PAUSE {
                 sleep(FIRST_PAUSE).await;
             }
@@ -179,14 +183,14 @@ impl Watch {
         Change::Present { resource: self.resource.clone(), object }
     }
 
-    /// Reads an object that left the filter: it is gone only if it is not there.
+    /// Reads an object that no longer matches the label selector, to distinguish a deletion from a removed label.
     async fn check(&mut self, key: ResourceKey, uid: String) -> Change {
         self.known.remove(&key);
         let target =
             Target { resource: self.resource.clone(), namespace: key.namespace.clone(), name: key.name.clone() };
         match self.cluster.get_object(&target).await {
             Ok(Some(object)) => Change::Present { resource: self.resource.clone(), object },
-            // When it cannot be read, the event is believed: the next comparison corrects it.
+            // If the read fails, assume a deletion. The next full comparison corrects a wrong guess.
             Ok(None) | Err(_) => Change::Gone { resource: self.resource.clone(), key, uid },
         }
     }
@@ -196,14 +200,16 @@ impl Watch {
     }
 }
 
-/// Returns the wait after consecutive failures, which doubles. It needs no jitter because a cluster has one agent.
+/// Returns the delay after consecutive failures, which doubles each time. It needs no jitter because a cluster has one
+/// active agent.
 pub(super) fn pause_after(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(PAUSE_MAX)
 }
 
-/// Before the first new attempt.
+/// The delay before the first retry of a watch.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// No attempt waits longer.
+/// The maximum delay between retries of a watch.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The server ends the watch by itself after its timeout; this much later the connection is taken for dead.
+/// The extra time allowed after a watch's server-side timeout. If the watch is still open then, the connection is
+/// considered dead.
 pub(super) const GRACE: Duration = Duration::from_secs(15);

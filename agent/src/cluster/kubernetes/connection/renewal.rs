@@ -13,13 +13,14 @@ use windlass_protocol::time::Millis;
 use super::plugin::{self, Credential, PluginError, PluginFailure};
 use crate::clock;
 
-/// The shortest time between two runs of a plugin, unless the API server revokes a credential that it has accepted. It protects the
-/// identity provider while every request fails.
+/// The minimum interval between runs of a plugin, which protects the identity provider while every request fails. It
+/// does not apply when the API server rejects a credential that it previously accepted.
 pub(super) const RERUN_PAUSE: Duration = Duration::from_secs(5);
 
-/// Returns a client that authenticates through a plugin, which it runs once.
+/// Runs the plugin once, and returns a client that authenticates with its credentials and renews them.
 ///
-/// Only a plugin that cannot be started is an error. Other failures may pass, and the requests report them.
+/// Fails only if the plugin cannot be started. Other plugin failures may be temporary, so they are reported by each
+/// request instead.
 pub(super) async fn client(config: Config, plugin: ExecConfig, pause: Duration) -> Result<Client, PluginError> {
     let namespace = config.default_namespace.clone();
     let mut state =
@@ -49,7 +50,7 @@ struct Credentials {
 struct Current {
     credential: Credential,
     client: Client,
-    /// The run that first returned it.
+    /// The number of the plugin run that first returned this credential.
     run: u64,
     renew_at: Option<Millis>,
     acceptance: Acceptance,
@@ -63,7 +64,8 @@ enum Acceptance {
     Rejected,
 }
 
-/// Sends a request. After a 401 it is sent once more if the plugin has another credential; the server has not executed it.
+/// Sends a request. After a 401, retries once if the plugin returns a new credential. This is safe because the server
+/// did not execute the request.
 async fn send(state: Arc<Mutex<Credentials>>, request: Request<Body>) -> Result<Response<Body>, kube::Error> {
     let (head, body) = request.into_parts();
     let body = body.collect_bytes().await?;
@@ -85,7 +87,8 @@ async fn send(state: Arc<Mutex<Credentials>>, request: Request<Body>) -> Result<
     }
 }
 
-/// Returns the client to use and the run that it comes from. Runs the plugin first if that is due.
+/// Returns the current client and the number of the plugin run that produced its credential. Runs the plugin first if a
+/// renewal is due.
 async fn current_client(state: &Arc<Mutex<Credentials>>) -> Result<(Client, u64), kube::Error> {
     let mut credentials = Arc::clone(state).lock_owned().await;
     if credentials.is_due() {

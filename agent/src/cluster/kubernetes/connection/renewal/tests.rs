@@ -1,4 +1,4 @@
-//! A plugin that prints a file, against a server on loopback that accepts one token.
+//! Tests for credential renewal, using a plugin that prints a file and a mock API server on loopback.
 
 use std::{fs, path::PathBuf};
 
@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::*;
 use crate::cluster::ClusterError;
 
-/// Longer than any test.
+/// An interval between plugin runs that is longer than any test.
 const LONG_PAUSE: Duration = Duration::from_secs(3_600);
 
 struct Fixture {
