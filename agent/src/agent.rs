@@ -33,7 +33,9 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
         let port = Arc::new(EmbeddedCluster::new(0));
         return run_with_cluster(config, port, shutdown).await;
     }
-    let kubernetes = cluster::connect(&config.cluster, &config.limits).await.context("cannot set up access to the Kubernetes cluster")?;
+    let kubernetes = cluster::connect(&config.cluster, &config.limits)
+        .await
+        .context("cannot set up access to the Kubernetes cluster")?;
     let place = match &config.identity {
         IdentityStore::Folder => IdentityPlace::Folder(config.data.clone()),
         IdentityStore::Secret { namespace } => {

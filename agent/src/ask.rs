@@ -170,7 +170,8 @@ impl Answers {
         };
         let limit = if follows { FOLLOW_DEADLINE } else { WHOLE_DEADLINE };
         timeout(limit, writing).await.unwrap_or_else(|_| {
-            let message = format!("the response reached its time limit of {} s; repeat the request to continue", limit.as_secs());
+            let message =
+                format!("the response reached its time limit of {} s; repeat the request to continue", limit.as_secs());
             Err(AskError::new(AskFailure::Timeout, message))
         })
     }
@@ -188,7 +189,9 @@ impl Answers {
                 Ok(Ready::Lines(Vec::new()))
             }
             AskRequest::Tree { .. } => lines(&self.tree(&self.readable_part(view).await?).await?),
-            AskRequest::Scope { .. } => Err(AskError::new(AskFailure::Invalid, "invalid request: the hub sent the project scope twice")),
+            AskRequest::Scope { .. } => {
+                Err(AskError::new(AskFailure::Invalid, "invalid request: the hub sent the project scope twice"))
+            }
             AskRequest::Change { of, object, change, subject } => {
                 // Do not log the patch, which may contain the values of a Secret.
                 let deletes = matches!(change, windlass_protocol::ask::ObjectChange::Delete { .. });
@@ -212,7 +215,8 @@ impl Answers {
     ) -> Result<T, AskError> {
         let (reply, answer) = oneshot::channel();
         let command = command(of.application.clone(), of.uid.clone(), reply);
-        let stopped = || AskError::new(AskFailure::Unavailable, "the agent is shutting down or is no longer the active agent");
+        let stopped =
+            || AskError::new(AskFailure::Unavailable, "the agent is shutting down or is no longer the active agent");
         self.commands.send(command).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())?.ok_or_else(|| {
             let message = format!("the cluster's agent has not received Application {} yet", of.application);

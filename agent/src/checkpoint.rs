@@ -229,7 +229,10 @@ impl Checkpoint {
         self.inner.blobs.sync()?;
         if let Some(missing) = change.content.iter().find(|digest| !self.inner.blobs.contains(**digest)) {
             let reason = format!("blob {missing} is missing from the agent's manifest cache");
-            return Err(CheckpointError::Damaged { record: "the desired state received from the hub".to_owned(), reason });
+            return Err(CheckpointError::Damaged {
+                record: "the desired state received from the hub".to_owned(),
+                reason,
+            });
         }
         let position = Position { epoch: change.epoch, generation: change.to };
         let mut batch = vec![(POSITION.to_owned(), Some(encode(&StoredPosition::V1(position))?))];
@@ -482,8 +485,10 @@ pub(crate) enum BundleError {
     #[error("cannot decode blob {digest} in the agent's manifest cache: {reason}")]
     Unreadable { digest: Digest, reason: String },
     /// The bundle exceeds one of the agent's limits.
-    #[error("the Application's manifests exceed the agent's limit {name} ({value} > {limit}); split the Application, \
-         or raise the limit with --limit {name}=NUMBER")]
+    #[error(
+        "the Application's manifests exceed the agent's limit {name} ({value} > {limit}); split the Application, \
+         or raise the limit with --limit {name}=NUMBER"
+    )]
     Limit {
         /// The name of the limit in the agent's configuration.
         name: &'static str,
@@ -517,8 +522,10 @@ fn resume_key(application: &NamespacedName, uid: &str) -> String {
 }
 
 fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, CheckpointError> {
-    codec::to_bytes(record, RECORD_BYTES_MAX)
-        .map_err(|error| CheckpointError::Damaged { record: "a new checkpoint record".to_owned(), reason: error.to_string() })
+    codec::to_bytes(record, RECORD_BYTES_MAX).map_err(|error| CheckpointError::Damaged {
+        record: "a new checkpoint record".to_owned(),
+        reason: error.to_string(),
+    })
 }
 
 fn decode<T: serde::de::DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, CheckpointError> {

@@ -114,7 +114,9 @@ impl Asker {
 
     async fn endpoint(&self, name: &str) -> Result<Endpoint, String> {
         let Some(config) = self.endpoints.get(name) else {
-            return Err(format!("the agent has no endpoint {name:?} in its configuration; add it with --endpoint {name}=URL"));
+            return Err(format!(
+                "the agent has no endpoint {name:?} in its configuration; add it with --endpoint {name}=URL"
+            ));
         };
         Endpoint::new(config).await.map_err(|why| format!("endpoint {name}: {why}"))
     }

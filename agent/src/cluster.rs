@@ -340,8 +340,10 @@ pub enum ClusterError {
     #[error("invalid API server request or response: {0}")]
     Unreadable(String),
     /// The server is a Windlass hub. This mistake is easy to make, because hubs also serve the Kubernetes API.
-    #[error("the kubeconfig points to a Windlass hub, not a cluster; select the Kubernetes cluster with --kubeconfig \
-         or --context")]
+    #[error(
+        "the kubeconfig points to a Windlass hub, not a cluster; select the Kubernetes cluster with --kubeconfig \
+         or --context"
+    )]
     Hub,
 }
 

@@ -1,6 +1,7 @@
-//! Configuration: defaults, then a TOML file, then the environment (`WINDLASS_AGENT_*`), then flags; validated once.
+//! Loads and validates the agent's configuration. Flags override the environment (`WINDLASS_AGENT_*`), which overrides
+//! the TOML file and the defaults.
 //!
-//! Nothing else in the agent reads the environment or a flag. Secrets (the join token) never show in `Debug`.
+//! No other module parses flags or `WINDLASS_AGENT_*` variables. The join token never appears in `Debug` output.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf};
 
@@ -12,7 +13,7 @@ use crate::{
     limits::{LimitError, Limits},
 };
 
-/// Where the agent keeps its identity and its checkpoint when nothing else is said.
+/// The default directory for the agent's identity and checkpoint.
 pub const DATA_DEFAULT: &str = "/var/lib/windlass-agent";
 
 /// The default namespace of the Lease and of the identity Secret.
@@ -21,66 +22,67 @@ const NAMESPACE_DEFAULT: &str = "windlass-system";
 /// The validated configuration of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Hubs to dial, `host:port`; hubs learnt at enrolment are dialled too.
+    /// The addresses (`host:port`) of the hubs to connect to. The agent also uses the addresses that a hub sends it.
     pub hubs: Vec<String>,
-    /// The join token; needed until the agent has an identity.
+    /// The join token, which is required until the agent has enrolled.
     pub token: Option<Token>,
-    /// The file that was to hold the token and is not there: no fault once the agent has an identity.
+    /// The path of the configured token file, if it does not exist. That is an error only if the agent still has to
+    /// enrol.
     pub missing_token: Option<PathBuf>,
-    /// Pin of the hub's root certificate, `sha256:<hex>`; needed until the agent has an identity.
+    /// The pin of the hub's root certificate (`sha256:<hex>`), which is required until the agent has enrolled.
     pub root_pin: Option<String>,
-    /// Folder of identity and checkpoint.
+    /// The directory for the agent's identity and checkpoint.
     pub data: PathBuf,
     /// File with the key that encrypts the manifests in the checkpoint; `None` for a key that the agent creates itself.
     pub checkpoint_key_file: Option<PathBuf>,
-    /// Which cluster to work on.
+    /// The cluster that the agent manages.
     pub cluster: ClusterConfig,
-    /// Where the identity is kept.
+    /// The storage for the agent's private key and certificate.
     pub identity: IdentityStore,
-    /// Namespace of the Lease that admits one active agent.
+    /// The namespace of the Lease that elects the active agent replica.
     pub namespace: String,
-    /// Form of the log on standard error.
+    /// The format of the log on standard error.
     pub log_format: LogFormat,
-    /// What checks of rollouts may ask, by name.
+    /// The HTTP endpoints that rollout checks may query, by name.
     pub endpoints: BTreeMap<String, EndpointConfig>,
     pub limits: Limits,
 }
 
-/// The cluster that the agent applies to.
+/// The cluster that the agent manages, and how to connect to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterConfig {
-    /// A simulated cluster inside of the process.
+    /// A simulated cluster inside the agent process.
     Embedded,
-    /// A real one, through a kubeconfig file (the usual places when no path is given).
+    /// A cluster from a kubeconfig file. Without a path, `$KUBECONFIG` or `~/.kube/config` is used.
     Kubeconfig {
         path: Option<PathBuf>,
-        /// The context, when not the current one.
+        /// The kubeconfig context, or `None` for the current context.
         context: Option<String>,
     },
-    /// The one that the agent runs in, as its ServiceAccount.
+    /// The cluster that the agent runs in, accessed with the Pod's ServiceAccount.
     InCluster,
 }
 
-/// Where key and certificate are kept.
+/// The storage for the agent's private key and certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityStore {
-    /// In the data folder.
+    /// A file in the data directory.
     Folder,
-    /// In the Secret `windlass-agent-identity` of this namespace, so that a Pod on another node is the same agent.
+    /// The Secret `windlass-agent-identity`, so that the identity survives when the Pod moves to another node.
     Secret {
-        /// Namespace of the Secret.
+        /// The namespace of the Secret.
         namespace: String,
     },
 }
 
-/// Form of the log.
+/// The format of the agent's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -90,13 +92,13 @@ pub enum LogFormat {
 pub struct Token(String);
 
 impl Token {
-    /// From its text; surrounding blanks are dropped.
+    /// Creates a token from a string, trimming surrounding whitespace.
     #[must_use]
     pub fn new(text: &str) -> Self {
         Self(text.trim().to_owned())
     }
 
-    /// The secret itself.
+    /// Returns the secret value of the token.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
@@ -117,7 +119,7 @@ impl std::str::FromStr for Token {
     }
 }
 
-/// Why the configuration is refused.
+/// An error in the agent's configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// A file cannot be read.
@@ -128,89 +130,89 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The configuration file is not valid; the cause has line and column.
-    #[error("cannot read configuration {path}")]
+    #[error("cannot parse the configuration file {path}")]
     Parse {
         path: PathBuf,
         #[source]
         source: Box<toml::de::Error>,
     },
-    /// A limit is refused.
+    /// A limit is unknown or out of range.
     #[error(transparent)]
     Limit(#[from] LimitError),
-    /// A setting is refused.
+    /// A setting has an invalid value.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// Flags and environment of `windlass-agent`.
+/// The command-line flags and environment variables of `windlass-agent`.
 #[derive(Clone, Debug, Default, Parser)]
 #[command(name = "windlass-agent", version, about = "Applies what the Windlass hub assigns to this cluster")]
 pub struct Flags {
-    /// Configuration file (TOML); flags and environment win over it.
+    /// Read settings from this TOML file; flags and environment variables override it.
     #[arg(long, env = "WINDLASS_AGENT_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// A hub to dial; repeatable.
+    /// Address of a hub to connect to over UDP (repeatable).
     #[arg(long = "hub", env = "WINDLASS_AGENT_HUBS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub hubs: Vec<String>,
-    /// The join token printed by `windlass cluster add`.
+    /// Join token from `windlass cluster add` or `windlass cluster token`; needed only to enrol.
     #[arg(long, env = "WINDLASS_AGENT_TOKEN", hide_env_values = true, conflicts_with = "token_file")]
     pub token: Option<Token>,
-    /// The same from the variable in which `windlass` looks for a person's token: counts where nothing else is said, since
-    /// manifests of agents name it.
+    /// Join token from the variable that `windlass` uses for a user's token. It is read because agent manifests set it,
+    /// and is ignored if --token or --token-file is given.
     #[arg(long = "windlass-token", env = "WINDLASS_TOKEN", hide = true, hide_env_values = true)]
     pub shared_token: Option<Token>,
-    /// File that holds the join token.
+    /// Read the join token from this file.
     #[arg(long, env = "WINDLASS_AGENT_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Pin of the hub's root certificate, printed beside the token.
+    /// Hash that identifies the hub's root certificate; it is printed with the join token.
     #[arg(long, env = "WINDLASS_AGENT_ROOT_PIN", value_name = "sha256:HEX")]
     pub root_pin: Option<String>,
-    /// Folder of identity and checkpoint.
+    /// Directory for the agent's identity and its local copy of the desired state (default: /var/lib/windlass-agent).
     #[arg(long, env = "WINDLASS_AGENT_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// File with at least 32 random bytes, from which the key that encrypts the checkpoint is derived.
+    /// File with at least 32 random bytes, used to derive the key that encrypts the manifests in the data directory.
     #[arg(long, env = "WINDLASS_AGENT_CHECKPOINT_KEY_FILE", value_name = "FILE")]
     pub checkpoint_key_file: Option<PathBuf>,
-    /// Which cluster to apply to.
+    /// Type of cluster to manage (default: kubernetes).
     #[arg(long, env = "WINDLASS_AGENT_CLUSTER")]
     pub cluster: Option<ClusterChoice>,
-    /// Kubeconfig of the cluster.
+    /// Kubeconfig of the cluster to manage (default: $KUBECONFIG or ~/.kube/config).
     #[arg(long, env = "WINDLASS_AGENT_KUBECONFIG", value_name = "FILE", conflicts_with = "in_cluster")]
     pub kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig, when not the current one.
+    /// Kubeconfig context to use (default: the current context).
     #[arg(long, env = "WINDLASS_AGENT_CONTEXT")]
     pub context: Option<String>,
-    /// Apply to the cluster that this process runs in; keep the identity in a Secret of its namespace.
+    /// Manage the cluster that this Pod runs in, and store the agent's identity in a Secret.
     #[arg(long, env = "WINDLASS_AGENT_IN_CLUSTER")]
     pub in_cluster: bool,
-    /// Namespace of the agent's Lease and, with --in-cluster, of its identity Secret.
+    /// Namespace of the agent's Lease and, with --in-cluster, of its identity Secret (default: windlass-system).
     #[arg(long, env = "WINDLASS_AGENT_NAMESPACE", value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Form of the log on standard error.
+    /// Format of the log on standard error (default: text).
     #[arg(long, env = "WINDLASS_AGENT_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
-    /// What checks of rollouts may ask, as NAME=URL; repeatable.
+    /// HTTP endpoint that rollout checks may query, such as a Prometheus server (repeatable).
     #[arg(long = "endpoint", env = "WINDLASS_AGENT_ENDPOINTS", value_name = "NAME=URL", value_delimiter = ',')]
     pub endpoints: Vec<String>,
-    /// A limit, as NAME=NUMBER; repeatable.
+    /// Override one of the agent's limits, such as `api_requests=32` (repeatable).
     #[arg(long = "limit", env = "WINDLASS_AGENT_LIMITS", value_name = "NAME=NUMBER", value_delimiter = ',')]
     pub limits: Vec<String>,
-    /// Check whether the agent that runs in the data directory is ready, and exit with 0 if it is. For a readiness probe.
+    /// Exit with status 0 if the agent that uses the data directory is ready; intended for a readiness probe.
     #[arg(long)]
     pub check_ready: bool,
 }
 
-/// `--cluster`.
+/// The values of the `--cluster` flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum ClusterChoice {
-    /// Simulated, in this process.
+    /// A simulated cluster inside the agent process, for demos and tests.
     Embedded,
-    /// Real.
+    /// A real Kubernetes cluster.
     Kubernetes,
 }
 
-/// The configuration file.
+/// The contents of the agent's TOML configuration file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct File {
@@ -231,7 +233,7 @@ struct File {
 }
 
 impl Config {
-    /// A configuration with defaults, for a process that brings its own cluster (demo, tests).
+    /// Returns a default configuration for callers that supply their own cluster, such as the demo and tests.
     #[must_use]
     pub fn embedded(data: PathBuf, hubs: Vec<String>, token: Option<Token>, root_pin: Option<String>) -> Self {
         Self {
@@ -250,10 +252,10 @@ impl Config {
         }
     }
 
-    /// Reads the files that the flags name and validates everything.
+    /// Merges the flags with the configuration and token files, and validates the result.
     ///
     /// # Errors
-    /// A file that cannot be read, an unknown field, a value out of range; the message names it.
+    /// Fails on an unreadable file, an unknown field or an invalid value. The message names it.
     pub fn load(flags: Flags) -> Result<Self, ConfigError> {
         let file = match &flags.config {
             Some(path) => parse_file(path)?,
@@ -279,7 +281,7 @@ impl Config {
         let mut endpoints = file.endpoints;
         for entry in &flags.endpoints {
             let named = entry.split_once('=').filter(|(name, _)| !name.trim().is_empty());
-            let invalid = || ConfigError::Invalid(format!("endpoint {entry:?} is not of the form NAME=URL"));
+            let invalid = || ConfigError::Invalid(format!("invalid endpoint {entry:?}: expected NAME=URL"));
             let (name, url) = named.ok_or_else(invalid)?;
             endpoints.entry(name.trim().to_owned()).or_default().url = url.trim().to_owned();
         }
@@ -294,7 +296,7 @@ impl Config {
             checkpoint_key_file: flags.checkpoint_key_file.or(file.checkpoint_key_file),
             cluster: match (flags.cluster.or(file.cluster), in_cluster) {
                 (Some(ClusterChoice::Embedded), true) => {
-                    return Err(ConfigError::Invalid("--in-cluster and --cluster embedded exclude each other".into()));
+                    return Err(ConfigError::Invalid("--in-cluster cannot be combined with --cluster embedded".into()));
                 }
                 (Some(ClusterChoice::Embedded), false) => ClusterConfig::Embedded,
                 (_, true) => ClusterConfig::InCluster,
@@ -330,7 +332,9 @@ impl Config {
         if let Some(pin) = &self.root_pin {
             let digits = pin.strip_prefix("sha256:").unwrap_or_default();
             if digits.len() != 64 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-                return Err(ConfigError::Invalid(format!("root pin {pin:?} is not sha256: and 64 hexadecimal digits")));
+                return Err(ConfigError::Invalid(format!(
+                    "invalid root pin {pin:?}: expected 'sha256:' followed by 64 hexadecimal digits"
+                )));
             }
         }
         Ok(())
@@ -346,7 +350,7 @@ fn read(path: &PathBuf) -> Result<String, ConfigError> {
 }
 
 fn parse_limit(entry: &str) -> Result<(&str, u64), ConfigError> {
-    let invalid = || ConfigError::Invalid(format!("limit {entry:?} is not of the form NAME=NUMBER"));
+    let invalid = || ConfigError::Invalid(format!("invalid limit {entry:?}: expected NAME=NUMBER"));
     let (name, value) = entry.split_once('=').ok_or_else(invalid)?;
     Ok((name.trim(), value.trim().parse().map_err(|_| invalid())?))
 }
@@ -363,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_win_over_the_file() {
+    fn flags_override_the_file() {
         let file = "hubs = ['a:1']\ndata = '/d'\nlog_format = 'json'\ncluster = 'embedded'\n[limits]\nlist_page = 50\n";
         let flags = Flags { hubs: vec!["b:2".into()], limits: vec!["api_requests=4".into()], ..Flags::default() };
         let config = load(file, flags).unwrap();
@@ -386,11 +390,11 @@ mod tests {
         check("hub = 'x'", "unknown field `hub`");
         check("[endpoints.a]\nurl = 'a:9090'", "endpoint a: url is not an HTTP or HTTPS URL");
         check("[limits]\nlist_page = 1", "limit list_page must be between");
-        check("in_cluster = true\ncluster = 'embedded'", "exclude each other");
+        check("in_cluster = true\ncluster = 'embedded'", "--in-cluster");
     }
 
     #[test]
-    fn tokens_do_not_show() {
+    fn debug_output_hides_the_token() {
         let config = load("token = ' s3cret\\n'", Flags::default());
         assert!(config.is_ok());
         let config = load("token = \"s3cret\"", Flags::default()).unwrap();
@@ -399,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_of_people_counts_where_no_flag_names_a_token() {
+    fn windlass_token_is_used_only_if_no_flag_sets_a_token() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("token");
         std::fs::write(&path, "from a file\n").unwrap();
@@ -415,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_file_may_go_once_it_is_used() {
+    fn a_missing_token_file_is_not_a_configuration_error() {
         let config = load("token_file = '/nowhere/token'", Flags::default()).unwrap();
         assert_eq!((config.token, config.missing_token), (None, Some("/nowhere/token".into())));
     }

@@ -1,8 +1,8 @@
-//! Drives the engine's machines, one per assignment: one task owns them all, performs what they ask for, and brings back
-//! what came of it and what changed in the cluster.
+//! The executor: one task that runs a sync engine reconciler for each assignment. It performs the reconcilers' actions,
+//! and passes them the results and the cluster's changes.
 //!
-//! Decides nothing about objects. Works the same with and without a hub: it starts from the checkpoint, and whatever the hub
-//! sends is on the disk before it arrives here.
+//! The reconcilers, not the executor, determine what happens to each object. The executor works the same with or
+//! without a hub: it starts from the checkpoint, and everything from the hub is stored there first.
 
 mod cgroup;
 mod interest;
@@ -62,39 +62,41 @@ use crate::{
     reporter::Reporter,
 };
 
-/// Between two attempts to learn the cluster's types at the start.
+/// The delay before retrying a failed initial API discovery, or a failed search for a deleted Application's objects.
 const DISCOVERY_RETRY: Duration = Duration::from_secs(2);
-/// Between two collections of unreferenced content.
+/// The interval at which unreferenced blobs are removed from the checkpoint.
 const GARBAGE_INTERVAL: Duration = Duration::from_secs(600);
-/// Answers, or changes, that are taken as one before the machines are polled and reports are made: each looks at all objects.
+/// The maximum number of task results or watch events handled before the reconcilers are polled. They are batched
+/// because each poll and status report scans all of an Application's objects.
 const BURST_MAX: usize = 256;
 
-/// What the uplink tells the executor.
+/// A message from the hub connection to the executor.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// What else the hub says, on the disk already.
+    /// Use these cluster rules, which are already stored in the checkpoint.
     Rules(Box<ClusterRules>),
-    /// A change of desired state that is on the disk, and the assignments that became orphans with it.
+    /// Apply this change of desired state, which is already stored in the checkpoint. The set lists the Applications
+    /// that it orphaned.
     Desired(Box<DesiredChange>, BTreeSet<NamespacedName>),
     /// Return the project rules that apply to an assignment, and the user that it acts as.
     Access { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<AssignmentAccess>> },
-    /// Compare again.
+    /// Compare an Application with the live state again. A hard refresh also repeats API discovery.
     Refresh { application: NamespacedName, hard: bool },
-    /// Tell what is known of an assignment's objects.
+    /// Return the objects that an assignment manages, with their desired and live state.
     Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<View>> },
 }
 
-/// What executor and uplink share.
+/// The state that the executor shares with the hub connection.
 #[derive(Debug)]
 pub(crate) struct Shared {
     reporter: Mutex<Reporter>,
-    /// Receipts wait.
+    /// Notified when status reports are ready to send.
     pub(crate) reports: Notify,
-    /// Content is missing from the disk: the hub has to send everything again.
+    /// Notified when a blob is missing from the checkpoint, so that the hub must resend the full desired state.
     pub(crate) repair: Notify,
-    /// Why nobody sees the cluster, while that is so.
+    /// The reason why the agent cannot read the cluster, or `None` if it can.
     pub(crate) unseen: watch::Sender<Option<String>>,
-    /// The checks that the hub waits for.
+    /// The rollout checks that the hub currently requests.
     pub(crate) wanted: watch::Sender<Wanted>,
     pub(crate) time: SharedTime,
     scripts: Mutex<Scripts>,
@@ -113,21 +115,21 @@ impl Shared {
         }
     }
 
-    /// What the hub's settings say of kinds.
+    /// Returns the resource customizations (Lua and jq scripts) from the hub's settings.
     pub(crate) fn scripts(&self) -> Scripts {
         self.scripts.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Never held across an await.
+    /// Locks the status reporter. Do not keep the guard across an await.
     pub(crate) fn reporter(&self) -> MutexGuard<'_, Reporter> {
         self.reporter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Application and uid of an assignment.
+/// The Application name and uid that identify an assignment.
 type Key = (NamespacedName, String);
 
-/// The one owner of all machines.
+/// The task that runs the reconcilers of all assignments.
 #[derive(Debug)]
 pub(crate) struct Executor {
     port: Arc<dyn ClusterPort>,
@@ -140,22 +142,22 @@ pub(crate) struct Executor {
     environment: Arc<Environment>,
     rules: ClusterRules,
     discovery: Option<Arc<Discovery>>,
-    /// Why the cluster's types are not known yet.
+    /// The error of the last API discovery, if it failed.
     cluster_error: Option<ClusterError>,
-    /// What is said of every assignment while the API server is away.
+    /// The error that is reported for every Application during an API server outage.
     lost: Option<String>,
     slots: BTreeMap<Key, Slot>,
-    /// New assignments that wait for the end of another of the same name.
+    /// New assignments that wait until an earlier Application with the same name has been deleted.
     waiting: BTreeMap<NamespacedName, Assignment>,
-    /// Ended assignments of which nothing is remembered.
+    /// Deleted Applications that are missing from the checkpoint, whose objects must be searched for in the cluster.
     forgotten: Vec<Forgotten>,
     is_searching: bool,
-    /// More than it works on: they wait for a place.
+    /// Assignments beyond `limits.assignments`, which wait until another assignment is removed.
     surplus: BTreeMap<Key, Assignment>,
-    /// Slots with something to poll for.
+    /// The assignments whose reconcilers need to be polled.
     dirty: BTreeSet<Key>,
     interest: Interest,
-    /// When each of them is looked at although nothing comes in.
+    /// The next timer of each assignment, ordered by time.
     wakes: BTreeSet<(Millis, Key)>,
     watches: Watches,
     loader: Loader,
@@ -163,16 +165,16 @@ pub(crate) struct Executor {
     tasks: JoinSet<Done>,
 }
 
-/// What this agent knows of the time before.
+/// Whether the checkpoint has a complete record of the Applications that the agent deployed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Memory {
-    /// It has no more than it remembers.
+    /// The record is complete, so an unknown Application has no objects in the cluster.
     Whole,
-    /// There may be more in the cluster.
+    /// The record may have been lost, so an unknown Application may still have objects in the cluster.
     Lost,
 }
 
-/// What a task brings back.
+/// The result of one of the executor's background tasks.
 #[derive(Debug)]
 enum Done {
     Outcome { key: Key, action: ActionId, outcome: Outcome<Packed> },
@@ -222,7 +224,7 @@ impl Executor {
         (executor, receiver)
     }
 
-    /// Takes up what the checkpoint holds.
+    /// Loads the rules, assignments and tombstones from a restored checkpoint.
     pub(crate) fn restore(&mut self, mut restored: Restored) {
         self.handle_rules(restored.rules);
         for record in restored.assignments {
@@ -231,7 +233,8 @@ impl Executor {
             let tombstone =
                 restored.tombstones.extract_if(.., |it| resume.is_none() && is_end_of(it, &record.assignment));
             if let Some(tombstone) = tombstone.last() {
-                // It came with its end, and nothing of it was found before the agent stopped.
+                // The assignment arrived together with its tombstone, and the agent stopped before it found the
+                // objects.
                 self.search_for(Forgotten { tombstone, assignment: Some(record.assignment) });
                 continue;
             }
@@ -246,7 +249,7 @@ impl Executor {
         self.forget_last_words();
     }
 
-    /// Runs until told to stop.
+    /// Runs the executor until `shutdown` is cancelled.
     pub(crate) async fn run(
         mut self,
         mut commands: mpsc::Receiver<Command>,
@@ -300,13 +303,14 @@ impl Executor {
     fn handle_ended(&mut self, done: Result<Done, JoinError>) {
         match done {
             Ok(done) => self.handle_done(done),
-            // A panic in a request is a bug; the machine that waits for its outcome would wait for ever.
+            // A panic in a task is a bug. Propagate it, or the reconciler would wait for the result forever.
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => {}
         }
     }
 
-    /// Has everything reported anew when the API server is away for too long, and when it is back.
+    /// Publishes whether the API server is reachable. Reports all Applications again when an outage has lasted too
+    /// long, and when it ends.
     fn note_lost(&mut self) {
         let now = self.clock.now();
         let lost = self.watches.outage().and_then(|outage| outage.error(now)).map(str::to_owned);
@@ -331,7 +335,7 @@ impl Executor {
             Command::Desired(change, orphaned) => {
                 let mut change = *change;
                 self.loader.retry_refused();
-                // Who gets everything had nothing.
+                // The hub sends the full state to an agent that has none, so earlier records may have been lost.
                 let memory = if change.known.is_some() { Memory::Lost } else { Memory::Whole };
                 if memory == Memory::Lost {
                     self.shared.reporter().tell_again();
@@ -352,7 +356,8 @@ impl Executor {
                 for application in orphaned {
                     let uids: Vec<String> = self.uids(&application);
                     for uid in uids {
-                        tracing::warn!(%application, "the hub does not know this assignment: it stays as it is");
+                        tracing::warn!(%application, "the hub no longer lists this Application but has not deleted it; its resources are \
+                             kept and it is reported as Orphaned");
                         self.shared.reporter().orphaned(&application, &uid);
                     }
                 }
@@ -361,7 +366,7 @@ impl Executor {
             }
             Command::Managed { application, uid, reply } => {
                 let slot = self.slots.get(&(application, uid));
-                // Nobody waits any more: no error.
+                // Sending fails only if the request was cancelled.
                 let _ = reply.send(slot.map(|slot| slot.reconciler.managed()));
             }
             Command::Access { application, uid, reply } => {
@@ -403,7 +408,8 @@ impl Executor {
         }
     }
 
-    /// They are for the assignments that came with them.
+    /// Drops the last known statuses that the hub included in the rules. They apply only to the assignments that
+    /// arrived with those rules.
     fn forget_last_words(&mut self) {
         self.rules.applications.values_mut().for_each(|rules| rules.last = None);
     }
@@ -412,7 +418,8 @@ impl Executor {
         self.slots.keys().filter(|key| key.0 == *application).map(|key| key.1.clone()).collect()
     }
 
-    /// A new or changed assignment. One of another uid replaces what is here, or waits for its end.
+    /// Adds or updates an assignment. An existing assignment with the same name but another uid is replaced. If that
+    /// one is being deleted, the new one waits for it.
     fn assign(&mut self, assignment: Assignment) {
         let key = key_of(&assignment);
         if let Some(slot) = self.slots.get_mut(&key) {
@@ -430,19 +437,20 @@ impl Executor {
             if self.slots.get(&other).is_some_and(|slot| slot.ending) {
                 ending = true;
             } else {
-                // Its objects carry the same tracking: the new machine takes them over.
+                // Both use the same tracking name, so the new reconciler takes over the objects.
                 self.remove(&other);
             }
         }
         if ending {
             self.waiting.insert(key.0, assignment);
         } else if self.slots.len() < Limits::count(self.limits.assignments) {
-            tracing::info!(application = %key.0, "assigned");
+            tracing::info!(application = %key.0, "Application assigned");
             self.insert(assignment, None);
         } else {
             let limit = self.limits.assignments;
             let reason = format!(
-                "the agent of this cluster works on {limit} Applications, and takes no more (limits.assignments)"
+                "the cluster's agent already manages its maximum of {limit} Applications; raise \
+                 limits.assignments in the agent's configuration"
             );
             tracing::error!(application = %key.0, reason);
             let view = StatusView::unattended(&assignment, &reason);
@@ -472,7 +480,8 @@ impl Executor {
         slot
     }
 
-    /// Carries out a tombstone; without anything to end, says so. `assignment` is what it ends, for who may have lost that.
+    /// Starts deleting the Application that a tombstone names, or reports the deletion as complete if there is nothing
+    /// to delete. `assignment` is the hub's copy, for an agent that has lost its own.
     fn bury(&mut self, tombstone: Tombstone, assignment: Option<Assignment>, memory: Memory) {
         let key = (tombstone.application.clone(), tombstone.uid.clone());
         self.surplus.remove(&key);
@@ -481,11 +490,11 @@ impl Executor {
         }
         if let Some(slot) = self.slots.get_mut(&key) {
             if !slot.ending {
-                tracing::info!(application = %key.0, cascade = ?tombstone.cascade, "ending");
+                tracing::info!(application = %key.0, cascade = cascade_name(tombstone.cascade), "deleting Application");
                 slot.ending = true;
                 slot.ending_since = Some(self.clock.now());
             }
-            // Again with another cascade: somebody gave up on what is left.
+            // A repeated tombstone may change the cascade, if a user chose to orphan the remaining resources.
             slot.reconciler.end(tombstone.cascade);
             slot.retry_bundles();
             self.dirty.insert(key);
@@ -493,7 +502,7 @@ impl Executor {
             self.search_for(Forgotten { tombstone, assignment });
         } else {
             if tombstone.cascade != Cascade::Orphan {
-                tracing::debug!(application = %key.0, "nothing here to end");
+                tracing::debug!(application = %key.0, "the deleted Application was never deployed by this agent; nothing to delete");
             }
             self.shared.reporter().ended(&key.0, &key.1);
             self.shared.reports.notify_one();
@@ -540,7 +549,7 @@ impl Executor {
         let outcome = match answer {
             Ok(discovery) => {
                 if self.cluster_error.take().is_some() {
-                    tracing::info!("the API server answers");
+                    tracing::info!("API discovery succeeded after an earlier failure");
                 }
                 let same = self.discovery.as_ref().is_some_and(|known| known.kinds() == discovery.kinds());
                 for (key, slot) in self.slots.iter_mut().filter(|_| !same) {
@@ -553,7 +562,7 @@ impl Executor {
             }
             Err(error) => {
                 if self.cluster_error.as_ref() != Some(&error) {
-                    tracing::warn!(%error, "cannot learn the types of the cluster");
+                    tracing::warn!(%error, "cannot discover the cluster's API resource types");
                 }
                 let failure = perform::failure(&error);
                 self.cluster_error = Some(error);
@@ -572,10 +581,11 @@ impl Executor {
         }
     }
 
-    /// An assignment has ended and the disk knows it.
+    /// Completes the deletion of an Application after it was removed from the checkpoint. Schedules a retry if `ok` is
+    /// false.
     fn handle_forgotten(&mut self, key: &Key, ok: bool) {
         if !ok {
-            // Tried again with the next report of the end.
+            // The next status report retries the removal.
             if let Some(slot) = self.slots.get_mut(key) {
                 slot.forgetting = false;
                 slot.report_at = Some(self.clock.now().plus(Millis::from_secs(5)));
@@ -583,7 +593,7 @@ impl Executor {
             self.schedule(key);
             return;
         }
-        tracing::info!(application = %key.0, "ended");
+        tracing::info!(application = %key.0, "Application deletion finished");
         self.remove(key);
         self.shared.reporter().ended(&key.0, &key.1);
         self.shared.reports.notify_one();
@@ -612,7 +622,8 @@ impl Executor {
         }
     }
 
-    /// Reports one slot; starts to forget it when its assignment has ended.
+    /// Queues the status report of one assignment. If its deletion has finished, starts removing it from the
+    /// checkpoint.
     fn report(&mut self, key: &Key, now: Millis) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         slot.report_at = None;
@@ -627,7 +638,7 @@ impl Executor {
             outage::blind(&mut view, error);
         }
         match &view.end {
-            // What the hub knows of it stays, as in Argo CD.
+            // As in Argo CD, the status is not updated while reconciliation is skipped.
             None if slot.reconciler.is_skipped() => {}
             None => {
                 let again = self.shared.reporter().offer(&view, now);
@@ -644,22 +655,23 @@ impl Executor {
         self.shared.reports.notify_one();
     }
 
-    /// Takes an assignment that has ended off the disk; only then the hub hears of it.
+    /// Removes a deleted Application from the checkpoint in the background. The deletion is reported to the hub only
+    /// afterwards.
     fn forget(&mut self, key: Key) {
         let checkpoint = self.checkpoint.clone();
         self.tasks.spawn(async move {
             let (application, uid) = key.clone();
             let forgotten = checkpoint.run(move |disk| disk.forget_assignment(&application, &uid)).await;
             if let Err(error) = &forgotten {
-                tracing::error!(application = %key.0, %error, "cannot note the end of the assignment");
+                tracing::error!(application = %key.0, %error, "cannot remove the deleted Application from the checkpoint");
             }
             Done::Forgotten { key, ok: forgotten.is_ok() }
         });
     }
 
-    /// When something is due although nothing comes in.
+    /// Returns the time of the earliest assignment timer.
     fn next_wake(&self) -> Instant {
-        // Far away: the select needs some instant.
+        // Without any timer, use a distant time, because `select!` needs one.
         self.wakes.first().map_or_else(|| Instant::now() + Duration::from_secs(3600), |(at, _)| self.clock.instant(*at))
     }
 
@@ -668,11 +680,20 @@ impl Executor {
         self.tasks.spawn(async move {
             match checkpoint.run(Checkpoint::collect_garbage).await {
                 Ok(0) => {}
-                Ok(removed) => tracing::debug!(removed, "removed unreferenced content"),
-                Err(error) => tracing::warn!(%error, "cannot remove unreferenced content"),
+                Ok(removed) => tracing::debug!(removed, "removed unused blobs from the manifest cache"),
+                Err(error) => tracing::warn!(%error, "garbage collection of the manifest cache failed"),
             }
             Done::Nothing
         });
+    }
+}
+
+/// Returns the name of a cascade policy, as shown in the log.
+const fn cascade_name(cascade: Cascade) -> &'static str {
+    match cascade {
+        Cascade::Orphan => "orphan",
+        Cascade::Background => "background",
+        Cascade::Foreground => "foreground",
     }
 }
 

@@ -1,7 +1,7 @@
-//! The agent's key and certificate, and what it needs to come back: kept in a file or in a Secret, always written before it
-//! is used.
+//! The agent's identity: its private key, certificate, trusted roots and hub addresses. It is stored in a file or a
+//! Secret, and always written before it is used.
 //!
-//! The record holds a private key: it is never logged, and the file is readable by the agent's user only.
+//! The record contains a private key, so it is never logged, and only the agent's user can read the file.
 
 use std::{
     fmt,
@@ -24,35 +24,37 @@ use crate::{
     config::Token,
 };
 
-/// Attempts to write the Secret while other replicas change it too.
+/// The maximum number of attempts to write the identity Secret when other replicas modify it concurrently.
 const WRITE_ATTEMPTS_MAX: usize = 5;
 
-/// Where the record is kept.
+/// The storage for the agent's identity record.
 #[derive(Debug)]
 pub(crate) enum IdentityPlace {
-    /// `identity.json` in this folder.
+    /// The file `identity.json` in this directory.
     Folder(PathBuf),
     Secret(SecretStore),
 }
 
-/// Everything that makes this agent the one that the hub knows. JSON, so that an older agent can read a newer record.
+/// The agent's stored credentials and enrolment state. The format is JSON, so that an older agent can read a newer
+/// record.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct IdentityRecord {
-    /// Private key, PKCS#8 PEM.
+    /// The private key, as PKCS#8 PEM.
     key: String,
-    /// What the hub gave for it.
+    /// The certificate, trusted roots and hub addresses that the hub returned at enrolment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) enrolled: Option<Enrolled>,
-    /// Digest of the token that was redeemed, so that a new token starts a new enrolment.
+    /// The digest of the last join token that was used. A different token starts a new enrolment.
     #[serde(skip_serializing_if = "Option::is_none")]
     redeemed: Option<Digest>,
-    /// Key of an enrolment under way while an older identity still holds.
+    /// The private key for a re-enrolment in progress. The existing identity stays in use until it completes.
     #[serde(skip_serializing_if = "Option::is_none")]
     next_key: Option<String>,
-    /// Raised at each start; a clone that starts later is newer.
+    /// A number that increases at each start, so that the hub can identify the newest process with this identity.
     incarnation: u64,
-    /// Set once a hub has refused the key. The agent stays stopped until it enrols again.
+    /// Set when a hub has rejected the key. The agent then stops writing to the cluster until it enrols again or a hub
+    /// accepts the key again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) revocation: Option<Revocation>,
 }
@@ -78,39 +80,40 @@ impl fmt::Debug for IdentityRecord {
     }
 }
 
-/// Why the identity cannot be had.
+/// An error in loading or storing the agent's identity.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
     /// The file cannot be read or written.
-    #[error("cannot keep the identity in {path}")]
+    #[error("cannot read or write the agent's identity file {path}")]
     File {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
     /// The Secret cannot be read or written.
-    #[error("cannot keep the identity in its Secret")]
+    #[error("cannot read or write the agent's identity Secret windlass-agent-identity")]
     Secret(#[source] ClusterError),
     /// Another replica has stored another key, or has finished the enrolment.
-    #[error("another replica has replaced the identity in its Secret")]
+    #[error("another agent replica has replaced the identity in the Secret windlass-agent-identity")]
     Replaced,
-    /// The record is not what it should be.
-    #[error("the identity record cannot be read: {0}")]
+    /// The record cannot be parsed or serialized.
+    #[error("the agent's stored identity is invalid: {0}")]
     Unreadable(String),
-    /// Key or certificate are unusable.
-    #[error("the identity is unusable")]
+    /// The key or a certificate is invalid.
+    #[error("the agent's key or certificate is invalid")]
     Unusable(#[from] IdentityError),
 }
 
 impl IdentityPlace {
-    /// Reads the record, makes one with a new key where there is none, and raises the incarnation. With a token, a damaged one is no loss.
+    /// Loads the identity record, or creates one with a new key, and stores it with a higher incarnation number. A
+    /// damaged record is replaced if the agent has a join token to enrol with.
     pub(crate) async fn begin(&self, has_token: bool) -> Result<IdentityRecord, RecordError> {
         let new = || KeyMaterial::generate().map(|key| IdentityRecord { key: key.expose_pem(), ..Default::default() });
         let mut record = match self.read().await? {
             Some(bytes) => match serde_json::from_slice::<IdentityRecord>(&bytes) {
                 Ok(record) => record,
                 Err(error) if has_token => {
-                    tracing::warn!(%error, "the identity is damaged: enrolling anew with the token");
+                    tracing::warn!(%error, "the agent's stored identity is damaged; enrolling again with the join token");
                     new()?
                 }
                 Err(error) => {
@@ -125,7 +128,7 @@ impl IdentityPlace {
         Ok(record)
     }
 
-    /// Makes the record durable.
+    /// Durably stores the identity record.
     pub(crate) async fn write(&self, record: &IdentityRecord) -> Result<(), RecordError> {
         let bytes = serde_json::to_vec(record).map_err(|error| RecordError::Unreadable(error.to_string()))?;
         match self {
@@ -136,7 +139,8 @@ impl IdentityPlace {
         }
     }
 
-    /// Returns the stored record if it is enrolled and other replicas may have changed it.
+    /// Reads the record again from the Secret, which other replicas may have changed. Returns `None` if the identity is
+    /// stored in a file, or is not enrolled.
     pub(crate) async fn reload(&self) -> Result<Option<IdentityRecord>, RecordError> {
         if matches!(self, Self::Folder(_)) {
             return Ok(None);
@@ -158,14 +162,15 @@ impl IdentityPlace {
 }
 
 impl IdentityRecord {
-    /// Which process of this agent it is.
+    /// Returns the incarnation number, which distinguishes this process from earlier ones with the same identity.
     pub(crate) const fn incarnation(&self) -> Incarnation {
         Incarnation(self.incarnation)
     }
 
-    /// Makes the incarnation newer than it was, and at least `minimum`.
+    /// Increases the incarnation number, to at least `minimum`.
     pub(crate) fn raise_incarnation(&mut self, minimum: Incarnation) {
-        // Wall time tells clones apart; the counter holds when the clock was set back.
+        // The system time orders copies of one identity. The increment keeps the number rising if the clock was set
+        // back.
         self.incarnation = self.incarnation.saturating_add(1).max(clock::wall().0).max(minimum.0);
     }
 
@@ -173,7 +178,7 @@ impl IdentityRecord {
         self.key == other.key
     }
 
-    /// Takes the record of another replica. The incarnation never goes back.
+    /// Replaces this record with one that another replica stored, keeping the higher incarnation number.
     pub(crate) fn replace_with(&mut self, stored: Self) {
         *self = Self { incarnation: self.incarnation.max(stored.incarnation), ..stored };
     }
@@ -189,7 +194,7 @@ impl IdentityRecord {
         }
     }
 
-    /// Whether a token asks for a new enrolment: there is no identity yet, or it came from another token.
+    /// Returns whether the agent must enrol: it has no certificate yet, or `token` differs from the last token used.
     pub(crate) fn must_enrol(&self, token: Option<&Token>) -> bool {
         match (&self.enrolled, token) {
             (None, _) => true,
@@ -198,8 +203,8 @@ impl IdentityRecord {
         }
     }
 
-    /// The key to enrol with. The same until the enrolment has ended: a token is redeemed for one key. Write the record before
-    /// the key is used.
+    /// Returns the key to enrol with. It stays the same until the enrolment ends, because a join token is valid for
+    /// only one key. Store the record before using the key.
     pub(crate) fn enrolment_key(&mut self) -> Result<KeyMaterial, RecordError> {
         if self.enrolled.is_none() {
             return Ok(KeyMaterial::from_pem(&self.key)?);
@@ -212,7 +217,8 @@ impl IdentityRecord {
         Ok(key)
     }
 
-    /// Takes what the hub gave, if it fits the key.
+    /// Completes an enrolment with the hub's response. Fails if the certificate does not match the key or the roots are
+    /// invalid.
     pub(crate) fn enrol(&mut self, enrolled: Enrolled, token: &Token) -> Result<(), RecordError> {
         let key = self.next_key.clone().unwrap_or_else(|| self.key.clone());
         Identity::new(&enrolled.chain, KeyMaterial::from_pem(&key)?)?;
@@ -225,7 +231,8 @@ impl IdentityRecord {
         Ok(())
     }
 
-    /// The token was refused for good: the older identity stays in force.
+    /// Abandons a re-enrolment whose token was permanently rejected. The existing identity stays in use, and the token
+    /// is not tried again.
     pub(crate) fn give_up(&mut self, token: &Token) {
         if self.enrolled.is_some() {
             self.next_key = None;
@@ -233,14 +240,14 @@ impl IdentityRecord {
         }
     }
 
-    /// Certificate and key for a session.
+    /// Returns the TLS identity and trusted roots for connecting to a hub, or `None` if the agent has not enrolled.
     pub(crate) fn identity(&self) -> Result<Option<(Identity, TrustBundle)>, RecordError> {
         let Some(enrolled) = &self.enrolled else { return Ok(None) };
         let identity = Identity::new(&enrolled.chain, KeyMaterial::from_pem(&self.key)?)?;
         Ok(Some((identity, TrustBundle::from_pem(&enrolled.roots)?)))
     }
 
-    /// Takes a renewed certificate, if it fits the key.
+    /// Replaces the certificate chain with a renewed one. Fails if it does not match the key.
     pub(crate) fn renew(&mut self, chain: String) -> Result<(), RecordError> {
         Identity::new(&chain, KeyMaterial::from_pem(&self.key)?)?;
         if let Some(enrolled) = &mut self.enrolled {
@@ -249,7 +256,8 @@ impl IdentityRecord {
         Ok(())
     }
 
-    /// Takes what a hub gave for the key and identity at hand.
+    /// Replaces the certificate, roots and hub addresses with those from a renewal. Fails if the certificate does not
+    /// match the key or the roots are invalid.
     pub(crate) fn renewed(&mut self, enrolled: Enrolled) -> Result<(), RecordError> {
         Identity::new(&enrolled.chain, KeyMaterial::from_pem(&self.key)?)?;
         TrustBundle::from_pem(&enrolled.roots)?;
@@ -257,7 +265,7 @@ impl IdentityRecord {
         Ok(())
     }
 
-    /// Takes new roots and hubs, if they are usable.
+    /// Replaces the trusted roots, and the hub addresses unless `hubs` is empty. Fails if the roots are invalid.
     pub(crate) fn trust(&mut self, roots: String, hubs: Vec<String>) -> Result<(), RecordError> {
         TrustBundle::from_pem(&roots)?;
         if let Some(enrolled) = &mut self.enrolled {
@@ -270,7 +278,7 @@ impl IdentityRecord {
     }
 }
 
-/// Writes the shared Secret, unless that would lose the work of another replica.
+/// Writes the identity Secret, unless that would overwrite another replica's key or enrolment.
 async fn write_secret(secret: &SecretStore, record: &IdentityRecord, bytes: &[u8]) -> Result<(), RecordError> {
     for _ in 0..WRITE_ATTEMPTS_MAX {
         let (stored, version) = secret.read().await.map_err(RecordError::Secret)?;
@@ -294,7 +302,7 @@ fn path(folder: &Path) -> PathBuf {
     folder.join("identity.json")
 }
 
-/// Written beside, synced, renamed: there is always one whole record.
+/// Writes the identity file atomically, by syncing and renaming a temporary file.
 fn write_file(folder: &Path, bytes: &[u8]) -> std::io::Result<()> {
     fs::create_dir_all(folder)?;
     let temporary = folder.join("identity.new");

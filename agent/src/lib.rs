@@ -1,5 +1,5 @@
-//! The Windlass agent: one per cluster. Dials the hub, keeps what it assigns on its own disk, applies it, heals drift, and
-//! reports.
+//! The Windlass agent, of which each cluster has one. It connects to a hub, stores the assigned manifests on its own
+//! disk, applies them, corrects drift, and reports status.
 //!
 //! ```text
 //!            uplink ──DesiredChange──► executor ──Action──► cluster port ──► API server
@@ -8,9 +8,10 @@
 //!          checkpoint ◄──resume points───┘
 //! ```
 //!
-//! What to do is decided by `windlass-engine`; this crate does it. It works the same whether a hub answers or not: the
-//! executor starts from the checkpoint before the uplink has dialled. It runs only while this process is the active agent
-//! (`term`), and each of its writes passes the gate of `writer`.
+//! `windlass-engine` determines which actions are needed, and this crate performs them. The agent works the same
+//! whether or not a hub is reachable: the executor starts from the checkpoint before the uplink (the hub connection) is
+//! established. The executor runs only while this process is the active agent (see `term`), and each write needs a
+//! permit (see `writer`).
 
 mod agent;
 mod ask;

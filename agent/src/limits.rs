@@ -1,20 +1,20 @@
-//! Every limit of the agent, with its default, its range and why it is what it is. Refused by name when out of range.
+//! The agent's configurable limits, each with its default, valid range and rationale.
 //!
-//! Never enforces anything itself: the door where a thing enters does.
+//! This module only validates the values. The code that handles each resource enforces its limit.
 
 use std::{collections::BTreeMap, time::Duration};
 
-/// A limit that is unknown or out of its range.
+/// An error for a limit that is unknown or out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
     /// No limit has this name.
-    #[error("there is no limit named {0:?} (known: {1})")]
+    #[error("unknown limit {0:?}; the valid names are {1}")]
     Unknown(String, String),
-    /// The value is outside of what the program was built for.
+    /// The value is outside the supported range.
     #[error("limit {name} must be between {min} and {max}, not {value}")]
     Range {
         name: &'static str,
-        /// The refused value.
+        /// The rejected value.
         value: u64,
         /// Smallest accepted value.
         min: u64,
@@ -25,7 +25,7 @@ pub enum LimitError {
 
 macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident: $default:literal, $min:literal ..= $max:literal;)+) => {
-        /// The limits in force. Names are those of the configuration file (`[limits]`) and, in upper case, of
+        /// The agent's configured limits. The field names are the names used in `[limits]`, `--limit` and
         /// `WINDLASS_AGENT_LIMITS`.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Limits {
@@ -39,13 +39,13 @@ macro_rules! limits {
         }
 
         impl Limits {
-            /// All names, in the order of the documentation.
+            /// The names of all limits, in the order of the documentation.
             pub const NAMES: &'static [&'static str] = &[$(stringify!($name)),+];
 
             /// Sets one limit by name.
             ///
             /// # Errors
-            /// Unknown names and values out of range.
+            /// Fails if the name is unknown or the value is out of range.
             pub fn set(&mut self, name: &str, value: u64) -> Result<(), LimitError> {
                 match name {
                     $(stringify!($name) => {
@@ -63,60 +63,63 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Bytes of one manifest. 3 MiB: what an API server accepts in a request body.
+    /// The maximum size of one manifest in bytes. The default of 3 MiB is the API server's limit for a request body.
     manifest_bytes: 3_145_728, 1024..=16_777_216;
-    /// Resources of one bundle; the diff of 10,000 objects is some hundred milliseconds.
+    /// The maximum number of resources in one Application. Comparing 10,000 objects takes a few hundred milliseconds.
     bundle_resources: 10_000, 1..=100_000;
-    /// Bytes of all manifests of one bundle: bounds what one assignment can pin in memory.
+    /// The maximum total size of one Application's manifests in bytes, which bounds its memory use.
     bundle_bytes: 67_108_864, 1024..=1_073_741_824;
     /// Bytes of memory that the agent may use; an Application that would exceed them is not loaded. 0 uses the limit of the
     /// process's cgroup, and sets no limit if the cgroup has none.
     memory_bytes: 0, 0..=1_099_511_627_776;
-    /// Assignments of this cluster.
+    /// The maximum number of Applications that the agent manages.
     assignments: 1_000, 1..=10_000;
-    /// Receipts that wait for the hub. Beyond it the oldest goes, and is told again with the next comparison.
+    /// The maximum number of status reports queued for the hub. When the queue is full, the oldest is dropped and that
+    /// status is reported again after the next comparison.
     receipt_queue: 10_000, 16..=1_000_000;
-    /// Bytes of receipts and details that wait for the hub.
+    /// The maximum total size in bytes of the status reports and detailed statuses queued for the hub.
     receipt_queue_bytes: 16_777_216, 65_536..=1_073_741_824;
-    /// Seconds between two details of one assignment, unless an operation ended: each is a blob on every hub.
+    /// The minimum number of seconds between an Application's detailed status uploads, each of which is stored on every
+    /// hub. An operation's end or first failure, or a new sync or health status, is sent immediately.
     detail_interval_seconds: 10, 1..=3600;
-    /// Seconds of silence after which the agent pings its hub; three of them, and it looks for another hub. Raise it
-    /// where traffic is paid for: a ping and its answer are about 80 bytes.
+    /// The idle seconds after which the agent pings its hub. After three such intervals without a response, it tries
+    /// another hub. Raise it on metered links: a ping and its response take about 80 bytes.
     keep_alive_seconds: 5, 1..=15;
-    /// Requests to the API server under way at once. kube has no client-side rate limit of its own; 16 keeps a
+    /// The maximum number of concurrent requests to the API server. kube has no client-side rate limit, and 16 keeps a
     /// burst of applies from starving other clients of a small control plane.
     api_requests: 16, 1..=256;
-    /// Seconds after which a request to the API server has failed. Watches have `watch_seconds`.
+    /// The timeout in seconds for a request to the API server. Watches use `watch_seconds` instead.
     api_request_seconds: 30, 1..=600;
-    /// Objects per page of a list. Smaller pages cost round trips, larger ones memory on both sides.
+    /// The number of objects per page of a list request. Smaller pages need more round trips, and larger pages more
+    /// memory on both sides.
     list_page: 250, 10..=5_000;
-    /// Seconds until the API server ends a watch. Below the five minutes at which many load balancers cut idle
-    /// connections.
+    /// The server-side timeout of a watch in seconds. The default is below the five minutes after which many load
+    /// balancers close idle connections.
     watch_seconds: 285, 10..=3_600;
-    /// Changes of the cluster that wait for the executor; a full queue slows the watches down.
+    /// The maximum number of watch events queued for the executor. The watches pause while the queue is full.
     event_queue: 1_024, 16..=65_536;
-    /// Seconds between two full comparisons that nothing asked for: catches what a watch missed.
+    /// The interval in seconds between periodic full comparisons, which detect changes that a watch missed.
     resync_seconds: 600, 5..=86_400;
-    /// Bytes of the page cache of the checkpoint. sled takes a multiple of it at peaks.
+    /// The size in bytes of the checkpoint database's page cache. At peak, sled uses several times as much.
     checkpoint_cache_bytes: 8_388_608, 1_048_576..=1_073_741_824;
 }
 
 impl Limits {
-    /// Applies `[limits]` of the configuration file.
+    /// Applies the `[limits]` table of the configuration file.
     ///
     /// # Errors
-    /// Unknown names and values out of range.
+    /// Fails if a name is unknown or a value is out of range.
     pub fn apply(&mut self, values: &BTreeMap<String, u64>) -> Result<(), LimitError> {
         values.iter().try_for_each(|(name, value)| self.set(name, *value))
     }
 
-    /// A limit that counts things in memory.
+    /// Converts a limit to a `usize`, saturating on overflow.
     #[must_use]
     pub fn count(value: u64) -> usize {
         usize::try_from(value).unwrap_or(usize::MAX)
     }
 
-    /// A limit that counts seconds.
+    /// Converts a limit in seconds to a `Duration`.
     #[must_use]
     pub const fn seconds(value: u64) -> Duration {
         Duration::from_secs(value)

@@ -1,4 +1,4 @@
-//! The program `windlass-agent`: reads its configuration, then runs until it is told to stop.
+//! The `windlass-agent` binary, which loads its configuration and runs until it receives SIGINT or SIGTERM.
 
 use std::{io::Write as _, process::ExitCode};
 
@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use windlass_agent::{Config, Flags, is_ready, run, telemetry};
 
-/// One waits for the disk or the network while the other works; more would only cost memory.
+/// The number of tokio worker threads. One can work while the other waits for I/O; more would only use more memory.
 const THREADS: usize = 2;
 
 fn main() -> ExitCode {
@@ -28,10 +28,14 @@ fn main() -> ExitCode {
 async fn agent() -> anyhow::Result<()> {
     let flags = Flags::parse();
     let is_probe = flags.check_ready;
-    let config = Config::load(flags).context("configuration refused")?;
+    let config = Config::load(flags).context("invalid configuration")?;
     if is_probe {
         let reason = "it is not running, has not reached a hub yet, or its identity is revoked; see its log";
-        anyhow::ensure!(is_ready(&config.data), "the agent in {} is not ready: {reason}", config.data.display());
+        anyhow::ensure!(
+            is_ready(&config.data),
+            "the agent with data directory {} is not ready: {reason}",
+            config.data.display()
+        );
         return Ok(());
     }
     telemetry::install(config.log_format);

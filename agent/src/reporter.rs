@@ -1,9 +1,14 @@
-//! Turns the state of assignments into numbered receipts, kept until the hub has committed them.
+//! Converts the status of assignments to numbered status reports (receipts), and queues them until the hub has
+//! committed them.
 //!
-//! Per assignment one receipt waits, and one for each end of an operation that somebody asked for: a newer one replaces it and carries on
-//! the worst health that no acknowledged receipt has told. A receipt is made only when something changed. Details (JSON) are made at most once per interval and
-//! assignment, at once when the first one is due, when an operation fails for the first time, and when it has ended. Never
-//! talks to the hub: the uplink asks for [`Reporter::next_upload`].
+//! A report is created only when the status changes. Each assignment has one queued report, plus one for each finished
+//! operation that a user requested. A newer report replaces the queued one and inherits its worst health, so the hub
+//! does not miss a brief failure.
+//!
+//! A detailed status (JSON) is created at most once per interval for each assignment. It is created immediately if it
+//! is the first, if the sync or health status changes, or if an operation first fails or finishes.
+//!
+//! This module does no I/O; the hub connection calls [`Reporter::next_upload`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,25 +27,25 @@ use windlass_protocol::{
 
 use crate::limits::Limits;
 
-/// Receipts in one upload; the hub takes 500.
+/// The maximum number of status reports per upload. The hub accepts up to 500.
 const BATCH: usize = 256;
-/// Bytes of details in one upload, from which on no further one is added: the memory of a batch stays small.
+/// The total size of detailed statuses in bytes at which an upload is closed. It keeps the memory for one batch small.
 const BATCH_DETAILS: usize = 256 << 10;
-/// Bytes that a receipt counts for against the queue's limit.
+/// The estimated size of one status report in bytes, for the `receipt_queue_bytes` limit.
 const RECEIPT_COST: u64 = 512;
 
-/// The receipts of one agent process.
+/// The queue of status reports that the hub has not committed yet.
 #[derive(Debug)]
 pub(crate) struct Reporter {
     limits: Limits,
     next: u64,
     waiting: BTreeMap<ReceiptSeq, Waiting>,
-    /// Sum of the details that wait.
+    /// The total size in bytes of the queued detailed statuses.
     detail_bytes: u64,
     assignments: BTreeMap<NamespacedName, Entry>,
-    /// By Application and check, the newest answer that waits.
+    /// The sequence number of the newest queued result for each Application and check.
     checks: BTreeMap<(NamespacedName, String), ReceiptSeq>,
-    /// Receipts given up because the queue was full.
+    /// The number of reports that were dropped because the queue was full.
     dropped: u64,
     /// The offset from monotonic time to the time of day.
     clock_offset: ClockOffset,
@@ -50,16 +55,16 @@ pub(crate) struct Reporter {
 struct Waiting {
     receipt: Receipt,
     detail: Option<(Digest, Vec<u8>)>,
-    /// The offset that was in force when the receipt was made.
+    /// The clock offset that applied when the report was created.
     clock_offset: ClockOffset,
 }
 
-/// What is known to have been told about one assignment.
+/// The status that was last reported for one assignment, used to detect changes.
 #[derive(Debug, Default)]
 struct Entry {
-    /// The newest receipt made.
+    /// The most recently created report.
     told: Option<Receipt>,
-    /// Its number, while it waits.
+    /// The sequence number of that report, while it is still queued.
     waiting: Option<ReceiptSeq>,
     detail: Option<Digest>,
     detail_at: Option<Millis>,
@@ -78,17 +83,17 @@ enum EndTold {
     Orphaned,
 }
 
-/// How far a connection has sent.
+/// One connection's position in the report queue, and the report types that its hub supports.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cursor {
     sent: Option<ReceiptSeq>,
-    /// The hub knows what a check is.
+    /// Whether the hub supports the results of rollout checks.
     takes_checks: bool,
     takes_release_health: bool,
 }
 
 impl Cursor {
-    /// For a hub that knows these capabilities.
+    /// Creates a cursor at the start of the queue. `knows` returns whether the hub supports a capability.
     pub(crate) fn new(knows: impl Fn(&str) -> bool) -> Self {
         Self {
             sent: None,
@@ -117,8 +122,8 @@ impl Reporter {
         self.clock_offset = offset;
     }
 
-    /// Returns [`Self::next_upload`] with the time of sending in each receipt, by the clock under which the receipt was made. A
-    /// difference from the hub's time then means a wrong clock, and not that the receipt has waited.
+    /// Like [`Self::next_upload`], but stamps each report with the time of sending, using the clock offset from when
+    /// the report was created. A difference from the hub's time then indicates clock skew, not queueing delay.
     pub(crate) fn next_stamped_upload(&self, cursor: &mut Cursor, now: Millis) -> Option<Vec<ReceiptUpload>> {
         let mut uploads = self.next_upload(cursor)?;
         for upload in &mut uploads {
@@ -134,21 +139,24 @@ impl Reporter {
         Some(uploads)
     }
 
-    /// The hub may remember less than it was told, as after a restore: everything is told again.
+    /// Forgets which statuses were reported, so that all are reported again. The hub may have lost them, for example in
+    /// a restore.
     pub(crate) fn tell_again(&mut self) {
         for entry in self.assignments.values_mut() {
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
     }
 
-    /// Takes the state of an assignment. Gives when it wants to be offered again, for a detail that is not due yet.
+    /// Queues a report if the assignment's status has changed. If a detailed status had to be postponed, returns the
+    /// time at which to call this again.
     pub(crate) fn offer(&mut self, view: &StatusView, now: Millis) -> Option<Millis> {
         let entry = self.assignments.entry(view.application.clone()).or_default();
         if entry.told().is_some_and(|told| told.uid != view.uid) {
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
         for ended in view.ended.iter().filter(|ended| view.operation.as_ref() != Some(ended)) {
-            // Who asked for it waits for this, whatever has begun since.
+            // The user who requested this operation is waiting for its result, even if another operation has started
+            // since.
             let told = StatusView { operation: Some(ended.clone()), ..view.clone() };
             self.push(told.receipt(now, None), None);
         }
@@ -169,7 +177,7 @@ impl Reporter {
             entry.detail = Some(*digest);
             entry.detail_at = Some(now);
         }
-        // A detail that the replaced receipt was to bring along is not with the hub yet.
+        // The replaced report's detailed status may not have reached the hub, so carry it over.
         let replaced = previous.filter(|seq| !self.tells_an_end(*seq, view));
         let inherited = replaced.and_then(|seq| self.remove(seq)).and_then(|waiting| waiting.detail);
         let detail = detail.or_else(|| inherited.filter(|(inherited, _)| Some(*inherited) == digest));
@@ -180,7 +188,8 @@ impl Reporter {
         due
     }
 
-    /// Whether a waiting receipt has the end of an operation that somebody asked for, and the newer one is about another.
+    /// Returns whether the queued report `seq` has the result of a user-requested operation that `newer` no longer
+    /// includes. Such a report must not be replaced.
     fn tells_an_end(&self, seq: ReceiptSeq, newer: &StatusView) -> bool {
         let Some(receipt) = self.waiting.get(&seq).and_then(|waiting| waiting.receipt.assignment()) else {
             return false;
@@ -191,7 +200,8 @@ impl Reporter {
         newer.operation.as_ref().is_none_or(|newer| (newer.id, newer.started_at) != (told.id, told.started_at))
     }
 
-    /// Says how the end of an assignment goes.
+    /// Reports that the deletion of an Application is failing, unless the same error was already reported. Ignores
+    /// other states.
     pub(crate) fn ending(&mut self, application: &NamespacedName, uid: &str, end: &End) {
         let End::Failing(message) = end else { return };
         let message: String = message.chars().take(RECEIPT_MESSAGE_MAX).collect();
@@ -202,7 +212,7 @@ impl Reporter {
         }
     }
 
-    /// Nothing of the assignment is left in the cluster.
+    /// Reports that the deletion of an Application has finished, and drops its queued status report.
     pub(crate) fn ended(&mut self, application: &NamespacedName, uid: &str) {
         if let Some(seq) = self.assignments.remove(application).and_then(|entry| entry.waiting) {
             self.remove(seq);
@@ -210,7 +220,7 @@ impl Reporter {
         self.push(Receipt::Ended { application: application.clone(), uid: uid.to_owned() }, None);
     }
 
-    /// The hub's epoch does not know the assignment.
+    /// Reports, once, that the agent has an assignment that the hub no longer lists.
     pub(crate) fn orphaned(&mut self, application: &NamespacedName, uid: &str) {
         let entry = self.assignments.entry(application.clone()).or_default();
         if entry.end != Some(EndTold::Orphaned) {
@@ -219,7 +229,7 @@ impl Reporter {
         }
     }
 
-    /// Checks were asked. An answer that still waits is replaced by a newer one.
+    /// Queues the results of rollout checks. Each replaces any queued result of the same check.
     pub(crate) fn checked(&mut self, answers: Vec<Receipt>) {
         for answer in answers {
             let Receipt::Checked { application, check, .. } = &answer else { continue };
@@ -232,7 +242,8 @@ impl Reporter {
         }
     }
 
-    /// The hub has committed everything up to a number. Gives the tombstones that it now knows to be carried out.
+    /// Removes the reports up to `up_to`, which the hub has committed. Returns the name and uid of each Application
+    /// whose finished deletion was among them.
     pub(crate) fn committed(&mut self, up_to: ReceiptSeq) -> Vec<(NamespacedName, String)> {
         let done: Vec<ReceiptSeq> = self.waiting.range(..=up_to).map(|(seq, _)| *seq).collect();
         let mut ended = Vec::new();
@@ -256,7 +267,7 @@ impl Reporter {
         ended
     }
 
-    /// What to send next on a connection, if anything waits behind its cursor.
+    /// Returns the next batch of reports after `cursor` and advances the cursor. Returns `None` if there are none.
     pub(crate) fn next_upload(&self, cursor: &mut Cursor) -> Option<Vec<ReceiptUpload>> {
         let from = cursor.sent.map_or(ReceiptSeq::ZERO, ReceiptSeq::next);
         let mut uploads = Vec::new();
@@ -285,13 +296,13 @@ impl Reporter {
         Some(uploads)
     }
 
-    /// Receipts that wait for the hub.
+    /// Returns the number of queued reports.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The detail to send now, if it changed and is due; else when it will be.
+    /// Returns the detailed status to send if it has changed and is due, or else the time at which it will be due.
     fn due_detail(&self, view: &StatusView, now: Millis) -> (Option<(Digest, Vec<u8>)>, Option<Millis>) {
         let entry = self.assignments.get(&view.application);
         let before = entry.and_then(|entry| entry.detail);
@@ -300,13 +311,13 @@ impl Reporter {
             operation.phase.is_final()
                 && told.is_none_or(|told| !told.phase.is_final() || told.started_at != operation.started_at)
         });
-        // The first failure too: its words must not wait while the attempt is repeated.
+        // Send the first failure immediately too, so that its message is visible during the retries.
         let has_failed = |operation: &OperationReport| operation.retries > 0 || operation.message.contains(RETRYING);
         let retried = view.operation.as_ref().is_some_and(|operation| {
             has_failed(operation)
                 && told.is_none_or(|told| !has_failed(told) || told.started_at != operation.started_at)
         });
-        // What stands below a new verdict must not contradict it.
+        // The per-resource details must not contradict a new sync or health status.
         let told = entry.and_then(Entry::told);
         let judged = told.is_some_and(|told| told.health != view.health || told.sync != view.sync);
         if before.is_none() && is_blank(view) {
@@ -316,7 +327,7 @@ impl Reporter {
             .and_then(|entry| entry.detail_at)
             .map_or(now, |at| at.plus(Millis::from_secs(self.limits.detail_interval_seconds)));
         if !ended && !retried && !judged && due > now {
-            // Not written out either: with thousands of objects that is most of the work of a sync.
+            // Skip serializing too. With thousands of objects, that would be most of the work of a sync.
             return (None, Some(due));
         }
         let Ok(content) = serde_json::to_vec(&view.detail()) else { return (None, None) };
@@ -326,7 +337,7 @@ impl Reporter {
         }
         let bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
         if self.bytes().saturating_add(bytes) > self.limits.receipt_queue_bytes {
-            tracing::warn!(application = %view.application, bytes, limit = "receipt_queue_bytes", "detail held back");
+            tracing::warn!(application = %view.application, bytes, limit = "the status report queue is full; postponing the Application's detailed status", "detail held back");
             return (None, Some(now.plus(Millis::from_secs(self.limits.detail_interval_seconds))));
         }
         (Some((digest, content)), None)
@@ -341,11 +352,15 @@ impl Reporter {
                 && let Some(entry) = self.assignments.get_mut(&receipt.application)
                 && entry.waiting == Some(oldest)
             {
-                // It is told with the next comparison.
+                // Reset the entry so that the status is reported again after the next comparison.
                 *entry = Entry::default();
             }
             self.dropped = self.dropped.saturating_add(1);
-            tracing::warn!(dropped = self.dropped, limit = "receipt_queue", "the oldest receipt is given up");
+            tracing::warn!(
+                dropped = self.dropped,
+                limit = "receipt_queue",
+                "the status report queue is full; dropping the oldest report"
+            );
         }
         let seq = ReceiptSeq(self.next);
         self.next = self.next.saturating_add(1);
@@ -368,7 +383,8 @@ impl Reporter {
     }
 }
 
-/// Nothing is observed yet and nothing wrong: such a first detail would only hold back the one that says something.
+/// Returns whether a status has no information yet. Sending it as the first detailed status would delay the first
+/// useful one.
 fn is_blank(view: &StatusView) -> bool {
     view.sync == SyncStatus::Unknown
         && view.operation.is_none()

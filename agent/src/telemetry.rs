@@ -1,4 +1,4 @@
-//! The log: `tracing` on standard error, as text or JSON, filtered by `RUST_LOG`. Never writes to standard output.
+//! Sets up logging: `tracing` output on standard error, as text or JSON, filtered by `RUST_LOG`.
 
 use std::io::IsTerminal as _;
 
@@ -6,10 +6,10 @@ use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::LogFormat;
 
-/// What is logged when `RUST_LOG` says nothing: ourselves, and only trouble of the libraries.
+/// The log filter that applies if `RUST_LOG` is not set: info for the agent, and warnings for libraries.
 const FILTER_DEFAULT: &str = "warn,windlass_agent=info";
 
-/// Installs the log of this process; a log that is installed already stays (a process may run several agents).
+/// Installs the global log subscriber. An existing subscriber is kept, because one process may run several agents.
 pub fn install(format: LogFormat) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(FILTER_DEFAULT));
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
@@ -19,6 +19,6 @@ pub fn install(format: LogFormat) {
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };
     if installed.is_err() {
-        tracing::debug!("a log is installed already");
+        tracing::debug!("a log subscriber is already installed; keeping it");
     }
 }

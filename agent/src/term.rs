@@ -24,19 +24,20 @@ use crate::{
     writer::SharedWriter,
 };
 
-/// Commands of the hub that wait for the executor: one change of desired state is one command.
+/// The capacity of the executor's command queue. One change of desired state is one command.
 const COMMANDS: usize = 16;
-/// A hub tells two assignments of one commit within moments of each other.
+/// The delay before pruning. One commit can move a resource between Applications, and their assignments arrive moments
+/// apart.
 const PRUNE_DELAY: Millis = Millis(5_000);
 /// The pause between attempts to discard the checkpoint. The process stays a standby until one succeeds.
 const DISCARD_RETRY: Duration = Duration::from_secs(5);
 
-/// The uplink's connection to the executor of one term.
+/// The handles through which the hub connection reaches the executor during one term (a period as the active agent).
 #[derive(Clone, Debug)]
 pub(crate) struct Term {
     pub(crate) shared: Arc<Shared>,
     pub(crate) commands: mpsc::Sender<Command>,
-    /// The position of the checkpoint at the start of the term.
+    /// The version of the checkpoint's desired state at the start of the term.
     pub(crate) position: Position,
 }
 
@@ -48,24 +49,24 @@ impl Term {
     }
 }
 
-/// Starts and ends the terms of one process.
+/// The task that starts the executor when this process becomes the active agent, and stops it when that ends.
 #[derive(Debug)]
 pub(crate) struct TermRunner {
     pub(crate) config: Config,
-    /// The port behind the gate.
+    /// The cluster client, whose writes require a write permit.
     pub(crate) port: Arc<dyn ClusterPort>,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) writer: SharedWriter,
     pub(crate) time: SharedTime,
-    /// The present term; `None` between terms.
+    /// The current term, or `None` while this process is not the active agent.
     pub(crate) current: watch::Sender<Option<Term>>,
 }
 
 impl TermRunner {
-    /// Follows the role of this process until the caller drops the future.
+    /// Runs the executor whenever this process is the active agent, until the caller drops the future.
     ///
     /// # Errors
-    /// The checkpoint cannot be read, or the executor has failed.
+    /// Fails if the checkpoint cannot be read or the executor fails.
     pub(crate) async fn run(&self) -> anyhow::Result<Infallible> {
         loop {
             self.writer.until(|writer| writer.must_discard() || writer.role() == Role::Active).await;
@@ -73,7 +74,7 @@ impl TermRunner {
                 self.discard().await;
             } else {
                 let restored = self.checkpoint.run(Checkpoint::restore).await;
-                self.serve(restored.context("the checkpoint could not be read")?).await?;
+                self.serve(restored.context("cannot load the agent's checkpoint")?).await?;
             }
         }
     }
@@ -83,11 +84,13 @@ impl TermRunner {
             tracing::error!(error = format!("{:#}", anyhow::Error::from(error)), "failed to discard the checkpoint");
             sleep(DISCARD_RETRY).await;
         }
-        tracing::info!("the checkpoint is discarded, because it may be outdated");
+        tracing::info!(
+            "discarded the checkpoint because it may be outdated; the desired state will be fetched from a hub"
+        );
         self.writer.update(|writer, _| writer.handle_discarded());
     }
 
-    /// Runs one term.
+    /// Runs the executor and the rollout checks until this process is no longer the active agent.
     async fn serve(&self, restored: Restored) -> anyhow::Result<()> {
         let position = restored.position;
         tracing::info!(
@@ -121,14 +124,14 @@ impl TermRunner {
         self.current.send_replace(Some(Term { shared, commands, position }));
         tokio::select! {
             ended = &mut executor => {
-                ended.context("the executor has failed")?;
-                anyhow::bail!("the executor has ended unexpectedly");
+                ended.context("the agent's sync task failed")?;
+                anyhow::bail!("the agent's sync task stopped unexpectedly");
             }
             () = self.writer.until(|writer| writer.role() != Role::Active) => {}
         }
         self.current.send_replace(None);
         stop.cancel();
-        executor.await.context("the executor has failed")?;
+        executor.await.context("the agent's sync task failed")?;
         tracing::info!("this process is no longer the active agent, and has stopped writing to the cluster");
         Ok(())
     }

@@ -1,7 +1,9 @@
-//! The way to the hubs: enrols, tries every hub once in random order, then stays and backs off; keeps one session running.
+//! The agent's connection to the hubs. It enrols, tries each hub once in random order, backs off if all fail, and keeps
+//! one session open.
 //!
-//! A finished handshake means nothing: only the hub's hello does. That no hub can be reached never stops the executor. A
-//! refusal is reported to the writer before anything else is done, so that writes stop at once.
+//! A session exists only once the hub has sent its hello message; a completed handshake is not enough. The executor
+//! keeps running while no hub is reachable. If a hub rejects the agent, the writer is notified first, so that writes
+//! stop immediately.
 
 mod enrol;
 mod renew;
@@ -40,10 +42,10 @@ use crate::{
     writer::SharedWriter,
 };
 
-/// What the agent says about its program.
+/// The name and version that the agent reports to the hub.
 pub(crate) const SOFTWARE: &str = concat!("windlass-agent/", env!("CARGO_PKG_VERSION"));
 
-/// Everything that a session needs.
+/// The agent's connection to the hubs, with the state that persists between sessions.
 #[derive(Debug)]
 pub(crate) struct Uplink {
     config: Config,
@@ -54,46 +56,47 @@ pub(crate) struct Uplink {
     commands: mpsc::Sender<Command>,
     position: Position,
     random: SystemRandom,
-    /// It has, or had, an identity: there may be assignments on the disk.
+    /// Whether the agent has ever enrolled, in which case the checkpoint may contain assignments.
     is_enrolled: bool,
     writer: SharedWriter,
     /// The newest incarnation that a hub has reported.
     newest: Incarnation,
-    /// The certificate was renewed after the last refusal, so it cannot be the reason for the next one.
+    /// Whether the certificate was renewed since the last rejection. If so, an outdated certificate cannot explain the
+    /// next rejection.
     has_proven_key: bool,
     /// The reason why the hubs do not accept the identity, even if it is not stored yet.
     revocation: Option<Revocation>,
-    /// What the last session knew of the cluster.
+    /// The most recently read cluster facts, such as the Kubernetes version.
     facts: Option<serde_json::Value>,
-    /// Why what the hub sent could not be kept; told at the next occasion.
+    /// The last error in storing data from the hub. It is reported to the hub in the next session.
     disk_error: Option<String>,
 }
 
-/// How a session ended.
+/// The reason why a session with a hub ended.
 #[derive(Debug)]
 enum Ended {
-    /// The hub gives this process no session, for a typed reason.
+    /// The hub rejected this process with a typed reason, such as a revoked identity.
     Dismissed(Dismissal),
-    /// The hub sent us away.
+    /// The hub requested that the agent connect to another hub.
     Away(GoAway),
-    /// The hub does not admit us.
+    /// The hub rejected the agent with a text message.
     Refused { reason: String, retry: Retry },
-    /// Everything has to be sent again.
+    /// The checkpoint lacks a blob, so the agent must reconnect and fetch the full desired state.
     Repair,
-    /// The connection or the protocol failed; `connected` if the hub had admitted us.
+    /// The connection or the protocol failed. `connected` is true if the hub had already accepted the session.
     Failed { error: anyhow::Error, connected: bool },
 }
 
-/// What to do after a session, or an attempt.
+/// The next step after a session or a connection attempt has ended.
 #[derive(Clone, Copy, Debug)]
 enum Next {
-    /// Try the next hub; after the last one, wait.
+    /// Try the next hub, or back off if this was the last one.
     Wait,
-    /// Dial the same hub at once.
+    /// Reconnect to the same hub immediately.
     Again,
-    /// Wait as after a first failure, then try all.
+    /// Reset the backoff, wait for its first delay, and then try all hubs.
     Reset,
-    /// Dial another hub at once.
+    /// Connect to another hub immediately.
     Leave,
 }
 
@@ -126,10 +129,11 @@ impl Uplink {
         }
     }
 
-    /// Keeps a session during each term, and probes the hubs between terms, until the caller drops the future.
+    /// Keeps a session open while this process is the active agent, and probes the hubs otherwise. Runs until the
+    /// caller drops the future.
     ///
     /// # Errors
-    /// The agent was never enrolled and cannot be: there is nothing to work on.
+    /// Fails if the agent has never enrolled and cannot enrol, because it then has nothing to manage.
     pub(crate) async fn run(
         mut self,
         dialer: &Dialer,
@@ -139,7 +143,11 @@ impl Uplink {
             Ok(record) => record,
             Err(error) if !self.is_enrolled => return Err(error),
             Err(error) => {
-                tracing::error!(error = format!("{error:#}"), "the agent works on without a hub");
+                tracing::error!(
+                    error = format!("{error:#}"),
+                    "enrolment failed; the agent keeps applying its stored desired state, but will not connect to \
+                     a hub until it is restarted"
+                );
                 return pending().await;
             }
         };
@@ -175,7 +183,7 @@ impl Uplink {
                     return Ok(record);
                 }
                 Err(error) if matches!(error.downcast_ref(), Some(RecordError::Replaced)) => {
-                    tracing::info!("another replica is enrolling; its identity is used");
+                    tracing::info!("another agent replica is enrolling; this replica will use its identity");
                     sleep(backoff.next_delay(self.number())).await;
                 }
                 Err(error) => return Err(error),
@@ -183,21 +191,24 @@ impl Uplink {
         }
     }
 
-    /// Gives this process an incarnation above every one that it knows of.
+    /// Raises this process's incarnation number above all known ones, so that hubs treat it as the newest agent
+    /// process.
     async fn raise_incarnation(&mut self, record: &mut IdentityRecord) {
         record.raise_incarnation(Incarnation(self.newest.next().0.saturating_add(self.number() % INCARNATION_SPREAD)));
-        // A hub reports the incarnation that a later process must exceed, so a failure here must not delay the session.
+        // A failed write must not delay the session. A later process can learn the incarnation number from a hub.
         if !matches!(timeout(STORE_DEADLINE, self.place.write(record)).await, Ok(Ok(()))) {
-            tracing::warn!("failed to store the new incarnation of the agent");
+            tracing::warn!(
+                "failed to store the agent's new incarnation number in its identity; connecting to the hub anyway"
+            );
         }
     }
 
-    /// Keeps a session for the executor of one term.
+    /// Keeps a session open for the executor of one term, reconnecting as needed.
     async fn dial_on(&mut self, dialer: &Dialer, record: &mut IdentityRecord, term: Term) -> Infallible {
         (self.shared, self.commands, self.position) = (term.shared, term.commands, term.position);
         self.has_proven_key = false;
         self.reload_identity(record).await;
-        // The receipts of each term are numbered from one, which a hub accepts only from a new incarnation.
+        // Each term numbers its status reports from one, which a hub accepts only from a new incarnation.
         self.raise_incarnation(record).await;
         let mut backoff = Backoff::new(BackoffLimits::default());
         let mut leaving = Leaving::default();
@@ -207,7 +218,7 @@ impl Uplink {
             let mut next = Next::Wait;
             for hub in round(&hubs, self.number(), prefer.take().as_deref(), avoid.as_deref()) {
                 self.writer.until(|writer| writer.role() == Role::Active).await;
-                // A dead hub must not hold up an agent that has others.
+                // Use a short timeout at first, so that a dead hub does not delay trying the others.
                 let patience = if backoff.failures() == 0 && hubs.len() > 1 { FIRST_ATTEMPT } else { LATER_ATTEMPT };
                 let ended = self.session(dialer, &hub, record, patience).await;
                 next = self.judge(dialer, &hub, record, ended).await;
@@ -227,20 +238,20 @@ impl Uplink {
             }
             if matches!(next, Next::Wait | Next::Reset) {
                 let delay = backoff.next_delay(self.number());
-                tracing::debug!(seconds = delay.as_secs_f32(), "dialling again later");
+                tracing::debug!(seconds = delay.as_secs_f32(), "waiting before reconnecting to a hub");
                 sleep(delay).await;
             }
         }
     }
 
-    /// What follows from the end of a session.
+    /// Handles the end of a session, and returns the next step.
     async fn judge(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord, ended: Ended) -> Next {
         match ended {
             Ended::Dismissed(dismissal) => self.handle_dismissal(dialer, hub, record, dismissal).await,
             Ended::Refused { reason, retry: Retry::Never } => {
                 // An older hub gives no typed reason. It renews the certificate of a superseded agent, but not of a revoked one.
                 self.writer.update(|writer, _| writer.handle_refused());
-                tracing::warn!(hub, reason, "the hub refuses this agent");
+                tracing::warn!(hub, reason, "the hub rejected this agent");
                 if std::mem::take(&mut self.has_proven_key) {
                     self.handle_superseded(hub, record).await;
                     return Next::Wait;
@@ -248,18 +259,23 @@ impl Uplink {
                 self.renew_certificate(dialer, hub, record).await
             }
             Ended::Refused { reason, retry: Retry::Later } => {
-                tracing::warn!(hub, reason, "not admitted now");
+                tracing::warn!(hub, reason, "the hub cannot accept this agent now; retrying");
                 Next::Wait
             }
             Ended::Away(reason) => {
-                tracing::info!(hub, ?reason, "leaving this hub");
+                let reason = match reason {
+                    GoAway::NoQuorum => "the hub has had no leader for too long",
+                    GoAway::Drain => "the hub is shutting down",
+                    GoAway::Rebalance => "another hub has more capacity",
+                };
+                tracing::info!(hub, reason, "the hub closed the session; connecting to another hub");
                 Next::Leave
             }
             Ended::Repair => Next::Again,
             Ended::Failed { error, connected } => {
-                tracing::warn!(hub, error = format!("{error:#}"), "no session");
+                tracing::warn!(hub, error = format!("{error:#}"), "the connection to the hub failed; retrying");
                 if let Some(CheckpointError::Store { .. }) = error.downcast_ref() {
-                    // All hubs would send the same again.
+                    // Another hub would send the same data, which would fail in the same way.
                     self.disk_error = Some(format!("{error:#}"));
                     return Next::Wait;
                 }
@@ -267,7 +283,7 @@ impl Uplink {
                     self.reload_identity(record).await;
                 }
                 if connected {
-                    // Each of its agents finds a dead hub silent at a moment of its own: no crowd that has to be spread.
+                    // Agents time out on a dead hub at different moments, so they can reconnect without jitter.
                     return if is_silent(&error) { Next::Leave } else { Next::Reset };
                 }
                 if !is_expired(record) && !is_untrusted(&error) {
@@ -306,11 +322,15 @@ impl Uplink {
         if self.writer.role() == Role::Active {
             self.raise_incarnation(record).await;
         } else {
-            tracing::warn!(hub, "this agent is superseded by another process with its identity, and becomes a standby");
+            tracing::warn!(
+                hub,
+                "this agent is superseded by a newer process with the same identity, and becomes a standby"
+            );
         }
     }
 
-    /// Requests a certificate with the key alone. The key may still be the right one: responses get lost, backups are older.
+    /// Requests a new certificate, authenticating with the private key alone. The key may still be current if a renewal
+    /// response was lost or a backup was restored.
     async fn renew_certificate(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> Next {
         match self.renew_as_stranger(dialer, hub, record).await {
             Ok(Renewed::Yes) => {
@@ -318,34 +338,35 @@ impl Uplink {
                 return Next::Again;
             }
             Ok(Renewed::Never(reason)) => {
-                tracing::warn!(hub, reason, "the hub renews no certificate for this key");
+                tracing::warn!(hub, reason, "the hub refused to renew the certificate for this agent's key");
                 self.revoke(Revocation::Revoked);
             }
-            Err(error) => tracing::warn!(hub, error = format!("{error:#}"), "certificate not renewed"),
+            Err(error) => tracing::warn!(hub, error = format!("{error:#}"), "failed to renew the agent's certificate"),
         }
         Next::Wait
     }
 
-    /// Reads the identity; a cluster that keeps it in a Secret may be away for a while.
+    /// Loads the identity record, retrying until it succeeds. The API server that stores the identity Secret may be
+    /// temporarily unreachable.
     async fn identity(&self, backoff: &mut Backoff) -> IdentityRecord {
         loop {
             match self.place.begin(self.config.token.is_some()).await {
                 Ok(record) => {
                     if let Some(path) = &self.config.missing_token {
-                        tracing::info!(path = %path.display(), "no join token is read: its file is not there");
+                        tracing::info!(path = %path.display(), "the join token file does not exist; continuing without a token");
                     }
                     return record;
                 }
                 Err(error) => {
                     let error = anyhow::Error::from(error);
-                    tracing::error!(error = format!("{error:#}"), "no identity yet");
+                    tracing::error!(error = format!("{error:#}"), "cannot load the agent's identity; retrying");
                     sleep(backoff.next_delay(self.number())).await;
                 }
             }
         }
     }
 
-    /// Configured hubs first, then those that the hub named.
+    /// Returns the configured hub addresses, followed by those that a hub has sent, without duplicates.
     fn hubs(&self, record: &IdentityRecord) -> Vec<String> {
         let named = record.enrolled.iter().flat_map(|enrolled| enrolled.hubs.iter());
         let mut hubs: Vec<String> = Vec::new();
@@ -372,33 +393,35 @@ impl Uplink {
     fn number(&self) -> u64 {
         let mut bytes = [0; 8];
         if self.random.fill(&mut bytes).is_err() {
-            tracing::warn!("the system gives no random numbers");
+            tracing::warn!("the operating system provides no random numbers; reconnection delays are not randomized");
         }
         u64::from_le_bytes(bytes)
     }
 }
 
-/// Whether a session failed because nothing was heard of the hub any more.
+/// Returns whether a session failed because the connection to the hub timed out.
 fn is_silent(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| matches!(cause.downcast_ref::<Closed>(), Some(Closed::TimedOut)))
 }
 
 async fn connect(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::Result<Connection> {
     let Some((identity, bundle)) = record.identity()? else {
-        anyhow::bail!("this agent has no identity");
+        anyhow::bail!("this agent has not enrolled yet");
     };
     Ok(dialer.dial(hub, &ClientTls::enrolled(bundle, identity)).await?)
 }
 
-/// The range of the random step above a hub's newest incarnation. Two standbys with slow clocks must not choose the same one.
+/// The range of the random increment above the newest known incarnation number. It keeps two standbys with slow clocks
+/// from choosing the same number.
 const INCARNATION_SPREAD: u64 = 1_000;
-/// Time limit of storing a new incarnation.
+/// The timeout for storing a new incarnation number.
 const STORE_DEADLINE: Duration = Duration::from_secs(2);
-/// A hub that accepted the connection but says nothing is left after this.
+/// The time allowed for a hub to send its hello message after the handshake.
 const HELLO_DEADLINE: Duration = Duration::from_secs(15);
-/// A handshake with the first hubs that are tried, while there are others.
+/// The connection timeout for probes, and for the first round of attempts if there are several hubs.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(3);
-/// Beyond the dialer's own limits: a name with several addresses is tried with all.
+/// The connection timeout for later attempts. It exceeds the dialer's own timeouts, so that all addresses of a host
+/// name are tried.
 const LATER_ATTEMPT: Duration = Duration::from_secs(40);
 
 #[cfg(test)]
@@ -408,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_hub_is_told_from_one_that_ended_the_session() {
+    fn a_timeout_is_distinguished_from_a_closed_session() {
         let ended = |how: Closed| anyhow::Error::from(StreamError::from(how)).context("the control stream");
         assert!(is_silent(&ended(Closed::TimedOut)));
         assert!(!is_silent(&ended(Closed::Reset)));

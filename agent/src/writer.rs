@@ -1,4 +1,5 @@
-//! Makes this process the only writer of its cluster. [`Writer`] decides; this module shares it between the tasks.
+//! Ensures that only one agent process writes to the cluster. [`Writer`] grants the write permits, and this module
+//! shares it between tasks.
 //!
 //! | part | job |
 //! |---|---|
@@ -22,7 +23,7 @@ pub(crate) use self::{
     lease::{LeaseKeeper, holder_name},
 };
 
-/// A fact of the cluster about the Lease: its name and its message.
+/// A problem with the Lease to report to the hub: the name of the cluster fact, and its message.
 pub(crate) type LeaseNotice = (&'static str, String);
 
 /// The [`Writer`] of this process, with its monotonic clock. Cheap to clone.
@@ -39,12 +40,13 @@ impl SharedWriter {
         Self { state: watch::Sender::new(writer), notice: watch::Sender::default(), start: Instant::now() }
     }
 
-    /// Calls `read` with the machine and the present time.
+    /// Calls `read` with the writer state and the current time.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Writer, Millis) -> T) -> T {
         read(&self.state.borrow(), self.now())
     }
 
-    /// Calls `update` with the machine and the present time. The gate obeys the result when this call returns.
+    /// Calls `update` with the writer state and the current time. The new state applies to all writes once this
+    /// returns.
     pub(crate) fn update(&self, update: impl FnOnce(&mut Writer, Millis)) {
         self.state.send_modify(|writer| update(writer, self.now()));
     }
@@ -53,7 +55,7 @@ impl SharedWriter {
         self.state.borrow().role()
     }
 
-    /// Waits until the machine satisfies a condition. Cancel-safe.
+    /// Waits until the writer state satisfies `condition`. Cancel-safe.
     pub(crate) async fn until(&self, condition: impl FnMut(&Writer) -> bool) {
         // Waiting fails only without a sender, and `self` is one.
         let _ = self.state.subscribe().wait_for(condition).await;
@@ -75,7 +77,8 @@ fn describe(block: WriteBlock) -> String {
         WriteBlock::Refused => "a hub has refused its identity".to_owned(),
         WriteBlock::LeaseUnconfirmed | WriteBlock::NotRecorded => "it cannot renew its Lease".to_owned(),
         WriteBlock::Behind { checkpoint, lease } => format!(
-            "its checkpoint (epoch {}, generation {}) is older than its Lease (epoch {}, generation {}); it waits for a hub to send newer state",
+            "its stored desired state (epoch {}, generation {}) is older than the state recorded in its Lease \
+             (epoch {}, generation {}); it is waiting for a hub to send newer state",
             checkpoint.0, checkpoint.1, lease.0, lease.1
         ),
     };

@@ -18,7 +18,9 @@ pub(crate) fn read<T: DeserializeOwned>(from: &mut impl Read) -> io::Result<T> {
 
 pub(crate) fn write_bytes(to: &mut impl Write, bytes: &[u8], most: u32) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).ok().filter(|length| *length <= most);
-    let length = length.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the object is too large to pass to the script interpreter"))?;
+    let length = length.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidInput, "the object is too large to pass to the script interpreter")
+    })?;
     to.write_all(&length.to_le_bytes())?;
     to.write_all(bytes)?;
     to.flush()
@@ -29,7 +31,10 @@ pub(crate) fn read_bytes(from: &mut impl Read, most: u32) -> io::Result<Vec<u8>>
     from.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length);
     if length > most {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a message to or from the script interpreter exceeds the size limit"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "a message to or from the script interpreter exceeds the size limit",
+        ));
     }
     let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
     from.read_exact(&mut bytes)?;

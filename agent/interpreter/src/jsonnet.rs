@@ -78,7 +78,9 @@ impl Jsonnet {
         let _ = child.kill();
         let status = match child.wait() {
             Ok(status) => status,
-            Err(error) => return format!("Jsonnet evaluation stopped: cannot get the exit status of its process: {error}"),
+            Err(error) => {
+                return format!("Jsonnet evaluation stopped: cannot get the exit status of its process: {error}");
+            }
         };
         match status.signal().and_then(Signal::from_named_raw) {
             Some(Signal::XCPU) => {
@@ -109,10 +111,13 @@ impl Evaluator for Jsonnet {
             Ok(talk(questions, answers, &order, file, imports))
         });
         let text = talked.map_err(unavailable)?.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidInput => failure(format!("a Jsonnet file or import is larger than the limit of {TEXT_MAX} bytes")),
+            io::ErrorKind::InvalidInput => {
+                failure(format!("a Jsonnet file or import is larger than the limit of {TEXT_MAX} bytes"))
+            }
             _ => failure(self.epitaph(&mut process.child)),
         })??;
-        serde_json::from_slice(&text).map_err(|error| failure(format!("cannot parse the Jsonnet output as JSON: {error}")))
+        serde_json::from_slice(&text)
+            .map_err(|error| failure(format!("cannot parse the Jsonnet output as JSON: {error}")))
     }
 }
 

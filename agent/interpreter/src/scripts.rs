@@ -85,7 +85,9 @@ impl Scripts {
             match json::text(&asked, &["operation"]) {
                 "create" => Ok(Change::Create(resource)),
                 "patch" | "" => Ok(Change::Patch(resource)),
-                other => Err(InterpreterError::Failed(format!("the action returned the unsupported operation {other:?}: expected create or patch"))),
+                other => Err(InterpreterError::Failed(format!(
+                    "the action returned the unsupported operation {other:?}: expected create or patch"
+                ))),
             }
         };
         asked.into_iter().map(change).collect()
@@ -102,7 +104,9 @@ impl Extension for Scripts {
                 let status = json::text(&said, &["status"]);
                 match serde_json::from_value(Value::from(status)) {
                     Ok(status) => Some(Health::new(status, json::text(&said, &["message"]))),
-                    Err(_) => unknown(format!("the health script returned {status:?}, which is not a valid health status")),
+                    Err(_) => {
+                        unknown(format!("the health script returned {status:?}, which is not a valid health status"))
+                    }
                 }
             }
             Err(error) => unknown(format!("the health script failed: {error}")),

@@ -19,7 +19,9 @@ impl Answers {
         let uid = json::text(&live, &["metadata", "uid"]);
         let target = self.target(key, None).await?;
         let read = |patch: &str| -> Result<Value, AskError> {
-            let invalid = |error: serde_json::Error| AskError::new(AskFailure::Invalid, format!("the patch is not valid JSON: {error}"));
+            let invalid = |error: serde_json::Error| {
+                AskError::new(AskFailure::Invalid, format!("the patch is not valid JSON: {error}"))
+            };
             serde_json::from_str(patch).map_err(invalid)
         };
         let bound = |patch: &str| -> Result<Value, AskError> {
@@ -48,7 +50,12 @@ impl Answers {
                 let mut operations = vec![json!({"op": "test", "path": "/metadata/uid", "value": uid})];
                 match read(patch)? {
                     Value::Array(given) => operations.extend(given),
-                    _ => return Err(AskError::new(AskFailure::Invalid, "invalid JSON patch: expected an array of operations")),
+                    _ => {
+                        return Err(AskError::new(
+                            AskFailure::Invalid,
+                            "invalid JSON patch: expected an array of operations",
+                        ));
+                    }
                 }
                 self.port.write(&target, Write::Operations(&Value::Array(operations)), options).await.map(drop)
             }

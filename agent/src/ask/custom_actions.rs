@@ -49,7 +49,10 @@ impl Answers {
                 Change::Patch(object) if ResourceKey::of(&object) == *key => self.patch(key, &live, &object).await?,
                 // The user was authorized to change only the object that the action runs on.
                 Change::Patch(object) => {
-                    let message = format!("the action tried to modify {}, but it may modify only {key}", ResourceKey::of(&object));
+                    let message = format!(
+                        "the action tried to modify {}, but it may modify only {key}",
+                        ResourceKey::of(&object)
+                    );
                     return Err(AskError::new(AskFailure::Forbidden, message));
                 }
             }
@@ -62,7 +65,10 @@ impl Answers {
     async fn create(&self, beside: &ResourceKey, object: &Value) -> Result<(), AskError> {
         let key = ResourceKey::of(object);
         if key.namespace != beside.namespace {
-            let message = format!("the action tried to create {key}, but it may create resources only in namespace {:?}", beside.namespace);
+            let message = format!(
+                "the action tried to create {key}, but it may create resources only in namespace {:?}",
+                beside.namespace
+            );
             return Err(AskError::new(AskFailure::Forbidden, message));
         }
         let target = self.target(&key, Some(manifest::group_version(object).1)).await?;

@@ -112,12 +112,17 @@ impl Answers {
         let chosen: Vec<Value> = chosen.map(|(_, pod)| pod).collect();
         match chosen.len() {
             0 if !query.pod.is_empty() => {
-                let message = format!("Pod {:?} was not found among the Pods of the selected resources of this Application", query.pod);
+                let message = format!(
+                    "Pod {:?} was not found among the Pods of the selected resources of this Application",
+                    query.pod
+                );
                 Err(AskError::new(AskFailure::NotFound, message))
             }
             0 => Err(AskError::new(AskFailure::NotFound, "cannot show logs: the selected resources have no Pods")),
             count if count > PODS_MAX => {
-                let message = format!("cannot show logs of {count} Pods at once (the limit is {PODS_MAX}); select a resource or a Pod");
+                let message = format!(
+                    "cannot show logs of {count} Pods at once (the limit is {PODS_MAX}); select a resource or a Pod"
+                );
                 Err(AskError::new(AskFailure::Invalid, message))
             }
             _ => Ok(chosen),
@@ -145,7 +150,10 @@ impl Answers {
             managed.filter_map(|(_, managed)| Some(Arc::new(managed.live.as_ref()?.parse()))).collect();
         if roots.is_empty() {
             return Err(if object.name.is_empty() {
-                AskError::new(AskFailure::NotFound, "cannot show logs: the Application has no matching Pods or workloads")
+                AskError::new(
+                    AskFailure::NotFound,
+                    "cannot show logs: the Application has no matching Pods or workloads",
+                )
             } else {
                 not_ours(object)
             });

@@ -39,7 +39,10 @@ impl<'a> Writer<'a> {
     pub(super) async fn line(&mut self, line: Vec<u8>) -> Result<(), AskError> {
         let after = self.sent.saturating_add(self.buffer.len()).saturating_add(line.len());
         if !self.follows && after > ANSWER_BYTES_MAX {
-            let message = format!("the response exceeds the limit of {} MiB; request fewer resources or log lines", ANSWER_BYTES_MAX >> 20);
+            let message = format!(
+                "the response exceeds the limit of {} MiB; request fewer resources or log lines",
+                ANSWER_BYTES_MAX >> 20
+            );
             return Err(AskError::new(AskFailure::Invalid, message));
         }
         self.buffer.extend_from_slice(&line);
@@ -60,7 +63,8 @@ impl<'a> Writer<'a> {
             match timeout(STALL, self.credit.acquire()).await {
                 Ok(Ok(permit)) => permit.forget(),
                 _ => {
-                    let message = format!("the response was aborted because the client read nothing for {STALL_SECONDS} s");
+                    let message =
+                        format!("the response was aborted because the client read nothing for {STALL_SECONDS} s");
                     return Err(AskError::new(AskFailure::Timeout, message));
                 }
             }

@@ -64,7 +64,9 @@ impl BlobFiles {
         let found = files.find().map_err(|error| files.failed("cannot read the manifest cache directory", error))?;
         *files.contents() = found;
         let migrated = files.encrypt_plaintext_files();
-        migrated.map_err(|error| files.failed("cannot encrypt the manifests that an earlier agent version cached", error))?;
+        migrated.map_err(|error| {
+            files.failed("cannot encrypt the manifests that an earlier agent version cached", error)
+        })?;
         Ok(files)
     }
 
@@ -92,7 +94,9 @@ impl BlobFiles {
     pub(super) fn read(&self, digest: Digest) -> Result<Option<Vec<u8>>, CheckpointError> {
         let mut contents = self.contents();
         let Some(place) = contents.places.get(&digest).copied() else { return Ok(None) };
-        let file = self.file(&mut contents, place.file).map_err(|error| self.failed("cannot read from the manifest cache", error))?;
+        let file = self
+            .file(&mut contents, place.file)
+            .map_err(|error| self.failed("cannot read from the manifest cache", error))?;
         drop(contents);
         let problem = match place.entry.read(&file) {
             Ok(Some(encrypted)) => match self.key.decrypt(digest, encrypted) {
@@ -112,7 +116,8 @@ impl BlobFiles {
     /// belong to a change that is still being received.
     pub(super) fn retain(&self, referenced: &BTreeSet<Digest>) -> Result<usize, CheckpointError> {
         let mut contents = self.contents();
-        self.clear(&mut contents, referenced).map_err(|error| self.failed("cannot remove unused blobs from the manifest cache", error))
+        self.clear(&mut contents, referenced)
+            .map_err(|error| self.failed("cannot remove unused blobs from the manifest cache", error))
     }
 
     /// Scans the directory and returns the index of its blobs.

@@ -71,7 +71,8 @@ impl CheckpointKey {
             return Err(io::Error::other(format!("the key has fewer than {MATERIAL_BYTES} bytes")));
         }
         let bytes = blake3::derive_key("windlass agent checkpoint contents v1", material);
-        let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).map_err(|_| io::Error::other("cannot create an encryption key from the key material"))?;
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes)
+            .map_err(|_| io::Error::other("cannot create an encryption key from the key material"))?;
         Ok(Self(Box::new(LessSafeKey::new(key))))
     }
 

@@ -52,8 +52,10 @@ pub enum EndpointConfigError {
     ForbiddenHost(String),
     #[error("Basic authentication needs both username and password_file")]
     IncompleteBasicAuth,
-    #[error("more than one form of authorization is set; keep only one of token_file, username and the Authorization \
-         header")]
+    #[error(
+        "more than one form of authorization is set; keep only one of token_file, username and the Authorization \
+         header"
+    )]
     SeveralAuthorizations,
     #[error("{0:?} is not a valid header name")]
     HeaderName(String),

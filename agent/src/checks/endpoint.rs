@@ -44,7 +44,9 @@ impl Endpoint {
             .dns_resolver(Arc::new(Addresses));
         if let Some(path) = &config.ca_file {
             let roots = Certificate::from_pem_bundle(&read(path).await?);
-            builder = builder.tls_certs_merge(roots.map_err(|error| format!("invalid certificates in ca_file {}: {error}", path.display()))?);
+            builder = builder.tls_certs_merge(
+                roots.map_err(|error| format!("invalid certificates in ca_file {}: {error}", path.display()))?,
+            );
         }
         let client = builder.build().map_err(describe)?;
         Ok(Self { url, client })
@@ -78,7 +80,8 @@ fn address(endpoint: &Url, question: &Question) -> Result<Url, String> {
     base.set_query(None);
     let base = base.as_str().trim_end_matches('/');
     let path = if question.query.is_empty() { question.path.as_str() } else { "/api/v1/query" };
-    let mut url = Url::parse(&format!("{base}{path}")).map_err(|error| format!("invalid check path {path:?}: {error}"))?;
+    let mut url =
+        Url::parse(&format!("{base}{path}")).map_err(|error| format!("invalid check path {path:?}: {error}"))?;
     let own = endpoint.path().trim_end_matches('/');
     let is_below = url.path().strip_prefix(own).is_some_and(|rest| rest.starts_with('/'));
     if url.origin() != endpoint.origin() || !is_below {

@@ -92,7 +92,8 @@ async fn each_check_result_is_reported_once_per_application() {
         other => panic!("{other:?}"),
     });
     let answers = |name: &str| {
-        let missing = "no answer: the agent has no endpoint \"mimir\" in its configuration; add it with --endpoint mimir=URL";
+        let missing =
+            "no answer: the agent has no endpoint \"mimir\" in its configuration; add it with --endpoint mimir=URL";
         [
             format!("{name} of-prometheus: 0.25"),
             format!("{name} of-shop: HTTP 503"),

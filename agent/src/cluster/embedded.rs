@@ -221,7 +221,9 @@ impl ClusterPort for EmbeddedCluster {
             match simulated.cluster.perform(&Work::Apply(work)) {
                 Outcome::Applied(object) => Ok((*object).clone()),
                 Outcome::Failed(failure) => Err(translate(failure)),
-                other => Err(ClusterError::Unreadable(format!("the simulated cluster returned an unexpected result for a write"))),
+                other => Err(ClusterError::Unreadable(format!(
+                    "the simulated cluster returned an unexpected result for a write"
+                ))),
             }
         }))
     }

@@ -10,8 +10,8 @@ pub(super) fn memory_limit() -> Option<u64> {
     lowest_limit(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
 }
 
-/// `membership` is the content of `/proc/self/cgroup`. A container may see its own group at the root of the mount although its
-/// membership names a longer path; the walk over the ancestors covers that, too.
+/// Returns the lowest memory limit of the cgroups in `membership` (the content of `/proc/self/cgroup`) and their
+/// ancestors. Checking ancestors also covers a container that sees its own cgroup at the root of `mount`.
 fn lowest_limit(membership: &str, mount: &Path) -> Option<u64> {
     let mut limits = Vec::new();
     for line in membership.lines() {

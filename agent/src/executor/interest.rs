@@ -1,4 +1,4 @@
-//! Which assignments want to hear of which objects, so that a change is not offered to all of them.
+//! An index from objects to the assignments that use them, so that a watch event is not offered to every assignment.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -11,12 +11,14 @@ use windlass_protocol::manifest::ResourceKey;
 use super::Key;
 use crate::cluster::ObjectFilter;
 
-/// Nearly every object has one assignment, for which a set would allocate room for eleven.
+/// The assignments interested in each object. It uses a `Vec` because most objects have one assignment, and a
+/// `BTreeSet` would allocate room for eleven.
 type AssignmentsByObject = HashMap<ResourceKey, Vec<Key>>;
 
-/// What the machines have asked for or were given. One that has lost its interest says so when it is offered a change.
+/// An index of the objects that each assignment has read or written. Entries may be stale; a reconciler ignores changes
+/// that it no longer needs.
 ///
-/// Clones share their content, so the watches of unlabelled objects see an object as soon as it is added.
+/// Clones share the index, so the watches of unlabelled objects see an object as soon as it is added.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Interest {
     by_object: Arc<Mutex<AssignmentsByObject>>,
@@ -33,7 +35,7 @@ impl Interest {
         self.by_object.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An assignment wants to hear of these objects.
+    /// Registers an assignment's interest in changes to `objects`.
     pub(super) fn add<'a>(&mut self, key: &Key, objects: impl IntoIterator<Item = &'a ResourceKey>) {
         let mut by_object = self.lock();
         for object in objects {
@@ -48,7 +50,7 @@ impl Interest {
         }
     }
 
-    /// An assignment is told of what an action has found or made.
+    /// Registers an assignment's interest in the objects that an action has read or applied.
     pub(super) fn learn(&mut self, key: &Key, outcome: &Outcome<Packed>) {
         match outcome {
             Outcome::Observed(objects) => {
@@ -59,7 +61,7 @@ impl Interest {
         }
     }
 
-    /// An assignment is no longer worked on.
+    /// Removes an assignment from the index.
     pub(super) fn remove(&mut self, key: &Key) {
         self.lock().retain(|_, known| {
             known.retain(|other| other != key);
@@ -67,7 +69,7 @@ impl Interest {
         });
     }
 
-    /// Who may want to hear of an object.
+    /// Returns the assignments that may be interested in an object.
     pub(super) fn of(&self, object: &ResourceKey) -> BTreeSet<Key> {
         self.lock().get(object).into_iter().flatten().cloned().collect()
     }

@@ -20,7 +20,8 @@ use crate::{
     limits::Limits,
 };
 
-/// How often in a row one bundle has the hub send everything again: it may be one that the hub does not have either.
+/// The maximum number of consecutive times that one missing or damaged bundle triggers a full resend. The hub may lack
+/// the bundle too.
 const REPAIRS_MAX: u8 = 3;
 
 /// The executor's state for loading bundles.
@@ -29,7 +30,7 @@ pub(super) struct Loader {
     ledger: MemoryLedger,
     queue: Vec<(Key, Digest)>,
     is_busy: bool,
-    /// Memory may have become free, so the refused bundles are checked again.
+    /// Whether memory may have been freed, so that bundles that did not fit should be checked again.
     should_retry: bool,
 }
 
@@ -49,9 +50,9 @@ impl Loader {
 /// The order in which bundles get memory. Smaller bundles come first within each class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
-    /// The cluster runs this bundle.
+    /// The bundle is currently applied in the cluster.
     Applied,
-    /// It follows a bundle that was loaded.
+    /// The bundle updates an Application that is already loaded.
     Update,
     New,
 }
@@ -61,7 +62,7 @@ struct LoadRequest {
     key: Key,
     digest: Digest,
     priority: Priority,
-    /// The Application is being deleted, for which its hooks are enough.
+    /// Whether the Application is being deleted, in which case loading only its hooks is enough.
     is_ending: bool,
     /// [`BundleSize::largest_tree`] as found by an earlier attempt, which saves reading the manifests again.
     known_tree: u64,
@@ -75,7 +76,7 @@ enum LoadResult {
     Failed(BundleError),
 }
 
-/// The results of one batch, and the ledger that includes them.
+/// The results of loading one batch of bundles, with the updated memory ledger.
 #[derive(Debug)]
 pub(super) struct LoadedBatch {
     ledger: MemoryLedger,
@@ -159,12 +160,12 @@ impl Executor {
             }
             LoadResult::Refused { error, keys, largest_tree } => {
                 if slot.refused_trees.insert(digest, largest_tree).is_none() {
-                    tracing::error!(application = %key.0, bundle = %digest.short(), %error, "bundle is not loaded");
+                    tracing::error!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests into memory");
                 }
                 slot.reconciler.handle_oversized(digest, keys, error.to_string());
             }
             LoadResult::Failed(error) => {
-                tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "bundle cannot be used");
+                tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests from the checkpoint");
                 slot.failed.insert(digest);
                 let repairs = slot.repairs.entry(digest).or_default();
                 if matches!(error, BundleError::Missing(_) | BundleError::Unreadable { .. }) && *repairs < REPAIRS_MAX {

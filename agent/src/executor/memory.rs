@@ -10,15 +10,17 @@ use windlass_protocol::ids::Digest;
 use super::Key;
 
 const MIB: u64 = 1 << 20;
-/// Memory of an agent without Applications: code, connections and the checkpoint cache.
+/// The memory that an agent uses without any Applications: code, connections and the checkpoint cache.
 const BASE_BYTES: u64 = 40 * MIB;
-/// A manifest is kept as rendered and as placed. A live object is kept as known, and as listed again during a full comparison.
+/// The number of copies kept in memory per object. A manifest is kept as rendered and as prepared for the cluster. A
+/// live object is cached, and listed again during a full comparison.
 const COPIES: u64 = 2;
-/// Keys and comparison result of one manifest.
+/// The estimated overhead per manifest, for its keys and comparison result.
 const BYTES_PER_MANIFEST: u64 = 2 * 1024;
-/// Keys, task, status line and inventory entry of one live object.
+/// The estimated overhead per live object, for its keys, sync task, status and inventory entry.
 const BYTES_PER_LIVE_OBJECT: u64 = 8 * 1024;
-/// A comparison parses a manifest and a live object, and a write may parse two more at the same time.
+/// The number of parsed objects that may be in memory at once. A comparison parses a manifest and a live object, and a
+/// concurrent write may parse two more.
 const TREES: u64 = 4;
 
 /// The size of a bundle.
@@ -26,7 +28,7 @@ const TREES: u64 = 4;
 pub(super) struct BundleSize {
     pub(super) bytes: u64,
     pub(super) objects: u64,
-    /// Heap bytes of its largest manifest when parsed; zero until the manifests are read.
+    /// The heap size of the bundle's largest manifest when parsed, or zero until the manifests have been read.
     pub(super) largest_tree: u64,
 }
 
@@ -36,11 +38,11 @@ impl BundleSize {
     }
 }
 
-/// The bundles of one Application that take memory.
+/// The loaded bundles of one Application, with their sizes.
 #[derive(Clone, Debug, Default)]
 struct Usage {
     bundles: BTreeMap<Digest, BundleSize>,
-    /// The bundle that was admitted last. Its live objects stay in memory when its successor is refused.
+    /// The size of the most recently loaded bundle. Its live objects stay in memory if the next bundle does not fit.
     latest: BundleSize,
 }
 
@@ -60,11 +62,11 @@ impl Usage {
     }
 }
 
-/// The error for a bundle that does not fit.
+/// The error for a bundle that does not fit into the agent's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the manifests do not fit into the agent's memory: with them it needs about {} MiB and is limited to {} MiB. Raise the \
-     agent's memory limit (container or limits.memory_bytes), or make the Application smaller",
+    "the manifests do not fit into the agent's memory: with them it needs about {} MiB and is limited to {} MiB. \
+     Raise the agent's memory limit (on its container, or limits.memory_bytes), or make the Application smaller",
     .needed.div_ceil(MIB), .limit / MIB
 )]
 pub(super) struct MemoryExceeded {
@@ -84,7 +86,7 @@ impl MemoryLedger {
         Self { limit, applications: BTreeMap::new() }
     }
 
-    /// Checks whether a bundle fits next to those that were admitted. An empty bundle always does.
+    /// Checks whether a bundle fits into memory together with the bundles already loaded. An empty bundle always fits.
     pub(super) fn check(&self, key: &Key, digest: Digest, size: BundleSize) -> Result<(), MemoryExceeded> {
         let Some(limit) = self.limit.filter(|_| size.objects > 0) else { return Ok(()) };
         let mut own = self.applications.get(key).cloned().unwrap_or_default();
@@ -92,7 +94,8 @@ impl MemoryLedger {
         let others = self.applications.iter().filter(|(other, _)| *other != key).map(|(_, usage)| usage);
         let all = others.chain([&own]);
         let largest_tree = all.clone().flat_map(Usage::sizes).map(|size| size.largest_tree).max().unwrap_or(0);
-        // An agent that runs under a very low limit evidently has a smaller base.
+        // Cap the base at half the limit: an agent that runs under a very low limit must be using less than the
+        // estimate.
         let shared = BASE_BYTES.min(limit / 2).saturating_add(largest_tree.saturating_mul(TREES));
         let needed = all.map(Usage::resident).fold(shared, u64::saturating_add);
         if needed <= limit { Ok(()) } else { Err(MemoryExceeded { needed, limit }) }

@@ -1,8 +1,9 @@
-//! Three-way merges as `kubectl apply` makes them: what is sent, minus what the last-applied annotation had and the
-//! manifest has no more.
+//! Computes three-way merge patches like client-side `kubectl apply`. A patch sets the manifest's fields, and removes
+//! those that are in the last-applied annotation but no longer in the manifest.
 //!
-//! For built-in types the server merges lists by their keys (strategic merge patch), and entries that went away are deleted by theirs.
-//! Ports are replaced as a whole: their key is the number, and who changes it leaves one behind.
+//! For built-in types, the server merges lists by key (strategic merge patch), so removed entries are deleted by key.
+//! Port lists are replaced as a whole: their key is the port number, so changing a number would leave the old entry
+//! behind.
 
 use serde_json::{Map, Value, json};
 use windlass_engine::prepare;
@@ -11,15 +12,16 @@ use windlass_protocol::{
     manifest::{self, FIELD_MANAGER},
 };
 
-/// kubectl's annotation.
+/// The annotation in which `kubectl apply` records the last applied manifest.
 pub(super) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// Whether the server knows how to merge the lists of a group's types: those compiled into it.
+/// Returns whether an API group is built into Kubernetes, so that its types support strategic merge patches.
 pub(super) fn is_built_in(group: &str) -> bool {
     BUILT_IN.contains(&group)
 }
 
-/// From the API reference of Kubernetes 1.36; custom resources and aggregated types do not take strategic patches.
+/// The built-in API groups, from the API reference of Kubernetes 1.36. Custom resources and aggregated APIs do not
+/// support strategic merge patches.
 const BUILT_IN: &[&str] = &[
     "",
     "admissionregistration.k8s.io",
@@ -40,7 +42,8 @@ const BUILT_IN: &[&str] = &[
     "storage.k8s.io",
 ];
 
-/// The object with the annotation that the next merge compares against. Secret values stay out of annotations.
+/// Returns the object with the last-applied annotation set. A Secret is returned unchanged, to keep its values out of
+/// annotations.
 pub(super) fn with_last_applied(object: &Value) -> Value {
     let mut desired = object.clone();
     if manifest::is_secret(object) {
@@ -52,17 +55,17 @@ pub(super) fn with_last_applied(object: &Value) -> Value {
     desired
 }
 
-/// A strategic merge patch.
+/// Returns the three-way strategic merge patch from `live` to `desired`.
 pub(super) fn strategic(live: &Value, desired: &Value) -> Value {
     merge(&last_applied(live), live, desired, Lists::ByKey)
 }
 
-/// A JSON merge patch: lists are replaced as a whole.
+/// Returns the three-way JSON merge patch from `live` to `desired`, which replaces lists as a whole.
 pub(super) fn plain(live: &Value, desired: &Value) -> Value {
     merge(&last_applied(live), live, desired, Lists::Whole)
 }
 
-/// A strategic merge patch that sets the ports alone; `None` for an object without any.
+/// Returns a strategic merge patch that replaces only the port lists, or `None` if `desired` has none.
 pub(super) fn ports(live: &Value, desired: &Value) -> Option<Value> {
     let Value::Object(map) = desired else { return None };
     let mut patch = Map::new();
@@ -88,7 +91,8 @@ pub(super) fn ports(live: &Value, desired: &Value) -> Option<Value> {
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
-/// A patch that sets the strategy of a workload alone, without parameters that it does not have.
+/// Returns a patch that sets only a workload's update strategy, and removes defaulted parameters that the new strategy
+/// does not allow.
 pub(super) fn strategy(desired: &Value) -> Option<Value> {
     let mut desired = desired.clone();
     prepare::give_up_defaults(&mut desired);
@@ -103,7 +107,8 @@ enum Lists {
     Whole,
 }
 
-/// By the annotation of the last merge, else by what the API server notes of our server-side apply.
+/// Returns the previously applied fields, from the last-applied annotation or else from the `managedFields` entry of
+/// Windlass's server-side apply.
 fn last_applied(live: &Value) -> Value {
     let noted = manifest::annotation(live, LAST_APPLIED).and_then(|text| serde_json::from_str(text).ok());
     noted.unwrap_or_else(|| {
@@ -116,7 +121,7 @@ fn last_applied(live: &Value) -> Value {
     })
 }
 
-/// The part of an object that a set of fields (`fieldsV1`) names.
+/// Returns the part of an object that a `fieldsV1` field set selects.
 fn covered(object: &Value, fields: &Value) -> Value {
     let Some(fields) = fields.as_object().filter(|fields| !fields.is_empty()) else { return object.clone() };
     match object {
@@ -135,15 +140,15 @@ fn covered(object: &Value, fields: &Value) -> Value {
                 let is_it = |item: &&Value| wanted.iter().all(|(name, value)| item.get(name) == Some(value));
                 found.extend(items.iter().find(is_it).map(|item| covered(item, below)));
             }
-            // A set of plain values is one thing.
+            // A list without keyed entries is treated as one value.
             if found.is_empty() { object.clone() } else { Value::Array(found) }
         }
         _ => object.clone(),
     }
 }
 
-/// Takes from an object what a tool had applied and the manifest does not hold, as the first sync after a takeover does. `patch` is
-/// that of [`windlass_engine::takeover::takeover`].
+/// Removes from `object` the fields that another tool applied and `desired` lacks, as the first sync after a takeover
+/// does. `patch` comes from [`windlass_engine::takeover::takeover`].
 pub(crate) fn without_former(object: &mut Value, live: &Value, patch: &Value, desired: &Value) {
     let entries = json::at(patch, &["metadata", "managedFields"]).and_then(Value::as_array);
     if let Some(fields) = entries.and_then(|entries| entries.last()?.get("fieldsV1")) {
@@ -151,7 +156,7 @@ pub(crate) fn without_former(object: &mut Value, live: &Value, patch: &Value, de
     }
 }
 
-/// Sets what the manifest says; its lists count as they are.
+/// Overlays the fields of `desired` on `object`. Lists are replaced as a whole.
 pub(crate) fn lay_over(object: &mut Value, desired: &Value) {
     match (object, desired) {
         (Value::Object(object), Value::Object(desired)) => {
@@ -163,7 +168,8 @@ pub(crate) fn lay_over(object: &mut Value, desired: &Value) {
     }
 }
 
-/// Sets what the server adds by itself where nobody says anything. `made` is what it would make of the manifest alone.
+/// Fills the missing fields of `object` with the API server's defaults. `made` is the object that the server would
+/// create from the manifest alone.
 pub(crate) fn with_defaults(object: &mut Value, live: &Value, made: &Value) {
     let mut made = made.clone();
     if let Some(parts) = made.as_object_mut() {
@@ -172,7 +178,7 @@ pub(crate) fn with_defaults(object: &mut Value, live: &Value, made: &Value) {
     add_missing("", object, live, &made);
 }
 
-/// What the server chooses once, and keeps.
+/// The fields that the API server allocates once. They are taken from the live object instead of from the defaults.
 const ALLOCATED: &[&str] = &["clusterIP", "clusterIPs", "healthCheckNodePort", "nodePort", "volumeName"];
 
 fn add_missing(list: &str, object: &mut Value, live: &Value, made: &Value) {
@@ -202,12 +208,12 @@ fn add_missing(list: &str, object: &mut Value, live: &Value, made: &Value) {
     }
 }
 
-/// Whether two entries of a list are the same one, by its key.
+/// Returns a function that tests whether two entries of the named list have the same merge key.
 pub(super) fn same_entry(list: &str) -> impl Fn(&Value, &Value) -> bool {
     let keys: Vec<&str> = KEYS.iter().filter(|(name, _)| *name == list).map(|(_, key)| *key).collect();
     let is_ports = list == "ports";
     let keys = if is_ports { vec!["containerPort", "port"] } else { keys };
-    // One number may be there for TCP and for UDP.
+    // The same port number can appear for both TCP and UDP.
     let protocol = |port: &Value| port.get("protocol").and_then(Value::as_str).unwrap_or("TCP").to_owned();
     move |a, b| {
         let is_same = keys.iter().any(|key| a.get(key).is_some() && a.get(key) == b.get(key));
@@ -245,7 +251,7 @@ fn remove_gone(list: &str, object: &mut Value, last: &Value, desired: &Value) {
 fn merge(last: &Value, live: &Value, desired: &Value, lists: Lists) -> Value {
     let Value::Object(desired_map) = desired else { return desired.clone() };
     if live.is_null() {
-        // There is nothing to merge with, and the server would take directives for fields.
+        // With no live value to merge into, the server would treat patch directives as ordinary fields.
         return desired.clone();
     }
     let mut patch = Map::new();
@@ -291,19 +297,19 @@ fn merge_list(list: &str, last: &Value, live: &Value, desired: &[Value]) -> Valu
     Value::Array(items)
 }
 
-/// Whether a list has a key twice: merged by it, the second element would end up in the first.
+/// Returns whether two elements of a list have the same value for `key`. Merging by that key would combine them.
 fn is_doubled(key: &str, list: &[Value]) -> bool {
     let keys = || list.iter().filter_map(|item| item.get(key));
     keys().enumerate().any(|(index, value)| keys().skip(index + 1).any(|other| other == value))
 }
 
-/// The element of a list with this key, or null.
+/// Returns the element of a list whose `key` equals `value`, or null.
 fn find(list: &Value, key: &str, value: &Value) -> Value {
     let mut items = list.as_array().into_iter().flatten();
     items.find(|item| item.get(key) == Some(value)).cloned().unwrap_or(Value::Null)
 }
 
-/// The ports as they should be, with the node ports that the cluster gave them.
+/// Returns a patch that replaces a port list with `desired`, keeping the node ports that the cluster allocated.
 fn whole(live: &Value, desired: &[Value]) -> Value {
     let mut items = vec![json!({"$patch": "replace"})];
     for port in desired {
@@ -322,9 +328,10 @@ fn whole(live: &Value, desired: &[Value]) -> Value {
     Value::Array(items)
 }
 
-/// Lists of containers.
+/// The fields of a Pod spec that list containers.
 const CONTAINERS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
-/// Merge keys of the lists of built-in types (`patchMergeKey` of Kubernetes 1.36); every other list is one value.
+/// The merge keys of lists in built-in types (`patchMergeKey` in Kubernetes 1.36). Any other list is replaced as a
+/// whole.
 const KEYS: [(&str, &str); 17] = [
     ("containers", "name"),
     ("initContainers", "name"),
@@ -355,14 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_applied_and_is_gone_is_deleted() {
+    fn fields_removed_from_the_manifest_are_deleted() {
         let last = json!({"spec": {"a": 1, "b": 2, "c": 3}});
         let live = live(&last, json!({"spec": {"a": 1, "b": 2, "foreign": true}}));
         assert_eq!(plain(&live, &json!({"spec": {"a": 5}})), json!({"spec": {"a": 5, "b": null}}));
     }
 
     #[test]
-    fn what_was_applied_on_the_server_before_is_known_from_its_notes() {
+    fn managed_fields_replace_a_missing_last_applied_annotation() {
         let fields = json!({
             "f:data": {"f:a": {}, "f:b": {}},
             "f:spec": {"f:containers": {"k:{\"name\":\"web\"}": {".": {}, "f:name": {}, "f:env": {"k:{\"name\":\"A\"}": {
@@ -382,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_takeover_ends_what_the_tool_had_and_git_has_not() {
+    fn a_takeover_removes_the_other_tools_fields_that_are_not_in_git() {
         let fields = json!({
             "f:data": {"f:a": {}, "f:b": {}},
             "f:spec": {"f:ports": {"k:{\"port\":80}": {}, "k:{\"port\":81}": {}}},
@@ -396,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_told_from_that_of_another_protocol() {
+    fn ports_with_different_protocols_are_distinct() {
         let ports = json!([{"port": 53, "protocol": "TCP"}, {"port": 53, "protocol": "UDP"}]);
         let live = json!({"spec": {"ports": ports}});
         let fields = json!({"f:spec": {"f:ports": {
@@ -412,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sets_any_more_gets_its_default() {
+    fn fields_that_are_no_longer_set_get_their_defaults() {
         let made = json!({"spec": {"clusterIP": "10.0.0.9", "deadline": 600, "containers": [{"name": "web", "policy": "Always"}]}});
         let live = json!({"spec": {"clusterIP": "10.0.0.1", "deadline": 300, "containers": [{"name": "web", "policy": "Never"}]}});
         let mut predicted = json!({"spec": {"containers": [{"name": "web"}, {"name": "injected"}]}});
@@ -443,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_with_doubled_keys_are_replaced() {
+    fn lists_with_duplicate_keys_are_replaced() {
         let env = |values: &[&str]| values.iter().map(|value| json!({"name": "A", "value": value})).collect::<Vec<_>>();
         let web = |values: &[&str]| json!({"containers": [{"name": "web", "env": env(values), "ports": [{"containerPort": 80}]}]});
         let live = live(&web(&["1", "2"]), web(&["1", "2"]));
@@ -452,7 +459,7 @@ mod tests {
             let (first, rest) = patch["containers"][0]["env"].as_array().unwrap().split_first().unwrap();
             assert_eq!((first, rest), (&json!({"$patch": "replace"}), &*env(values)));
         }
-        // A container that is new has nothing to replace.
+        // A new container has no list to replace.
         let new = json!({"containers": [{"name": "new", "env": env(&["1", "2"]), "ports": [{"containerPort": 81}]}]});
         assert_eq!(strategic(&live, &new)["containers"][0], new["containers"][0]);
     }

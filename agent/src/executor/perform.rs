@@ -1,6 +1,6 @@
-//! Performs one piece of work against the cluster port and says what became of it, in the engine's words.
+//! Performs one action of the sync engine against the cluster, and converts the result to an engine [`Outcome`].
 //!
-//! Decides nothing and retries nothing, beyond the single requests that one piece of work consists of.
+//! An action may consist of several requests. The engine, not this module, retries a failed action.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,14 +23,14 @@ use crate::cluster::{
     ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ResourceType, Target, Write, WriteOptions,
 };
 
-/// Objects that are read side by side for one observation.
+/// The maximum number of concurrent reads when fetching the live objects of one type.
 const READS: usize = 8;
-/// How long a deletion may take before its object is created anew.
+/// The time allowed for an object to be deleted before it is recreated.
 const RECREATE_DEADLINE: Duration = Duration::from_secs(60);
-/// Between two looks at an object that goes.
+/// The interval for polling an object until its deletion completes.
 const RECREATE_POLL: Duration = Duration::from_millis(250);
 
-/// The cluster as known when the work began.
+/// Performs sync actions against the cluster, using the API discovery result from when the action started.
 #[derive(Clone, Debug)]
 pub(crate) struct Performer {
     pub(crate) port: Arc<dyn ClusterPort>,
@@ -38,7 +38,7 @@ pub(crate) struct Performer {
 }
 
 impl Performer {
-    /// Objects of a type with this owner label, and those named besides.
+    /// Reads the live objects of a type that have this owner label, and any other objects in `keys`.
     pub(super) async fn observe(
         &self,
         resource: &ResourceType,
@@ -77,7 +77,8 @@ impl Performer {
         Ok(objects)
     }
 
-    /// Those of the keys that are worth reading: of many in one namespace the names are listed first, since most are usually new.
+    /// Returns the keys whose objects may exist. For many keys in one namespace, it lists the names first, because most
+    /// of the objects usually do not exist yet.
     async fn existing(
         &self,
         resource: &ResourceType,
@@ -111,7 +112,8 @@ impl Performer {
         }
     }
 
-    /// A plain server-side apply sends the packed bytes. Only the other writes, and the remedies for a refusal, parse the manifest.
+    /// Applies one manifest. A plain server-side apply sends the packed bytes; only other modes and the workarounds for
+    /// a rejected apply parse the manifest.
     async fn try_apply(&self, apply: &Apply<Packed>, budget: &WriteBudget) -> Result<Packed, ClusterError> {
         let target = self.target(&apply.key, Some(apply.manifest.group_version().1))?;
         let options =
@@ -128,7 +130,8 @@ impl Performer {
         Ok(Packed::of(&self.write(&target, apply, options, refusal).await?))
     }
 
-    /// `refusal` is the answer to a server-side apply of the same manifest, which is then not repeated.
+    /// Writes a manifest, and retries once after removing mutually exclusive fields if the API server rejects it.
+    /// `refusal` is the error from an earlier server-side apply of this manifest, which is then not repeated.
     async fn write(
         &self,
         target: &Target,
@@ -175,10 +178,11 @@ impl Performer {
                         self.apply_after(target, object, options, error).await
                     }
                     Err(error) if is_duplicate_key(&error) && apply.may_merge => {
-                        tracing::warn!(object = %target.key(), %error, "merged on this side instead");
+                        tracing::warn!(object = %target.key(), %error, "server-side apply rejected duplicate list keys; falling back to client-side apply");
                         self.merge(target, object, options).await
                     }
-                    // `Validate=false`: an apply knows no field that the schema does not have, a merge drops it.
+                    // With `Validate=false`, server-side apply still rejects unknown fields, but a client-side merge
+                    // drops them.
                     Err(error) if !options.strict && is_unknown_field(&error) => {
                         self.merge(target, object, options).await
                     }
@@ -192,14 +196,15 @@ impl Performer {
         }
     }
 
-    /// The object with the number of replicas that an autoscaler gave it; `None` where none does.
+    /// Returns the manifest with the live replica count if a HorizontalPodAutoscaler targets it. Otherwise returns
+    /// `None`.
     pub(crate) async fn scaled(&self, target: &Target, object: &Value) -> Result<Option<Value>, ClusterError> {
         let Ok(autoscaler) = self.discovery.find("autoscaling", "HorizontalPodAutoscaler", None) else {
             return Ok(None);
         };
         let found = match self.port.list(autoscaler, &target.namespace, "").await {
             Ok(found) => found,
-            // Who may not read them knows of none.
+            // Without permission to list autoscalers, assume that there are none.
             Err(error @ ClusterError::Refused { .. }) if !error.is_unauthorized() => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -220,7 +225,8 @@ impl Performer {
         Ok(Some(object))
     }
 
-    /// What an apply cannot take away is set by a patch, then the rest is applied.
+    /// Recovers from a rejected apply: patches the ports or update strategy that server-side apply cannot remove, and
+    /// then applies again.
     async fn apply_after(
         &self,
         target: &Target,
@@ -235,7 +241,7 @@ impl Performer {
         if options.dry_run { Ok(patched) } else { self.port.write(target, Write::Apply(object), options).await }
     }
 
-    /// Three-way merge with the last-applied annotation, as `kubectl apply`.
+    /// Applies an object by a three-way merge with the last-applied annotation, like client-side `kubectl apply`.
     async fn merge(&self, target: &Target, object: &Value, options: WriteOptions) -> Result<Value, ClusterError> {
         let desired = merge::with_last_applied(object);
         let Some(live) = self.port.get(target).await? else {
@@ -259,7 +265,8 @@ impl Performer {
         let mut desired = object.clone();
         match self.port.get(target).await? {
             Some(live) => {
-                // The server asks for the version of some types, and it binds the write to what was seen.
+                // Some types require a resourceVersion, which also makes the write conditional on the version just
+                // read.
                 let version = json::text(&live, &["metadata", "resourceVersion"]);
                 json::set(&mut desired, &["metadata", "resourceVersion"], Value::from(version));
             }
@@ -272,9 +279,9 @@ impl Performer {
     async fn recreate(&self, target: &Target, object: &Value, options: WriteOptions) -> Result<Value, ClusterError> {
         if options.dry_run {
             return match self.port.write(target, Write::Create(object), options).await {
-                // Said only after everything else was found to be right.
+                // The server reports AlreadyExists only after all other validation has passed.
                 Err(error) if is_already_there(&error) => Ok(object.clone()),
-                // Its own port will be free again.
+                // The port or address is presumably the existing object's own, which the deletion will free.
                 Err(error) if is_taken(&error) && self.port.get(target).await?.is_some() => Ok(object.clone()),
                 created => created,
             };
@@ -315,8 +322,8 @@ impl Performer {
         }
     }
 
-    /// Changes one object as it is at this moment, while its uid is this one and there is something to change. `patch` sees the
-    /// object's type and metadata.
+    /// Reads an object and applies the merge patch that `patch` computes from its type and metadata. Does nothing if
+    /// the object is missing, its uid differs from `uid`, or `patch` returns `None`.
     pub(super) async fn patch(
         &self,
         key: &ResourceKey,
@@ -340,12 +347,12 @@ impl Performer {
         }
     }
 
-    /// The Pods that an object controls, or selects.
+    /// Lists the Pods that match `selector`, or the Pods that `owner` owns if the selector is empty.
     pub(super) async fn pods(&self, owner: &ResourceKey, uid: &str, selector: String) -> Outcome<Packed> {
         let is_selected = !selector.is_empty();
         let listed = async {
             let pods = self.discovery.find("", "Pod", None)?;
-            // Jobs label their Pods, so that a large namespace need not be read.
+            // Jobs label their Pods, which avoids listing the whole namespace.
             let selector = if owner.kind == "Job" { format!("controller-uid={uid}") } else { selector };
             self.port.list_packed(pods, &owner.namespace, &selector, std::convert::identity).await
         };
@@ -366,7 +373,7 @@ impl Performer {
     }
 }
 
-/// The engine's view of an error.
+/// Converts a cluster error to the sync engine's failure type.
 pub(super) fn failure(error: &ClusterError) -> Failure {
     let reason = match error {
         ClusterError::NoKind { .. } => FailureReason::NoMatch,
@@ -383,13 +390,14 @@ fn is_already_there(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Refused { code: 409, reason, .. } if reason == "AlreadyExists")
 }
 
-/// A port or address that another object has: for one that is there, it may be its own.
+/// Returns whether the error reports an already allocated port or IP address. An existing object may be conflicting
+/// with its own allocation.
 fn is_taken(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Refused { code: 422, message, .. } if message.contains("already allocated"))
 }
 
-/// Server-side apply refuses lists whose entries share their merge key, which a merge
-/// by the client takes.
+/// Returns whether server-side apply rejected a list whose entries have the same merge key. Client-side apply accepts
+/// such lists.
 fn is_duplicate_key(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Refused { message, .. } if message.contains("duplicate entries for key"))
 }
@@ -398,20 +406,21 @@ fn is_unknown_field(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Refused { message, .. } if message.contains("field not declared in schema"))
 }
 
-/// The parameters of a strategy that is not wanted any more: the API server filled them in, so nobody takes them away.
+/// Returns whether the error is caused by leftover `rollingUpdate` parameters after a change of strategy. The API
+/// server defaulted them, so server-side apply does not remove them.
 fn is_former_strategy(error: &ClusterError) -> bool {
     let is_strategy = |message: &str| message.to_lowercase().contains("strategy") && message.contains("rollingUpdate");
     matches!(error, ClusterError::Refused { code: 422, message, .. } if is_strategy(message))
 }
 
-/// Two ports of one name, or without any: the number of a port is its identity, so that an apply adds the right one beside one that
-/// somebody changed.
+/// Returns whether the error reports duplicate or missing port names, or a duplicate node port. Ports are merged by
+/// number, so after a manual change of the number, an apply adds a second port.
 fn is_duplicate_port(error: &ClusterError) -> bool {
     let is_port = |message: &str| {
         message.contains("ports[")
             && (message.contains("Duplicate value") || message.contains("].name: Required value"))
     };
-    // The allocator of node ports says it in words of its own.
+    // The node port allocator uses a different message.
     matches!(error, ClusterError::Refused { code, message, .. }
         if (*code == 422 && is_port(message)) || message.starts_with("duplicate nodePort"))
 }
@@ -421,7 +430,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_told_apart() {
+    fn api_errors_map_to_failure_reasons() {
         let check = |code: u16, reason: &str, message: &str, expected: FailureReason| {
             let error = ClusterError::Refused { code, reason: reason.into(), message: message.into() };
             assert_eq!(failure(&error), Failure::new(expected, message));

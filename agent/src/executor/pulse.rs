@@ -1,4 +1,5 @@
-//! Asks the API server for a sign of life: one that takes connections and never answers interrupts no watch.
+//! Probes the API server periodically. Watches alone cannot detect a server that accepts connections but never
+//! responds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,12 +9,12 @@ use windlass_protocol::time::Millis;
 use super::{Done, Executor};
 use crate::cluster::{ClusterError, Freshness};
 
-/// Between two signs.
+/// The interval between probes of the API server.
 const INTERVAL: Duration = Duration::from_secs(15);
-/// A sign that takes longer counts for none.
+/// The timeout for one probe.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// What came of one question.
+/// The result of one probe of the API server.
 #[derive(Debug)]
 pub(super) struct Pulse {
     asked_at: Millis,
@@ -21,7 +22,7 @@ pub(super) struct Pulse {
 }
 
 impl Executor {
-    /// Asks after a while; the answer comes back through the loop.
+    /// Schedules the next probe of the API server. Its result arrives as a task result in the executor's loop.
     pub(super) fn feel_pulse(&mut self) {
         let (port, clock) = (Arc::clone(&self.port), self.clock);
         self.tasks.spawn(async move {
@@ -41,7 +42,7 @@ impl Executor {
                 self.watches.silent(&error, pulse.asked_at);
             }
             Some(error) if error.is_unauthorized() => self.watches.rejected(&error, pulse.asked_at),
-            // Any other refusal comes from an API server that knows the agent.
+            // Any other error shows that the API server is up and has authenticated the agent.
             Some(_) | None => {
                 self.watches.accepted();
                 if self.slots.values().any(|slot| slot.reconciler.awaits_kind()) {

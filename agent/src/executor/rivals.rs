@@ -1,18 +1,19 @@
-//! What somebody has set beside what Git sets, where the API takes only one of both: another source of a volume, another way to probe.
-//! An apply leaves it, since it is not ours, and is refused.
+//! Removes live fields that are mutually exclusive with fields in Git, such as a second volume source or probe handler.
+//!
+//! An apply keeps such a field because another manager owns it, and the API server then rejects the object.
 
 use serde_json::{Map, Value, json};
 use windlass_protocol::json;
 
 use super::merge::same_entry;
 
-/// How API servers go on after the name of a field.
+/// The error types that follow a field path in the API server's validation messages.
 const COMPLAINTS: [&str; 4] = ["Forbidden", "Invalid value", "Required value", "Duplicate value"];
-/// Whoever scales a workload sets this, and it excludes nothing.
+/// The `replicas` field, which is never removed. Scaling sets it, and it conflicts with no other field.
 const REPLICAS: &str = "replicas";
 
-/// A JSON patch that sets what the manifest says where a refusal speaks of, and takes away what stands beside it there; `None` where that
-/// is not the reason.
+/// Returns a JSON patch that replaces the conflicting live fields named in the validation error `refusal` with the
+/// manifest's fields. Returns `None` if the error has another cause.
 pub(super) fn removed(live: &Value, desired: &Value, refusal: &str) -> Option<Value> {
     let mut patch = Patch::default();
     for field in fields(refusal) {
@@ -21,13 +22,13 @@ pub(super) fn removed(live: &Value, desired: &Value, refusal: &str) -> Option<Va
     if patch.operations.is_empty() {
         return None;
     }
-    // Its pointers name elements of lists by their places.
+    // The patch addresses list elements by index, so it is valid only for this version of the object.
     let version = json::text(live, &["metadata", "resourceVersion"]);
     let unchanged = json!({"op": "test", "path": "/metadata/resourceVersion", "value": version});
     Some(std::iter::once(unchanged).chain(patch.operations).collect())
 }
 
-/// The fields that a refusal names, without the places in lists.
+/// Returns the field paths in a validation error, without list indexes.
 fn fields(refusal: &str) -> Vec<Vec<&str>> {
     let named = refusal.match_indices(": ").filter_map(|(at, colon)| {
         let (before, after) = (refusal.get(..at)?, refusal.get(at + colon.len()..)?);
@@ -45,7 +46,8 @@ struct Patch {
 }
 
 impl Patch {
-    /// Goes down both objects to a field; `list` is the name of the list that they are elements of.
+    /// Descends through both objects along `field`, and resolves the conflict there. `list` is the name of the field
+    /// that contains the current values, used to match list entries.
     fn follow(&mut self, live: &Value, desired: &Value, field: &[&str], pointer: &str, list: &str) {
         match (live, desired) {
             (Value::Object(live), Value::Object(desired)) => {
@@ -69,7 +71,8 @@ impl Patch {
         }
     }
 
-    /// Where something that Git sets is missing, what stands there instead goes: the named field, else all that Git does not have.
+    /// If `live` lacks fields of `desired`, adds them and removes the conflicting live fields: `named` if it is one of
+    /// them, or else all fields that `desired` lacks.
     fn settle(&mut self, live: &Map<String, Value>, desired: &Map<String, Value>, named: Option<&str>, pointer: &str) {
         let missing: Vec<_> = desired.iter().filter(|(name, _)| !live.contains_key(*name)).collect();
         let mut others: Vec<&str> = live.keys().map(String::as_str).collect();
@@ -109,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_excludes_the_field_of_git_goes() {
+    fn live_fields_that_conflict_with_git_are_removed() {
         let pod = |volume: Value, probe: Value| {
             let volumes = json!([{"name": "a", "emptyDir": {}}, volume]);
             json!({"spec": {"template": {"spec": {"volumes": volumes, "containers": [{"name": "web", "livenessProbe": probe}]}}}})
@@ -131,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_field_that_is_named_may_be_that_of_git_or_what_holds_both() {
+    fn the_error_may_name_the_field_in_git_or_the_parent_of_both_fields() {
         let live = json!({"spec": {"selector": {}, "maxUnavailable": 1}});
         let desired = json!({"spec": {"selector": {}, "minAvailable": 1}});
         let refusal = "PodDisruptionBudget.policy \"p\" is invalid: spec: Invalid value: {}: minAvailable and maxUnavailable cannot be both set";
@@ -145,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn other_refusals_change_nothing() {
+    fn other_errors_produce_no_patch() {
         let live = json!({"spec": {"replicas": 3, "template": {"a": 1}}});
         let refused = |desired: Value, refusal: &str| assert_eq!(removed(&live, &desired, refusal), None);
         refused(

@@ -1,5 +1,5 @@
-//! Tombstones of assignments of which this agent remembers nothing: its checkpoint was lost, and what they made is still there. It
-//! carries their name.
+//! Finds the objects of a deleted Application that is missing from the checkpoint, for example because the disk was
+//! lost. The objects are identified by their owner label and tracking annotation.
 
 mod unlabelled;
 
@@ -15,22 +15,24 @@ use windlass_protocol::{
 use super::{DISCOVERY_RETRY, Done, Executor, slot::Slot};
 use crate::cluster::{ClusterError, ClusterPort, Discovery};
 
-/// Assignments that are looked for at a time: their labels go into one selector.
+/// The maximum number of Applications per search. Their owner labels are combined in one label selector.
 const LABELS_MAX: usize = 100;
 
-/// What was found of an assignment, by the name that its objects carry.
+/// The objects that a search found, keyed by the tracking name of their Application.
 pub(super) type Found = BTreeMap<String, Vec<InventoryItem>>;
 
-/// An assignment that is to be ended, of which nothing is remembered.
+/// A deleted Application for which the checkpoint has no record of deployed objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Forgotten {
     pub(super) tombstone: Tombstone,
-    /// As the hub knows it: what is protected, and the manifests with the hooks of its end. Older hubs do not tell.
+    /// The hub's copy of the assignment, with its deletion policy and the manifests of its deletion hooks. Older hubs
+    /// do not send it.
     pub(super) assignment: Option<Assignment>,
 }
 
 impl Executor {
-    /// Looks for what an assignment has left, before its end counts as done.
+    /// Queues a search for a deleted Application's remaining objects. The deletion is not reported as complete before
+    /// then.
     pub(super) fn search_for(&mut self, mut forgotten: Forgotten) {
         let (application, uid) = (&forgotten.tombstone.application, &forgotten.tombstone.uid);
         let is_same =
@@ -41,7 +43,7 @@ impl Executor {
         self.search();
     }
 
-    /// Begins to look, once the types of the cluster are known.
+    /// Starts searching for the queued Applications, unless a search is running or API discovery has not completed.
     pub(super) fn search(&mut self) {
         let Some(discovery) = self.discovery.clone().filter(|_| !self.is_searching) else { return };
         let forgotten: Vec<Forgotten> = self.forgotten.iter().take(LABELS_MAX).cloned().collect();
@@ -62,13 +64,13 @@ impl Executor {
         });
     }
 
-    /// Ends what was found; who has nothing left has ended.
+    /// Starts deleting the objects that a search found. If an Application has none, its deletion is complete.
     pub(super) fn handle_found(&mut self, forgotten: Vec<Forgotten>, found: Result<Found, ClusterError>) {
         self.is_searching = false;
         let mut found = match found {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "cannot look for what ended assignments have left");
+                tracing::warn!(%error, "cannot search for the remaining resources of deleted Applications; retrying");
                 self.search();
                 return;
             }
@@ -76,12 +78,13 @@ impl Executor {
         self.forgotten.retain(|known| !forgotten.contains(known));
         for Forgotten { tombstone, assignment } in forgotten {
             let items = found.remove(&tracking_name(&tombstone.application)).unwrap_or_default();
-            // A newer assignment of the same name has taken its objects over.
+            // If a newer assignment has the same name, it has taken over the objects.
             if items.is_empty() || !self.uids(&tombstone.application).is_empty() {
                 self.forget((tombstone.application, tombstone.uid));
                 continue;
             }
-            tracing::info!(application = %tombstone.application, objects = items.len(), "ending what was forgotten");
+            tracing::info!(application = %tombstone.application, objects = items.len(), "found resources of a deleted Application that was missing from the checkpoint; finishing its \
+                 deletion");
             let key = (tombstone.application.clone(), tombstone.uid.clone());
             let slot = self.remembered(&tombstone, assignment, items);
             self.slots.insert(key.clone(), slot);
@@ -101,7 +104,7 @@ impl Executor {
     }
 }
 
-/// The objects that carry the names of these assignments, whatever their kind.
+/// Returns the objects of any kind that have the owner label and tracking name of one of these Applications.
 async fn find(port: &dyn ClusterPort, discovery: &Discovery, forgotten: &[Forgotten]) -> Result<Found, ClusterError> {
     let names: Vec<String> = forgotten.iter().map(|it| tracking_name(&it.tombstone.application)).collect();
     let labels: Vec<String> = names.iter().map(|name| owner_label(name)).collect();
@@ -113,8 +116,8 @@ async fn find(port: &dyn ClusterPort, discovery: &Discovery, forgotten: &[Forgot
             Err(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => return Err(error),
             Err(error) if error.is_unauthorized() => return Err(error),
             Err(error) => {
-                // What it may not read, it has not made either.
-                tracing::debug!(kind = resource.kind, %error, "not looked at");
+                // If the agent may not list a kind, assume that it has not created such objects.
+                tracing::debug!(kind = resource.kind, %error, "cannot list this kind; skipping it in the search for resources of deleted Applications");
                 continue;
             }
         };

@@ -1,4 +1,4 @@
-//! One assignment in the executor: its machine, and what the shell has to remember about it.
+//! The executor's state for one assignment: its reconciler, timers, and pending reads.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,61 +20,68 @@ use windlass_protocol::{
 
 use crate::cluster::ResourceType;
 
-/// After a change, its report waits this long for others: one status is made of a burst.
+/// The delay between a change and its status report, so that a burst of changes produces one report.
 const REPORT_DELAY: Millis = Millis(50);
-/// Between two reports of a running operation: each looks at all objects.
+/// The minimum interval between status reports during a sync operation. Each report scans all of the Application's
+/// objects.
 const PROGRESS_INTERVAL: Millis = Millis(500);
-/// Reports take at most one part in so many of the time of an operation, however many objects it has.
+/// The minimum ratio of the report interval to the time that building a report takes. It limits reporting to 2 % of a
+/// sync's duration.
 const REPORT_SHARE: u64 = 50;
 
-/// An assignment at work.
+/// The executor's state for one assignment.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) reconciler: Reconciler,
-    /// In which version each kind is observed.
+    /// The resource type, including its API version, that is watched for each kind.
     observed: BTreeMap<GroupKind, ResourceType>,
-    /// Observations under way: changes wait for their answer, which may be older.
+    /// The reads of live objects in progress, with the watch events buffered during each. The events are delivered
+    /// afterwards, because the read's result may be older.
     observing: BTreeMap<ActionId, (GroupKind, Vec<LiveChange<Packed>>)>,
-    /// Bundles being read from the disk.
+    /// The bundles that are being loaded from the checkpoint.
     pub(super) loading: BTreeSet<Digest>,
-    /// Bundles that could not be read; given again after the next change of the assignment.
+    /// The bundles that failed to load. They are retried after the assignment next changes.
     pub(super) failed: BTreeSet<Digest>,
-    /// How often the hub was asked for each of them.
+    /// The number of times that each missing or damaged bundle was requested from the hub again.
     pub(super) repairs: BTreeMap<Digest, u8>,
     /// The parsed size of the largest manifest of each bundle that did not fit into memory, or zero where it was not read.
     pub(super) refused_trees: BTreeMap<Digest, u64>,
-    /// A whole bundle has fitted into memory, so there is room for the live objects.
+    /// Whether a complete bundle has fitted into memory, which means that there is room for the live objects too.
     pub(super) is_admitted: bool,
-    /// When the status is to be reported.
+    /// The time at which the next status report is due.
     pub(super) report_at: Option<Millis>,
     pub(super) reported_at: Millis,
-    /// How long its last status took to make.
+    /// The time that building the last status report took.
     pub(super) report_took: Millis,
-    /// Its place among those that wake the executor.
+    /// The time of this assignment's entry in the executor's timer queue.
     pub(super) wakes_at: Option<Millis>,
-    /// When everything is compared again.
+    /// The time of the next periodic full comparison.
     resync_at: Millis,
     resync: Millis,
-    /// When `skip-reconcile` was taken off, or its source was mended, until the hub tells what it is to have.
+    /// The time until which the manifests may still be outdated after `skip-reconcile` was removed or a render error
+    /// was fixed.
     pub(super) told_at: Option<Millis>,
-    /// Nobody knows what it is to have by now.
+    /// Whether the Application's current manifests are unknown, because reconciliation is skipped or rendering fails.
     is_unknown: bool,
     is_left_alone: bool,
-    /// The last Application of its repository that nobody could read: that is known a moment before what it wants.
+    /// The last Application from the same repository that failed to render. It is remembered because the hub reports
+    /// its recovery shortly before its new manifests arrive.
     pub(super) beside: String,
-    /// When its assignment last changed.
+    /// The time at which the assignment last changed.
     pub(super) assigned_at: Millis,
-    /// A tombstone is being carried out.
+    /// Whether the Application is being deleted.
     pub(super) ending: bool,
-    /// Since when.
+    /// The time at which the deletion started.
     pub(super) ending_since: Option<Millis>,
-    /// The end is being noted on the disk.
+    /// Whether the deleted Application is being removed from the checkpoint.
     pub(super) forgetting: bool,
 }
 
-/// An application whose `skip-reconcile` was taken off gets what is in Git; without news after this, it has it.
+/// How long to wait for new manifests after `skip-reconcile` is removed. If none arrive, the existing manifests are
+/// assumed to be current.
 const PLANNED: Millis = Millis::from_secs(60);
-/// What a mended commit gives was planned before the hub says that it can be read, and arrives a moment later.
+/// How long to wait for new manifests after the hub reports that an Application renders again. They arrive shortly
+/// after that report.
 const TOLD: Millis = Millis::from_secs(10);
 
 impl Slot {
@@ -85,7 +92,7 @@ impl Slot {
         now: Millis,
         resync: Millis,
     ) -> Self {
-        // Spread over the interval by name, so that the comparisons of many assignments do not fall together.
+        // Offset each Application by a hash of its name, so that their full comparisons do not run at the same time.
         let name = Digest::of(assignment.application.to_string().as_bytes());
         let spread = u64::from_le_bytes(*name.0.first_chunk::<8>().unwrap_or(&[0; 8])) % resync.0.max(1);
         Self {
@@ -114,7 +121,7 @@ impl Slot {
         }
     }
 
-    /// When a change of this moment is reported at the latest.
+    /// Returns the latest time at which a change that happens at `now` should be reported.
     pub(super) fn report_due(&self, now: Millis) -> Millis {
         if self.reconciler.has_answer() {
             return now;
@@ -124,13 +131,15 @@ impl Slot {
         if self.reconciler.is_operating() { soon.max(self.reported_at.plus(interval)) } else { soon }
     }
 
-    /// The hub has sent something: what could not be read may be on the disk now.
+    /// Allows the bundles that failed to load to be tried again. Call it when the hub has sent an update, which may
+    /// have included them.
     pub(super) fn retry_bundles(&mut self) {
         self.failed.clear();
         self.reconciler.retry_bundles();
     }
 
-    /// What else the hub says of it.
+    /// Passes the hub's rules for this Application to the reconciler, and tracks whether its manifests are currently
+    /// unknown.
     pub(super) fn tell(&mut self, rules: ApplicationRules, now: Millis) {
         if !rules.unread_beside.is_empty() {
             self.beside.clone_from(&rules.unread_beside);
@@ -144,7 +153,7 @@ impl Slot {
         }
     }
 
-    /// Types that have to be watched for it.
+    /// Returns the resource types that must be watched for this assignment.
     pub(super) fn observed(&self) -> impl Iterator<Item = &ResourceType> {
         self.observed.values()
     }
@@ -155,13 +164,13 @@ impl Slot {
         if self.ending && !self.is_admitted { reduce_for_deletion } else { std::convert::identity }
     }
 
-    /// Notes that an observation of a kind, in this version, is under way.
+    /// Records that a read of the live objects of `kind` has started, using the API version in `resource`.
     pub(super) fn observe(&mut self, action: ActionId, kind: GroupKind, resource: ResourceType) {
         self.observed.insert(kind.clone(), resource);
         self.observing.insert(action, (kind, Vec::new()));
     }
 
-    /// Brings an outcome to the machine, then the changes that had to wait for it.
+    /// Passes an action's outcome to the reconciler, followed by the watch events that were buffered during the action.
     pub(super) fn finish(&mut self, action: ActionId, outcome: Outcome<Packed>, now: Millis) {
         self.reconciler.handle_packed_outcome(action, outcome, now);
         if let Some((_, waiting)) = self.observing.remove(&action) {
@@ -171,7 +180,7 @@ impl Slot {
         }
     }
 
-    /// Brings a change of an object to the machine, if it concerns it.
+    /// Passes a watch event to the reconciler if it is relevant to this assignment, and returns whether it was.
     pub(super) fn route(&mut self, news: &News<'_>) -> bool {
         let News { resource, kind, key, tracking, change } = news;
         if self.observed.get(kind) != Some(*resource) || !self.reconciler.wants(key, *tracking) {
@@ -188,7 +197,7 @@ impl Slot {
         true
     }
 
-    /// Compares everything again when that is due.
+    /// Starts the periodic full comparison if it is due, and returns whether it was.
     pub(super) fn resync(&mut self, now: Millis) -> bool {
         let due = self.resync_at <= now;
         if due {
@@ -198,19 +207,21 @@ impl Slot {
         due
     }
 
-    /// When something is due.
+    /// Returns the time of this assignment's earliest timer.
     pub(super) fn next_wake(&self) -> Option<Millis> {
         let timers = [self.reconciler.poll_timeout(), self.report_at, Some(self.resync_at)];
         timers.into_iter().flatten().min()
     }
 }
 
-/// Hooks keep their content, because their status decides when the deletion continues.
+/// Reduces a live object to the metadata needed to delete it. Hooks keep their content, because their status determines
+/// when the deletion continues.
 fn reduce_for_deletion(object: Packed) -> Packed {
     if hook::role(&object) == Role::Resource { object.without_content() } else { object }
 }
 
-/// A change of an object as all machines are asked about it: what each of them looks at is taken out once.
+/// A watch event with its kind, key and tracking annotation extracted once, so that each reconciler can test it
+/// cheaply.
 pub(super) struct News<'a> {
     resource: &'a ResourceType,
     kind: GroupKind,
@@ -232,7 +243,7 @@ impl<'a> News<'a> {
         &self.key
     }
 
-    /// The application that the object says it is of.
+    /// Returns the Application named in the object's tracking annotation, if the annotation refers to this object.
     pub(super) fn tracked_by(&self) -> Option<&str> {
         names_itself(self.tracking?, &self.key)
     }

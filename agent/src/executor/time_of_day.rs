@@ -4,7 +4,8 @@ use windlass_protocol::time::Millis;
 
 use super::Executor;
 
-/// Smaller changes are network jitter, and not worth polling every assignment.
+/// The smallest clock correction that is passed to the reconcilers. Smaller changes are network jitter, and not worth
+/// polling every assignment for.
 const CORRECTION_MIN: Millis = Millis(1_000);
 
 impl Executor {

@@ -1,4 +1,5 @@
-//! The watched types, and the observations that wait until no change can be missed.
+//! Manages the watches for each resource type, and delays reads of live objects (observations) until no change can be
+//! missed.
 //!
 //! Invariant: every object that an assignment has observed is covered by a watch, whether or not it exists and whatever its labels
 //! are. Each type has two watches for that, one for the objects with the owner label and one for those without. Nothing is written
@@ -18,10 +19,10 @@ use windlass_protocol::time::Millis;
 use super::{Done, Executor, interest::Interest, perform};
 use crate::cluster::{Change, ClusterError, ClusterPort, ResourceType, WatchGuard};
 
-/// An observation that begins once its type is watched.
+/// A read of live objects that starts once the watches for its type are running.
 pub(super) struct Pending {
     pub(super) begin: Box<dyn FnOnce() -> BoxFuture<'static, Done> + Send>,
-    /// Ends it because the type cannot be watched.
+    /// Completes the read with a failure if the type cannot be watched.
     pub(super) fail: Box<dyn FnOnce(Outcome<Packed>) -> Done + Send>,
 }
 
@@ -31,7 +32,7 @@ impl std::fmt::Debug for Pending {
     }
 }
 
-/// A report of a watch that concerns the assignments.
+/// A watch event that must be passed to the assignments.
 #[derive(Debug)]
 pub(super) enum WatchUpdate {
     /// An object has changed.
@@ -48,9 +49,10 @@ pub(super) struct Watches {
     interest: Interest,
     open: BTreeMap<ResourceType, Watched>,
     outage: Outage,
-    /// It takes connections, and does not answer.
+    /// Whether the last probe of the API server got no response.
     is_silent: bool,
-    /// Active while the agent cannot authenticate. Open watches keep delivering events then, so an event does not end it.
+    /// The outage that lasts while the agent cannot authenticate. Open watches keep delivering events during it, so an
+    /// event does not end it.
     unauthorized: Outage,
 }
 
@@ -64,7 +66,7 @@ struct Watched {
 #[derive(Debug)]
 struct WatchState {
     _guard: WatchGuard,
-    /// It has started at least once.
+    /// Whether the watch has started at least once.
     has_started: bool,
     is_interrupted: bool,
 }
@@ -77,13 +79,13 @@ impl WatchState {
     fn start(&mut self, resource: &ResourceType) {
         self.has_started = true;
         if std::mem::take(&mut self.is_interrupted) {
-            tracing::info!(kind = %resource.kind, "watch works again");
+            tracing::info!(kind = %resource.kind, "the watch on this kind has recovered");
         }
     }
 
     fn interrupt(&mut self, resource: &ResourceType, error: &ClusterError) {
         if !std::mem::replace(&mut self.is_interrupted, true) {
-            tracing::warn!(kind = %resource.kind, %error, "watch interrupted");
+            tracing::warn!(kind = %resource.kind, %error, "the watch on this kind failed; retrying");
         }
     }
 }
@@ -115,7 +117,7 @@ impl Watches {
         Self { port, changes, interest, open: BTreeMap::new(), outage, is_silent: false, unauthorized }
     }
 
-    /// Watches a type, and begins the observation as soon as nothing can be missed.
+    /// Starts the watches for a type if necessary, and starts the pending read once both are running.
     pub(super) fn observe(&mut self, resource: &ResourceType, pending: Pending, tasks: &mut JoinSet<Done>) {
         let watched = self.open.entry(resource.clone()).or_insert_with(|| Watched {
             labelled: WatchState::new(self.port.watch(resource, self.changes.clone())),
@@ -130,7 +132,8 @@ impl Watches {
         watched.begin_pending(tasks);
     }
 
-    /// The outage, while the API server gives no answer, rejects the agent's credentials, or no watch reaches it.
+    /// Returns the outage state if the API server does not respond, rejects the agent's credentials, or has no working
+    /// watch.
     pub(super) fn outage(&self) -> Option<&Outage> {
         if self.unauthorized.reason().is_some() {
             return Some(&self.unauthorized);
@@ -143,13 +146,13 @@ impl Watches {
         self.unauthorized.reason()
     }
 
-    /// The API server did not answer a question of that time.
+    /// Records that the API server did not respond to a probe sent at `asked_at`.
     pub(super) fn silent(&mut self, error: &ClusterError, asked_at: Millis) {
         self.is_silent = true;
         self.outage.begin(&error.to_string(), asked_at);
     }
 
-    /// Records that a request at that time failed with 401.
+    /// Records that a request sent at `asked_at` failed with 401.
     pub(super) fn rejected(&mut self, error: &ClusterError, asked_at: Millis) {
         self.heard();
         let reason = format!("authentication failed: {error}. Check the credentials of the agent");
@@ -162,14 +165,14 @@ impl Watches {
         self.unauthorized.end();
     }
 
-    /// It answers.
+    /// Records that the API server has responded, which ends an outage that a probe detected.
     fn heard(&mut self) {
         if std::mem::take(&mut self.is_silent) {
             self.outage.end();
         }
     }
 
-    /// Stops watching what nobody needs.
+    /// Stops the watches of types that are not in `needed` and have no pending read.
     pub(super) fn retain(&mut self, needed: &BTreeSet<ResourceType>) {
         self.open.retain(|resource, watched| needed.contains(resource) || !watched.pending.is_empty());
     }

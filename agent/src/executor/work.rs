@@ -1,4 +1,4 @@
-//! Begins what the machines ask for: polls them, and turns each piece of work into a task.
+//! Polls the reconcilers and starts a task for each action that they return.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,11 +19,11 @@ use super::{
 };
 use crate::cluster::{ClusterError, Freshness};
 
-/// Actions of one machine that are begun before others get their turn.
+/// The maximum number of actions started for one reconciler before the others are polled.
 const ACTIONS_PER_TURN: usize = 256;
 
 impl Executor {
-    /// Polls every machine that has something new, or whose time has come.
+    /// Polls every reconciler that has new input or an expired timer, and queues the status reports that are due.
     pub(super) fn pump(&mut self) {
         let now = self.clock.now();
         let due = self.take_due(now);
@@ -60,7 +60,7 @@ impl Executor {
         }
     }
 
-    /// Assignments whose time has come.
+    /// Removes the expired timers and returns their assignments.
     fn take_due(&mut self, now: Millis) -> BTreeSet<Key> {
         let mut due = BTreeSet::new();
         while let Some((at, key)) = self.wakes.pop_first() {
@@ -76,7 +76,7 @@ impl Executor {
         due
     }
 
-    /// Notes when an assignment has to be looked at although nothing comes in.
+    /// Updates an assignment's entry in the timer queue.
     pub(super) fn schedule(&mut self, key: &Key) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         let next = slot.next_wake();
@@ -90,7 +90,7 @@ impl Executor {
     fn begin(&mut self, key: &Key, action: Action) {
         let Action { id, work } = action;
         let Some(discovery) = self.discovery.clone() else {
-            // Only what needs no cluster can be done before its types are known.
+            // Until API discovery has completed, only actions that do not access objects can run.
             match work {
                 Work::Persist(point) => self.persist(key, id, *point),
                 Work::RefreshKinds => self.discover(Freshness::Fresh, Some((key.clone(), id)), Duration::ZERO),
@@ -118,7 +118,9 @@ impl Executor {
                     Err(error) => self.fail_later(key, id, &error),
                     Ok(resource) if !resource.watchable => {
                         let name = resource.plural.clone();
-                        let error = ClusterError::Unreadable(format!("{name} cannot be listed and watched"));
+                        let error = ClusterError::Unreadable(format!(
+                            "the resource type {name} does not support list and watch, which the agent requires"
+                        ));
                         self.fail_later(key, id, &error);
                     }
                     Ok(resource) => {
@@ -135,11 +137,12 @@ impl Executor {
             }
             Work::Delete { key: object, version, uid, propagation } => {
                 let leaver = self.leaver(key);
-                // What is made anew, as a hook is, moves nowhere.
+                // An object that this Application deletes in order to recreate it, such as a hook, is not moving to
+                // another Application.
                 let is_own = self.slots.get(key).is_some_and(|slot| !slot.ending && slot.reconciler.has_own(&object));
                 let wanted = if is_own { Wanted::No } else { self.is_wanted_elsewhere(key, leaver, &object) };
                 if wanted == Wanted::Yes {
-                    tracing::info!(application = %key.0, %object, "left to another application");
+                    tracing::info!(application = %key.0, %object, "not deleting the resource, because another Application needs it");
                     self.untrack(key, id, performer, object, uid);
                 } else if let Some(failure) = wanted.failure(leaver) {
                     self.finish_later(key, id, Outcome::Failed(failure));
@@ -161,7 +164,8 @@ impl Executor {
         }
     }
 
-    /// The cluster for the changes of an application: its project may say whom they act as.
+    /// Returns the performer for an Application's writes, which impersonates the project's service account if one is
+    /// configured. Fails for an apply or delete if the project has no usable account.
     fn acting(&self, key: &Key, work: &Work, performer: &Performer) -> Result<Performer, Failure> {
         match self.rules.of(&key.0, &key.1).acts_as {
             None => Ok(performer.clone()),
@@ -173,7 +177,8 @@ impl Executor {
         }
     }
 
-    /// Whether another application of this cluster has an object among its manifests, or one that would go with it.
+    /// Returns whether another Application in this cluster has `object` in its manifests, or has an object that would
+    /// be deleted with it.
     fn is_wanted_elsewhere(&self, key: &Key, leaver: Leaver, object: &ResourceKey) -> Wanted {
         let goes_with = self.goes_with(object);
         let is_such = |other: &ResourceKey| other == object || goes_with(other);
@@ -187,7 +192,7 @@ impl Executor {
             wants: slot.reconciler.desires(&is_such),
             ignorance: self.ignorance(other),
         });
-        // Who has arrived is a neighbour.
+        // A new Application whose assignment has arrived is already included in `neighbours`.
         let has_arrived =
             |name: &str| self.slots.iter().any(|(other, slot)| !slot.ending && other.0.to_string() == name);
         let newcomers = self.rules.newcomers.iter().filter(|(name, _)| !has_arrived(name));
@@ -205,7 +210,7 @@ impl Executor {
         }
     }
 
-    /// Why nobody knows what an application wants by now, if that is so.
+    /// Returns the reason why an Application's current manifests are unknown, or `None` if they are known.
     fn ignorance(&self, other: &Key) -> Option<Ignorance> {
         let rules = self.rules.of(&other.0, &other.1);
         let assignment = self.slots.get(other)?.reconciler.assignment();
@@ -220,7 +225,8 @@ impl Executor {
         }
     }
 
-    /// What a deletion takes along: all that is in a Namespace, all objects of a kind.
+    /// Returns a predicate for the objects that are deleted together with `object`: the contents of a Namespace, or the
+    /// instances of a CRD.
     fn goes_with(&self, object: &ResourceKey) -> impl Fn(&ResourceKey) -> bool {
         let is_namespace = object.kind == "Namespace" && object.group.is_empty();
         let defined = (object.kind == "CustomResourceDefinition").then(|| object.name.split_once('.')).flatten();
@@ -279,7 +285,7 @@ impl Executor {
             let outcome = match saved {
                 Ok(()) => Outcome::Done,
                 Err(error) => {
-                    tracing::error!(application = %key.0, %error, "cannot save the state of the assignment");
+                    tracing::error!(application = %key.0, %error, "cannot save the Application's sync progress to the checkpoint");
                     Outcome::Failed(Failure::new(FailureReason::Unavailable, error.to_string()))
                 }
             };
@@ -287,7 +293,8 @@ impl Executor {
         });
     }
 
-    /// Asks for the types of the cluster; the answer goes to all machines, and to the action that asked.
+    /// Runs API discovery after the delay `after`. The result is passed to all reconcilers, and completes the action in
+    /// `asked`, if any.
     pub(super) fn discover(&mut self, freshness: Freshness, asked: Option<(Key, ActionId)>, after: Duration) {
         let port = Arc::clone(&self.port);
         self.tasks.spawn(async move {
@@ -301,7 +308,8 @@ impl Executor {
         self.finish_later(key, id, Outcome::Failed(perform::failure(error)));
     }
 
-    /// Outcomes always come back through the loop, so that a machine is never entered while it is polled.
+    /// Delivers an outcome through the executor's loop, so that a reconciler is never re-entered while it is being
+    /// polled.
     fn finish_later(&mut self, key: &Key, id: ActionId, outcome: Outcome<Packed>) {
         self.perform(key, id, std::future::ready(outcome));
     }

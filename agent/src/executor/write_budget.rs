@@ -2,11 +2,13 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Bytes that the writes of one class may use at a time. A write that needs more runs alone in its class.
+/// The memory budget in bytes for each of the two classes of writes, small and large. A write that needs more runs
+/// alone in its class.
 const CLASS_BYTES: u32 = 8 << 20;
 /// Writes above this size queue separately, because a large write at the head of a queue blocks all behind it.
 const LARGE_FROM: u32 = 512 << 10;
-/// A write holds its manifest, the request, the response and the stored object.
+/// The number of copies of an object that a write keeps in memory: the manifest, the request, the response and the
+/// stored object.
 const COPIES: usize = 4;
 
 #[derive(Debug)]

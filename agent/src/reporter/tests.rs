@@ -1,4 +1,4 @@
-//! What is told, when, and again until it is committed.
+//! Tests for when status reports are created, replaced and resent.
 
 use windlass_protocol::{
     ids::Ordinal,
@@ -33,7 +33,7 @@ fn reporter() -> Reporter {
     Reporter::new(&Limits::default())
 }
 
-/// Everything a fresh connection sends: (number, health, worst, has a detail uploaded).
+/// Returns the sequence number, health and worst health of each report that a new connection would send.
 fn sent(reporter: &Reporter) -> Vec<(u64, HealthStatus, HealthStatus)> {
     let mut cursor = Cursor::default();
     let mut all = Vec::new();
@@ -51,7 +51,7 @@ fn sent(reporter: &Reporter) -> Vec<(u64, HealthStatus, HealthStatus)> {
 }
 
 #[test]
-fn only_changes_are_told_and_the_worst_is_kept() {
+fn only_changes_are_reported_and_the_worst_health_is_kept() {
     use HealthStatus::{Degraded, Healthy};
     let mut reporter = reporter();
     reporter.offer(&view(Healthy), Millis(1));
@@ -59,7 +59,11 @@ fn only_changes_are_told_and_the_worst_is_kept() {
     assert_eq!(sent(&reporter), [(1, Healthy, Healthy)]);
     reporter.offer(&view(Degraded), Millis(3));
     reporter.offer(&view(Healthy), Millis(4));
-    assert_eq!(sent(&reporter), [(3, Healthy, Degraded)], "a newer receipt replaces, and remembers the worst");
+    assert_eq!(
+        sent(&reporter),
+        [(3, Healthy, Degraded)],
+        "a newer report replaces the queued one and keeps its worst health"
+    );
     reporter.committed(ReceiptSeq(3));
     assert_eq!(sent(&reporter), []);
     reporter.offer(&view(Healthy), Millis(5));
@@ -67,7 +71,7 @@ fn only_changes_are_told_and_the_worst_is_kept() {
 }
 
 #[test]
-fn a_failure_between_two_looks_is_told() {
+fn a_failure_between_two_reports_is_reported() {
     use HealthStatus::{Degraded, Healthy};
     let mut reporter = reporter();
     reporter.offer(&view(Healthy), Millis(1));
@@ -77,7 +81,7 @@ fn a_failure_between_two_looks_is_told() {
 }
 
 #[test]
-fn details_are_rare_but_not_at_the_end_of_an_operation() {
+fn details_are_rate_limited_except_at_the_end_of_an_operation() {
     let with = |text: &str, phase: Option<OperationPhase>| with_operation(text, phase, 0);
     let mut reporter = reporter();
     assert_eq!(reporter.offer(&with("a", None), Millis(0)), None);
@@ -93,7 +97,7 @@ fn details_are_rare_but_not_at_the_end_of_an_operation() {
 }
 
 #[test]
-fn the_first_failure_of_an_operation_is_told_at_once() {
+fn the_first_failure_of_an_operation_is_reported_immediately() {
     let with = |text: &str, retries| with_operation(text, Some(OperationPhase::Running), retries);
     let mut reporter = reporter();
     assert_eq!(reporter.offer(&with("a", 0), Millis(0)), None);
@@ -101,12 +105,12 @@ fn the_first_failure_of_an_operation_is_told_at_once() {
     assert_eq!(reporter.offer(&with("b", 1), Millis(1_000)), None);
     assert_eq!(details(&reporter), 1);
     reporter.committed(ReceiptSeq(2));
-    assert_eq!(reporter.offer(&with("c", 2), Millis(2_000)), Some(Millis(11_000)), "the next ones are not");
+    assert_eq!(reporter.offer(&with("c", 2), Millis(2_000)), Some(Millis(11_000)), "later failures are rate-limited");
     assert_eq!(details(&reporter), 0);
 }
 
 #[test]
-fn a_detail_of_nothing_does_not_hold_back_the_first_that_says_something() {
+fn an_empty_status_does_not_delay_the_first_useful_detail() {
     let mut reporter = reporter();
     reporter.offer(&StatusView { sync: SyncStatus::Unknown, ..view(HealthStatus::Unknown) }, Millis(0));
     assert_eq!(details(&reporter), 0);
@@ -148,7 +152,7 @@ fn receipts_are_sent_again_until_committed() {
 }
 
 #[test]
-fn ends_are_told_once_and_come_back_when_committed() {
+fn deletions_are_reported_once_and_returned_when_committed() {
     let mut reporter = reporter();
     let application = NamespacedName::new("argocd", "shop");
     reporter.offer(&view(HealthStatus::Healthy), Millis(1));
@@ -171,7 +175,7 @@ fn the_queue_is_bounded() {
 }
 
 #[test]
-fn the_end_of_what_somebody_asked_for_is_never_replaced() {
+fn the_result_of_a_requested_operation_is_never_replaced() {
     let report = |id: Option<u64>, started: u64, phase: OperationPhase| OperationReport {
         id: id.map(windlass_protocol::ids::OperationId),
         bundle: Digest([1; 32]),
@@ -190,16 +194,16 @@ fn the_end_of_what_somebody_asked_for_is_never_replaced() {
     let mut reporter = reporter();
     reporter.offer(&of(done.clone(), vec![done]), Millis(3));
     reporter.offer(&of(next, Vec::new()), Millis(4));
-    assert_eq!(sent(&reporter).len(), 2, "it waits beside the newer one");
+    assert_eq!(sent(&reporter).len(), 2, "the result stays queued next to the newer report");
     reporter.committed(ReceiptSeq(2));
-    // The next one began before anybody looked.
+    // The next operation started before the previous one's result was reported.
     let (second, third) = (report(Some(2), 5, OperationPhase::Failed), report(None, 6, OperationPhase::Running));
     reporter.offer(&of(third, vec![second]), Millis(7));
     assert_eq!(sent(&reporter).len(), 2);
 }
 
 #[test]
-fn a_hub_that_was_restored_is_told_again() {
+fn statuses_are_reported_again_to_a_restored_hub() {
     let mut reporter = reporter();
     reporter.offer(&view(HealthStatus::Healthy), Millis(1));
     reporter.committed(ReceiptSeq(1));

@@ -1,6 +1,6 @@
-//! Redeems the join token: one stream, one request, over a connection that is pinned to the hub's root.
+//! Enrols the agent: exchanges the join token for a certificate, over a connection that is verified by the root pin.
 //!
-//! The key is on the disk before the token is sent, so that whatever dies in between, the same key asks again.
+//! The private key is stored before the token is sent, so a retry after any crash uses the same key.
 
 use std::time::Duration;
 
@@ -19,25 +19,27 @@ use crate::{
     identity::IdentityRecord,
 };
 
-/// The hub closes such a connection after 5 s.
+/// The timeout for the response to an enrolment request. The hub closes unauthenticated connections after 5 s.
 const REPLY_DEADLINE: Duration = Duration::from_secs(5);
 
-/// A cluster that does not say what it is within this time is waited for as an enrolled agent.
+/// The timeout for API discovery before enrolment. If it expires, the agent enrols anyway and waits for the cluster
+/// afterwards.
 const LOOK_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Uplink {
-    /// Whoever has to give another kubeconfig needs the token again.
+    /// Checks that the kubeconfig does not point to a hub. This runs before enrolment, so that the join token can still
+    /// be used after the kubeconfig is corrected.
     ///
     /// # Errors
-    /// The kubeconfig is that of a hub.
+    /// Fails if the kubeconfig points to a hub.
     pub(super) async fn look_before_enrolling(&self) -> anyhow::Result<()> {
         match timeout(LOOK_TIME_MAX, self.port.discovery(Freshness::Cached)).await {
-            Ok(Err(error @ ClusterError::Hub)) => Err(error).context("the join token is not used"),
+            Ok(Err(error @ ClusterError::Hub)) => Err(error).context("cannot enrol (the join token has not been used)"),
             _ => Ok(()),
         }
     }
 
-    /// Makes sure that there is an identity. Tries on until the hub answers.
+    /// Enrols with the join token if necessary. Retries until a hub accepts or permanently rejects the token.
     pub(super) async fn enrol(
         &self,
         dialer: &Dialer,
@@ -48,19 +50,25 @@ impl Uplink {
             return Ok(());
         }
         if let Some(path) = &self.config.missing_token {
-            bail!("this agent has no identity, and {} is to hold its join token but is not there", path.display());
+            bail!("cannot enrol this agent: the join token file {} does not exist", path.display());
         }
         let Some(token) = self.config.token.clone() else {
-            bail!("this agent has no identity and no join token: run `windlass cluster add` and give --token");
+            bail!(
+                "this agent has not enrolled and has no join token: pass --token with a token from `windlass \
+                 cluster add NAME`, or from `windlass cluster token NAME` if the cluster already exists"
+            );
         };
         let pin: RootPin = self
             .config
             .root_pin
             .as_deref()
-            .context("a join token needs the pin of the hub's root: give --root-pin")?
+            .context(
+                "cannot enrol without the pin of the hub's root certificate: pass --root-pin with the value that \
+                 was printed with the join token",
+            )?
             .parse()?;
         if self.config.hubs.is_empty() {
-            bail!("no hub to dial: give --hub HOST:PORT");
+            bail!("cannot enrol without a hub address: pass --hub HOST:PORT");
         }
         let key = record.enrolment_key()?;
         self.place.write(record).await?;
@@ -74,13 +82,19 @@ impl Uplink {
             for hub in &self.config.hubs {
                 match exchange(dialer, hub, &tls, &request).await {
                     Ok(EnrolReply::Accepted(enrolled)) => {
-                        tracing::info!(hub, cluster = enrolled.cluster, "enrolled");
-                        record.enrol(enrolled, &token).context("the hub's answer to the join token")?;
+                        tracing::info!(hub, cluster = enrolled.cluster, "enrolled with the hub");
+                        record
+                            .enrol(enrolled, &token)
+                            .context("cannot use the hub's response to the enrolment request")?;
                         self.place.write(record).await?;
                         return Ok(());
                     }
                     Ok(EnrolReply::Refused { reason, retry: Retry::Never }) if record.enrolled.is_some() => {
-                        tracing::warn!(hub, reason, "the join token is refused; the identity at hand stays");
+                        tracing::warn!(
+                            hub,
+                            reason,
+                            "the hub rejected the join token; the agent keeps its existing identity"
+                        );
                         record.give_up(&token);
                         self.place.write(record).await?;
                         return Ok(());
@@ -89,9 +103,11 @@ impl Uplink {
                         bail!("hub {hub} refuses the join token: {reason}");
                     }
                     Ok(EnrolReply::Refused { reason, retry: Retry::Later }) => {
-                        tracing::warn!(hub, reason, "not enrolled yet");
+                        tracing::warn!(hub, reason, "the hub cannot enrol this agent now; retrying");
                     }
-                    Err(error) => tracing::warn!(hub, error = format!("{error:#}"), "not enrolled yet"),
+                    Err(error) => {
+                        tracing::warn!(hub, error = format!("{error:#}"), "the enrolment request failed; retrying")
+                    }
                 }
             }
             sleep(backoff.next_delay(self.number())).await;
@@ -99,7 +115,8 @@ impl Uplink {
     }
 }
 
-/// One question of a stranger.
+/// Sends one enrolment or renewal request over a new connection without a client certificate, and returns the hub's
+/// response.
 pub(super) async fn exchange(
     dialer: &Dialer,
     hub: &str,
@@ -110,7 +127,10 @@ pub(super) async fn exchange(
     let (mut send, mut receive) = connection.open_bi().await?;
     send.send(&StreamOpen::Enrol).await?;
     send.send(request).await?;
-    let reply = receive.recv_within::<EnrolReply>(REPLY_DEADLINE).await?.context("the hub ended the stream")?;
+    let reply = receive
+        .recv_within::<EnrolReply>(REPLY_DEADLINE)
+        .await?
+        .context("the hub closed the stream without responding")?;
     connection.close(CloseCode::DONE, "done");
     Ok(reply)
 }

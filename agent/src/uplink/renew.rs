@@ -1,6 +1,8 @@
-//! A certificate that no hub accepts any more: it ran out while this agent was offline, or was issued below a root that is
-//! gone. Such an agent comes as a stranger and may only renew: the key, which a signing request proves, is still the one that
-//! the hubs know.
+//! Renews a certificate that hubs no longer accept, because it expired while the agent was offline or its root was
+//! removed.
+//!
+//! The agent connects without a client certificate. Its signing request proves that it has the private key that the
+//! hubs know.
 
 use anyhow::{Context as _, bail};
 use windlass_protocol::message::{EnrolReply, EnrolRequest, Retry};
@@ -9,25 +11,25 @@ use windlass_transport::endpoint::{ClientTls, Closed, Dialer};
 use super::{SOFTWARE, Uplink, enrol::exchange};
 use crate::{clock, identity::IdentityRecord};
 
-/// What became of a renewal.
+/// The result of a certificate renewal request.
 #[derive(Debug)]
 pub(super) enum Renewed {
-    /// The record holds a new certificate.
+    /// The hub issued a new certificate, which is now in the identity record.
     Yes,
-    /// This key is not the current one.
+    /// The hub permanently rejected the request, because this key is not the cluster's current key.
     Never(String),
 }
 
 impl Uplink {
-    /// Asks one hub for a new certificate.
+    /// Requests a new certificate from one hub, over a connection without a client certificate.
     pub(super) async fn renew_as_stranger(
         &self,
         dialer: &Dialer,
         hub: &str,
         record: &mut IdentityRecord,
     ) -> anyhow::Result<Renewed> {
-        let (identity, bundle) = record.identity()?.context("this agent has no identity")?;
-        let enrolled = record.enrolled.as_ref().context("this agent has no identity")?;
+        let (identity, bundle) = record.identity()?.context("this agent has not enrolled yet")?;
+        let enrolled = record.enrolled.as_ref().context("this agent has not enrolled yet")?;
         let request = EnrolRequest::Renew {
             cluster_uid: enrolled.cluster_uid.clone(),
             signing_request: identity.key().signing_request()?,
@@ -38,16 +40,18 @@ impl Uplink {
             EnrolReply::Accepted(enrolled) => {
                 record.renewed(enrolled)?;
                 self.place.write(record).await?;
-                tracing::info!(hub, "certificate renewed as a stranger");
+                tracing::info!(hub, "certificate renewed using the agent's private key");
                 Ok(Renewed::Yes)
             }
             EnrolReply::Refused { reason, retry: Retry::Never } => Ok(Renewed::Never(reason)),
-            EnrolReply::Refused { reason, retry: Retry::Later } => bail!("not renewed now: {reason}"),
+            EnrolReply::Refused { reason, retry: Retry::Later } => {
+                bail!("the hub cannot renew the certificate now: {reason}")
+            }
         }
     }
 }
 
-/// Whether this agent's own certificate has run out.
+/// Returns whether the agent's certificate has expired.
 pub(super) fn is_expired(record: &IdentityRecord) -> bool {
     let expires = |identity: &windlass_transport::identity::Identity| identity.describe().not_after_unix;
     match record.identity() {
@@ -56,7 +60,7 @@ pub(super) fn is_expired(record: &IdentityRecord) -> bool {
     }
 }
 
-/// Whether a session failed because one side does not believe the other's certificate.
+/// Returns whether a session failed because one side rejected the other's certificate.
 pub(super) fn is_untrusted(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| matches!(cause.downcast_ref::<Closed>(), Some(Closed::Untrusted { .. })))
 }

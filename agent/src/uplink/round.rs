@@ -1,18 +1,19 @@
-//! In which order the hubs are tried. Pure: randomness comes in.
+//! Chooses the order in which hubs are tried. The caller supplies the random numbers.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Sent away again within this time, the agent waits before it dials: hubs that pass it around must not make a storm.
+/// The minimum time between redirects for an immediate reconnect. An agent that is redirected sooner waits first, so
+/// that hubs cannot cause a reconnection storm.
 const CALM: Duration = Duration::from_secs(10);
 
-/// Every hub once, in random order; `prefer` first, `avoid` last.
+/// Returns the hubs in random order, with `prefer` first and `avoid` last.
 pub(super) fn round(hubs: &[String], mut random: u64, prefer: Option<&str>, avoid: Option<&str>) -> Vec<String> {
     let mut left: Vec<&String> = hubs.iter().collect();
     let mut order = Vec::with_capacity(left.len());
     while !left.is_empty() {
-        // xorshift64*: enough to spread agents, and the same in every test.
+        // xorshift is random enough to spread agents, and is deterministic in tests.
         random = (random | 1) ^ (random << 13);
         random ^= random >> 7;
         random ^= random << 17;
@@ -28,14 +29,14 @@ pub(super) fn round(hubs: &[String], mut random: u64, prefer: Option<&str>, avoi
     order
 }
 
-/// How often hubs send this agent away.
+/// The time at which the agent last left a hub, used to rate-limit reconnections.
 #[derive(Debug, Default)]
 pub(super) struct Leaving {
     last: Option<Instant>,
 }
 
 impl Leaving {
-    /// A hub has sent the agent away; whether the next may be dialled at once.
+    /// Records that the agent is leaving a hub, and returns whether it may connect to the next one immediately.
     pub(super) fn is_calm(&mut self, now: Instant) -> bool {
         let last = self.last.replace(now);
         last.is_none_or(|last| now.saturating_duration_since(last) >= CALM)
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hub_that_sends_us_away_comes_last() {
+    fn the_avoided_hub_is_last_and_the_preferred_hub_is_first() {
         for random in 0..50 {
             assert_eq!(round(&hubs(), random << 20, None, Some("b"))[2], "b");
             assert_eq!(round(&hubs(), random << 20, Some("c"), None)[0], "c");
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_agent_that_is_passed_around_waits() {
+    async fn an_agent_that_is_redirected_repeatedly_waits() {
         let start = Instant::now();
         let mut leaving = Leaving::default();
         assert!(leaving.is_calm(start));

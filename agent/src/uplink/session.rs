@@ -1,7 +1,7 @@
-//! One session: three streams, the session machine of the protocol, and the disk.
+//! Runs one session with a hub over three streams: control, blobs and status reports.
 //!
-//! The machine owns the order of things; this file performs its actions. Receipts have a task of their own, so that a large
-//! detail never delays what the hub wants.
+//! The protocol's state machine determines the order of events, and this module performs its network and disk actions.
+//! Status reports are sent by a separate task, so a large report never delays the hub's messages.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,17 +37,18 @@ use crate::{
     reporter::Cursor,
 };
 
-/// After the hub could not commit receipts.
+/// The delay before resending status reports that the hub could not commit.
 const BUSY_WAIT: Duration = Duration::from_secs(2);
-/// Between two looks at the age of the certificate: the clock may be set, so it is never slept through.
+/// The interval for checking whether the certificate is due for renewal. It is polled instead of using one long timer,
+/// because the clock may be changed.
 const RENEWAL_CHECK: Duration = Duration::from_secs(10);
-/// How often the cluster is asked for its facts while nothing else tells of a change.
+/// The interval at which the cluster facts, such as the Kubernetes version, are read again.
 const FACTS_PERIOD: Duration = Duration::from_secs(300);
-/// After new roots, agents renew within this time.
+/// The period over which agents randomly spread their certificate renewals after receiving new roots.
 const RENEWAL_SPREAD: Duration = Duration::from_secs(3);
-/// The cluster has this long to tell its facts.
+/// The timeout for reading the cluster facts from the API server.
 const FACTS_DEADLINE: Duration = Duration::from_secs(10);
-/// After a session has failed, the hub's reason may still arrive within this time.
+/// How long to wait after a session fails for the hub's message with the reason.
 const LAST_FRAME_WAIT: Duration = Duration::from_millis(500);
 
 struct Session<'a> {
@@ -57,22 +58,23 @@ struct Session<'a> {
     machine: AgentSession,
     control: FrameSender,
     blobs: FrameSender,
-    /// Present until the hub has admitted us: receipts are not sent before.
+    /// The stream for status reports. It is handed to the upload task once the hub has accepted the session.
     receipts: Option<FrameSender>,
     uploads: Option<Uploads>,
     connected: bool,
     connection: Connection,
-    /// Answers the hub's questions once it has admitted us; ends with the session.
+    /// The task that handles the hub's requests. It starts when the hub accepts the session, and stops with the
+    /// session.
     answers: Option<AbortOnDropHandle<()>>,
     renewal_asked: bool,
-    /// A renewal was asked for the sake of a new root.
+    /// Whether a renewal was already requested because of a new root certificate.
     root_asked: bool,
-    /// When to look at the certificate.
+    /// The time of the next check for certificate renewal.
     renewal: Instant,
     time: SessionTime,
 }
 
-/// The task that sends receipts; ends with the session.
+/// A handle to the task that sends status reports. Dropping it stops the task.
 struct Uploads {
     task: AbortHandle,
     again: Arc<Notify>,
@@ -84,7 +86,7 @@ impl Drop for Uploads {
     }
 }
 
-/// Runs a session over a fresh connection until it ends.
+/// Runs a session on a new connection, and returns the reason why it ended.
 pub(super) async fn run(uplink: &mut Uplink, connection: &Connection, hub: &str, record: &mut IdentityRecord) -> Ended {
     let opened = async {
         let control = open(connection, StreamOpen::Control).await?;
@@ -102,7 +104,7 @@ pub(super) async fn run(uplink: &mut Uplink, connection: &Connection, hub: &str,
         hello.capabilities.push(trust_capability(&enrolled.roots, &enrolled.hubs));
     }
     let rules = uplink.checkpoint.run(Checkpoint::rules).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "the hub is asked for the rules again");
+        tracing::warn!(%error, "cannot read the cluster rules from the checkpoint; requesting them from the hub");
         RulesDocument::default()
     });
     hello.capabilities.push(rules_capability(&rules));
@@ -188,22 +190,22 @@ impl Session<'_> {
                     return Ok(Ended::Repair);
                 }
                 frame = control.recv::<HubControl>() => {
-                    let frame = frame?.context("the hub ended the control stream")?;
+                    let frame = frame?.context("the hub closed the control stream")?;
                     self.machine.handle_control(frame)?;
                 }
                 frame = blobs.recv::<BlobReply>() => {
-                    let frame = frame?.context("the hub ended the blobs stream")?;
+                    let frame = frame?.context("the hub closed the manifest stream")?;
                     self.machine.handle_blob(frame)?;
                 }
                 frame = receipts.recv::<ReceiptReply>() => {
-                    let frame = frame?.context("the hub ended the receipts stream")?;
+                    let frame = frame?.context("the hub closed the status report stream")?;
                     self.machine.handle_receipt_reply(&frame);
                 }
                 () = sleep_until(timer.unwrap_or(hello_by)), if timer.is_some() => {
                     self.machine.handle_timeout(clock.now());
                 }
                 () = sleep_until(hello_by), if !self.connected => {
-                    return Err(anyhow!("the hub did not say hello within {} s", HELLO_DEADLINE.as_secs()));
+                    return Err(anyhow!("the hub completed the TLS handshake but did not start the session within {} s", HELLO_DEADLINE.as_secs()));
                 }
                 answer = &mut facts, if self.connected && !facts_known => {
                     facts_known = true;
@@ -213,7 +215,7 @@ impl Session<'_> {
                 }
                 Ok(()) = unseen.changed(), if facts_known => {
                     if unseen.borrow_and_update().is_none() {
-                        // It may be another version now.
+                        // The API server is reachable again, and may have been upgraded.
                         facts.set(ask());
                         facts_known = false;
                     }
@@ -221,12 +223,12 @@ impl Session<'_> {
                 }
                 () = sleep_until(self.renewal), if self.connected => {
                     self.renewal = Instant::now() + RENEWAL_CHECK;
-                    // What had to be kept has been by now: else this session had ended.
+                    // The disk has recovered: a failed write would have ended this session by now.
                     let has_recovered = asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
                     self.update_facts(has_recovered).await?;
                     self.renew_when_due().await?;
                     if facts_known && asked.elapsed() >= FACTS_PERIOD {
-                        // Kinds may have come.
+                        // New CRDs may have been installed.
                         (asked, facts_known) = (Instant::now(), false);
                         facts.set(ask());
                     }
@@ -235,7 +237,7 @@ impl Session<'_> {
         }
     }
 
-    /// Performs what the machine wants; gives how the session ends, if it does.
+    /// Performs the pending actions of the session state machine. Returns the reason if one of them ends the session.
     async fn perform(&mut self) -> anyhow::Result<Option<Ended>> {
         while let Some(action) = self.machine.poll() {
             match action {
@@ -243,13 +245,13 @@ impl Session<'_> {
                 AgentAction::Blobs(request) => self.blobs.send(&request).await?,
                 AgentAction::Connected { hub, agreed } => {
                     let cursor = Cursor::new(|capability| agreed.knows(capability));
-                    tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected");
+                    tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected to the hub");
                     self.connected = true;
                     self.time.connected(&agreed);
                     self.uplink.has_proven_key = false;
                     self.uplink.writer.update(|writer, _| writer.handle_admitted());
                     if self.uplink.disk_error.is_some() {
-                        // This session may end as the last one did.
+                        // Report the disk error now, because it may end this session too.
                         self.tell_facts().await?;
                     }
                     let Uplink { port, commands, shared, .. } = &self.uplink;
@@ -284,8 +286,8 @@ impl Session<'_> {
                 AgentAction::Trust { roots, hubs } => {
                     self.record.trust(roots, hubs)?;
                     self.uplink.place.write(self.record).await?;
-                    tracing::info!("roots and hubs updated");
-                    // A new root wants new certificates, but not of all agents in one instant.
+                    tracing::info!("received updated root certificates and hub addresses");
+                    // A new root requires new certificates. Add jitter so that agents do not all renew at once.
                     self.renewal = Instant::now() + RENEWAL_SPREAD.mul_f64(fraction(self.uplink.number()));
                     self.tell_facts().await?;
                 }
@@ -305,7 +307,7 @@ impl Session<'_> {
         Ok(None)
     }
 
-    /// Disk first, then the executor, then the hub may know.
+    /// Stores a change of desired state, passes it to the executor, and only then acknowledges it to the hub.
     async fn accept(&mut self, change: DesiredChange) -> anyhow::Result<()> {
         let position = Position { epoch: change.epoch, generation: change.to };
         let (change, orphaned) =
@@ -317,7 +319,7 @@ impl Session<'_> {
             generation = position.generation.0,
             assignments = change.assignments.len(),
             tombstones = change.tombstones.len(),
-            "desired state accepted"
+            "stored new desired state from the hub"
         );
         self.command(Command::Desired(Box::new(change), orphaned)).await?;
         self.machine.handle_checkpointed();
@@ -327,12 +329,13 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Disk first, as with desired state. Rules that this release cannot read change nothing.
+    /// Stores new cluster rules and then passes them to the executor. Rules that this version cannot parse are ignored.
     async fn follow(&self, document: RulesDocument) -> anyhow::Result<()> {
         match self.uplink.checkpoint.run(move |disk| disk.save_rules(&document)).await {
             Ok(rules) => self.command(Command::Rules(Box::new(rules))).await,
             Err(error @ CheckpointError::Damaged { .. }) => {
-                tracing::error!(%error, "the former rules hold on: this agent is too old for those of the hub");
+                tracing::error!(%error, "cannot parse the cluster rules from the hub, so the previous rules remain in effect; upgrade \
+                     the agent");
                 Ok(())
             }
             Err(error) => Err(error.into()),
@@ -340,7 +343,7 @@ impl Session<'_> {
     }
 
     async fn command(&self, command: Command) -> anyhow::Result<()> {
-        self.uplink.commands.send(command).await.map_err(|_| anyhow!("the executor has stopped"))
+        self.uplink.commands.send(command).await.map_err(|_| anyhow!("the agent's sync task has stopped"))
     }
 
     async fn committed(&self, up_to: ReceiptSeq) -> anyhow::Result<()> {
@@ -356,16 +359,17 @@ impl Session<'_> {
         self.update_facts(false).await
     }
 
-    /// Sends the facts again if the caller has changed one, or the skew of the system clock has changed.
+    /// Resends the cluster facts if `has_changed` is true or the clock skew has changed.
     async fn update_facts(&mut self, has_changed: bool) -> anyhow::Result<()> {
         if has_changed || self.time.has_new_skew() { self.tell_facts().await } else { Ok(()) }
     }
 
-    /// What the hub may know of the cluster, and what this agent trusts: whether a root may be dropped depends on it.
+    /// Sends the cluster facts to the hub, with the agent's version, errors and trusted roots. The hub uses the roots
+    /// to determine when an old root can be removed.
     async fn tell_facts(&mut self) -> anyhow::Result<()> {
         let Some(mut facts) = self.uplink.facts.clone() else { return Ok(()) };
         json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
-        // Also without any: that tells the hub that this agent asks checks.
+        // Send the list even if it is empty, because its presence shows that this agent supports checks.
         let endpoints: Vec<&str> = self.uplink.config.endpoints.keys().map(String::as_str).collect();
         json::set(&mut facts, &["endpoints"], endpoints.into());
         if let Some(error) = &*self.uplink.shared.unseen.borrow() {
@@ -392,13 +396,13 @@ impl Session<'_> {
     async fn renew_when_due(&mut self) -> anyhow::Result<()> {
         let Some((identity, bundle)) = self.record.identity()? else { return Ok(()) };
         let due = Millis::from_secs(identity.describe().renew_at_unix());
-        // The first root is the one that signs; certificates below another one will not be accepted for ever.
+        // The first root in the bundle is the current one. Certificates under other roots will eventually be rejected.
         let outdated = identity.root_among(&bundle) != bundle.pins()?.first().copied();
         if self.renewal_asked || (self.uplink.shared.time.now() < due && (!outdated || self.root_asked)) {
             return Ok(());
         }
         self.renewal_asked = true;
-        // Once: a hub that has not got the new root itself must not be asked again and again.
+        // Request this only once per session, because the hub may not have the new root yet.
         self.root_asked |= outdated;
         let signing_request = identity.key().signing_request()?;
         self.control.send(&AgentControl::Renew { signing_request }).await?;
@@ -406,7 +410,7 @@ impl Session<'_> {
     }
 }
 
-/// A number between 0 and 1.
+/// Maps a random `u64` to a number between 0 and 1.
 fn fraction(random: u64) -> f64 {
     f64::from(u32::try_from(random >> 32).unwrap_or_default()) / f64::from(u32::MAX)
 }
@@ -422,7 +426,7 @@ impl Uploads {
                 if let Some(uploads) = uploads {
                     for upload in uploads {
                         if let Err(error) = sender.send(&upload).await {
-                            tracing::debug!(%error, "receipts not sent");
+                            tracing::debug!(%error, "cannot send status reports to the hub");
                             return;
                         }
                     }

@@ -1,5 +1,5 @@
-//! The uplink of a process that is not active. It probes the hubs, which never displaces the active agent, and it keeps the
-//! stored identity and the [`Writer`](windlass_engine::writer::Writer) in agreement.
+//! The hub connection of a standby process. It probes the hubs without displacing the active agent, and keeps the
+//! [`Writer`](windlass_engine::writer::Writer) consistent with the stored identity.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -32,13 +32,13 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const REVOKED_INTERVAL: Duration = Duration::from_secs(600);
 /// Most processes become active within this time of their start, and need no probe.
 const FIRST_PROBE: Duration = Duration::from_millis(500);
-/// Time limit of reading the stored identity again. The copy in memory is used otherwise.
+/// The timeout for reloading the stored identity. If it expires, the copy in memory is used.
 const RELOAD_DEADLINE: Duration = Duration::from_secs(2);
 
 impl Uplink {
     /// Probes the hubs until the caller drops the future.
     pub(super) async fn stand_by(&mut self, dialer: &Dialer, record: &mut IdentityRecord) -> Infallible {
-        // The revocation interrupted the task that learnt of it, so it is stored here.
+        // A revocation cancels the task that received it, so it is stored here.
         self.store_revocation(record).await;
         sleep(FIRST_PROBE).await;
         let mut failures = 0_u32;
@@ -57,7 +57,7 @@ impl Uplink {
         }
     }
 
-    /// Stops this process because a hub does not accept its key.
+    /// Stops this process from writing to the cluster, because a hub has rejected its key.
     pub(super) fn revoke(&mut self, revocation: Revocation) {
         if self.writer.role() != Role::Stopped {
             self.writer.update(|writer, _| writer.handle_revoked());
@@ -66,7 +66,7 @@ impl Uplink {
         self.revocation = Some(revocation);
     }
 
-    /// Reports the identity to the writer.
+    /// Updates the writer with the record's cluster identity or revocation.
     pub(super) fn adopt_identity(&mut self, record: &IdentityRecord) {
         let Some(enrolled) = &record.enrolled else { return };
         self.revocation = None;
@@ -81,7 +81,8 @@ impl Uplink {
         }
     }
 
-    /// Takes the changes that another replica has made to the shared identity: a certificate, an enrolment, a revocation.
+    /// Reloads the identity from the shared Secret, in which another replica may have stored a certificate, an
+    /// enrolment or a revocation.
     pub(super) async fn reload_identity(&mut self, record: &mut IdentityRecord) {
         let Ok(Ok(Some(stored))) = timeout(RELOAD_DEADLINE, self.place.reload()).await else { return };
         let is_other_key = !stored.has_key_of(record);
@@ -148,7 +149,7 @@ impl Uplink {
         match self.renew_as_stranger(dialer, hub, record).await? {
             Renewed::Yes => self.reinstate(record).await,
             Renewed::Never(reason) => {
-                tracing::warn!(hub, reason, "the hub renews no certificate for this key");
+                tracing::warn!(hub, reason, "the hub refused to renew the certificate for this agent's key");
                 self.revoke(Revocation::Revoked);
             }
         }
@@ -166,7 +167,7 @@ impl Uplink {
     }
 }
 
-/// Sends the hello of a probe, and returns the hub's first frame.
+/// Sends a hello message with incarnation zero, which marks it as a probe, and returns the hub's first response.
 async fn probe(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::Result<HubControl> {
     let connection =
         timeout(FIRST_ATTEMPT, connect(dialer, hub, record)).await.context("the hub did not respond")??;
@@ -176,5 +177,5 @@ async fn probe(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::R
     send.send(&AgentControl::Hello { hello: handshake::hello(SOFTWARE), incarnation: Incarnation::ZERO }).await?;
     let response = receive.recv_within::<HubControl>(HELLO_DEADLINE).await?;
     connection.close(CloseCode::DONE, "done");
-    response.context("the hub ended the control stream")
+    response.context("the hub closed the control stream")
 }

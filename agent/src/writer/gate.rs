@@ -1,4 +1,4 @@
-//! The gate that every write to the cluster passes.
+//! A cluster client that allows writes only while this process is the active agent.
 //!
 //! Invariant: a write or a deletion makes progress only while [`Writer::permit`](windlass_engine::writer::Writer::permit) allows
 //! it. The permit is checked each time the request is polled, so a request is dropped even while it waits for a free connection,
@@ -20,9 +20,9 @@ use crate::cluster::{
     ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
 };
 
-/// A write waits this long for its permit. That covers one update of the Lease on a slow API server.
+/// The maximum time that a write waits for its permit. It covers one update of the Lease on a slow API server.
 const PERMIT_WAIT: Duration = Duration::from_secs(5);
-/// The executor retries a blocked write after this long at the earliest.
+/// The minimum delay before the executor retries a blocked write.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A cluster port whose writes need a permit. Reads pass unchanged.
@@ -37,7 +37,8 @@ impl GatedCluster {
         Self { inner, writer }
     }
 
-    /// Runs `request`, which must do nothing before it is polled, for as long as it is permitted.
+    /// Runs `request` while writes are permitted, and aborts it when they no longer are. `request` must do nothing
+    /// before it is polled.
     async fn guard<T>(&self, request: impl Future<Output = Result<T, ClusterError>>) -> Result<T, ClusterError> {
         let mut changes = self.writer.state.subscribe();
         let decided_at = self.writer.read(|writer, _| writer.position());

@@ -1,7 +1,8 @@
-//! Reads and writes the Lease that admits one active agent. [`Writer`](windlass_engine::writer::Writer) decides what to write.
+//! Reads and writes the Lease that elects the active agent. [`Writer`](windlass_engine::writer::Writer) determines its
+//! content.
 //!
-//! The Lease is named after the trust domain and the name of the Cluster, so agents of other Clusters or hubs may share the API
-//! server. Every update is bound to the `resourceVersion` that was read.
+//! The Lease's name derives from the trust domain and the Cluster's name, so agents of other Clusters or hubs can share
+//! the API server. Every update is conditional on the `resourceVersion` that was read.
 
 mod object;
 
@@ -22,31 +23,34 @@ use crate::{
     cluster::{ClusterError, ClusterPort, Freshness, ResourceType, Target, Write, WriteOptions},
 };
 
-/// The holder renews this often, so several attempts fit into one permit.
+/// The interval at which the holder renews the Lease. Several attempts fit into the lifetime of one write permit.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
-/// A standby reads the Lease this often. A failed attempt is repeated after the same time.
+/// The interval at which a standby reads the Lease, and at which a failed attempt is retried.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After a conflict the Lease is read again almost at once.
+/// The delay before the Lease is read again after a write conflict.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
-/// An agent that may not use the Lease doubles its pause up to this limit. Each attempt is a denial in the cluster's audit log.
+/// The maximum backoff when access to the Lease is denied. Each attempt adds a denial to the cluster's audit log.
 const DENIED_INTERVAL: Duration = Duration::from_secs(30);
-/// Time limit of one attempt. A later response would leave nothing of the permit.
+/// The timeout for one attempt to acquire or renew the Lease. After a slower response, the write permit would already
+/// have expired.
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(8);
-/// Time limit of the release at shutdown. Without a release, the Lease expires.
+/// The timeout for releasing the Lease at shutdown. If the release fails, the Lease expires instead.
 const RELEASE_DEADLINE: Duration = Duration::from_secs(3);
-/// Characters of the API server's error in a fact. Facts share a limit of 16 KiB.
+/// The maximum length of an API server error in a report to the hub, in characters. All cluster facts share a limit of
+/// 16 KiB.
 const ERROR_CHARS_MAX: usize = 400;
 
-/// The task that keeps the Lease.
+/// The task that acquires and renews the agent's Lease.
 #[derive(Debug)]
 pub(crate) struct LeaseKeeper {
-    /// A port without the gate, and with a request limit of its own: a large sync must not delay a renewal.
+    /// A cluster client that needs no write permit. It has its own request limit, so a large sync cannot delay a
+    /// renewal.
     port: Arc<dyn ClusterPort>,
     namespace: String,
     writer: SharedWriter,
     /// The Lease as this process last renewed it, which saves a read.
     renewed: Option<Value>,
-    /// The last pause after a denial.
+    /// The current backoff delay after a failed attempt.
     denied_pause: Duration,
     /// The holder that was last logged.
     logged_holder: Option<String>,
@@ -73,7 +77,7 @@ impl LeaseKeeper {
         }
     }
 
-    /// Releases the Lease, so that a standby takes over at once. Call it after the last write.
+    /// Releases the Lease, so that a standby takes over immediately. Call it after the last write.
     pub(crate) async fn release(&self) {
         if !self.writer.read(|writer, _| writer.is_lease_holder()) {
             return;
@@ -160,7 +164,8 @@ impl LeaseKeeper {
         }
     }
 
-    /// An agent outside of its cluster has no manifest that creates its namespace.
+    /// Creates the Lease's namespace. An agent that runs outside its cluster has no installation manifest that would
+    /// create it.
     async fn create_namespace(&self) -> Result<(), ClusterError> {
         // Discovery also fails if the kubeconfig is that of a hub.
         let resource = self.port.discovery(Freshness::Cached).await?.find("", "Namespace", None)?.clone();
@@ -169,7 +174,7 @@ impl LeaseKeeper {
         self.port.write(&target, Write::Create(&namespace), WriteOptions::default()).await.map(drop)
     }
 
-    /// Reports a failed attempt to the machine, and returns the pause before the next attempt.
+    /// Records a failed attempt in the writer state, and returns the delay before the next attempt.
     fn handle_error(&mut self, error: &ClusterError) -> Duration {
         match error.code() {
             409 => return CONFLICT_PAUSE,
@@ -191,7 +196,9 @@ impl LeaseKeeper {
             if is_new {
                 match &notice {
                     Some((_, message)) => tracing::warn!("{message}"),
-                    None => tracing::info!(lease = target.name, "the problem with the Lease has ended"),
+                    None => {
+                        tracing::info!(lease = target.name, "the Lease problem that was reported earlier is resolved")
+                    }
                 }
                 *known = notice;
             }
@@ -209,8 +216,8 @@ impl LeaseKeeper {
             _ if writer.is_lease_denied() => Some((
                 LEASE_WARNING,
                 format!(
-                    "the agent works without the Lease {lease}, so two replicas can both write while no hub is reachable; \
-                     allow it to get, create and update Leases in that namespace: {cause}"
+                    "the agent is running without the Lease {lease}, so two replicas could both write while no \
+                     hub is reachable; allow the agent to get, create and update Leases in that namespace: {cause}"
                 ),
             )),
             // An empty checkpoint is the normal start of a takeover.
@@ -257,7 +264,9 @@ pub(crate) fn holder_name(data: &Path) -> anyhow::Result<String> {
         }
         _ => {
             let mut bytes = [0; 32];
-            SystemRandom::new().fill(&mut bytes).map_err(|_| anyhow::anyhow!("the system gives no random numbers"))?;
+            SystemRandom::new()
+                .fill(&mut bytes)
+                .map_err(|_| anyhow::anyhow!("the operating system provides no random numbers"))?;
             Digest(bytes)
         }
     };

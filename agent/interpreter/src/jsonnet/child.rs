@@ -96,7 +96,11 @@ impl<'p> Files<'p> {
         }
         let text = program.manifest_json(&value, false).map_err(|error| self.explain(program, &error))?;
         let fits = u32::try_from(text.len()).is_ok_and(|length| length <= TEXT_MAX);
-        if fits { Ok(text) } else { Err(failure(format!("the Jsonnet output is larger than the limit of {TEXT_MAX} bytes"))) }
+        if fits {
+            Ok(text)
+        } else {
+            Err(failure(format!("the Jsonnet output is larger than the limit of {TEXT_MAX} bytes")))
+        }
     }
 
     fn input(&mut self, program: &mut Program<'p>, path: String, input: &Input) -> Result<Thunk<'p>, Failure> {

@@ -92,9 +92,10 @@ pub(super) fn of_evaluation(error: &EvalErrorKind) -> (Option<SpanId>, String) {
         Kind::CallParamNotBound { span, param_name } => (*span, format!("missing argument: {param_name}")),
         Kind::UnknownCallParam { span, param_name } => (*span, format!("the function has no parameter {param_name}")),
         Kind::RepeatedCallParam { span, param_name } => (*span, with(param_name)),
-        Kind::InvalidBinaryOpTypes { span, op, lhs_type, rhs_type } => {
-            (*span, format!("the operator `{}` cannot be applied to {} and {}", named(op), named(lhs_type), named(rhs_type)))
-        }
+        Kind::InvalidBinaryOpTypes { span, op, lhs_type, rhs_type } => (
+            *span,
+            format!("the operator `{}` cannot be applied to {} and {}", named(op), named(lhs_type), named(rhs_type)),
+        ),
         Kind::CalleeIsNotFunction { span, .. }
         | Kind::TooManyCallArgs { span, .. }
         | Kind::NumberNotBitwiseSafe { span }

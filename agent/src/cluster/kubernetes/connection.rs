@@ -38,7 +38,9 @@ pub enum ConnectError {
     #[error(transparent)]
     Plugin(#[from] PluginError),
     /// The configuration selects the simulated cluster.
-    #[error("cannot connect to a Kubernetes cluster, because the configuration selects the embedded (simulated) cluster")]
+    #[error(
+        "cannot connect to a Kubernetes cluster, because the configuration selects the embedded (simulated) cluster"
+    )]
     Embedded,
 }
 

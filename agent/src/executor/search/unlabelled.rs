@@ -1,6 +1,7 @@
 //! Finds the objects of a deleted Application that lack the owner label, by the names in its manifests.
 //!
-//! An Application that was taken over in sync has labelled nothing, so a search by label alone would end it with its objects in place.
+//! An Application that was already in sync when Windlass took it over has labelled nothing, so a search by label alone
+//! would leave its objects behind.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ use crate::{
     cluster::{ClusterError, ClusterPort, Discovery, Target},
 };
 
-/// Returns `found` with the further objects that the manifests name and whose tracking annotation names their Application.
+/// Returns `found`, extended by the objects that appear in an Application's manifests and have its tracking annotation.
 pub(super) async fn complete(
     port: &dyn ClusterPort,
     discovery: &Discovery,
@@ -42,7 +43,7 @@ pub(super) async fn complete(
                 Ok(_) => {}
                 Err(error) if error.is_transient() || error.is_unauthorized() => return Err(error),
                 Err(error) => {
-                    tracing::warn!(object = %target.key(), %error, "cannot read the object: it is not deleted")
+                    tracing::warn!(object = %target.key(), %error, "cannot read a resource of a deleted Application; the resource will not be deleted")
                 }
             }
         }
@@ -61,7 +62,8 @@ async fn rendered_keys(checkpoint: &Checkpoint, assignment: &Assignment) -> Vec<
             None => tracing::warn!(
                 application = %assignment.application,
                 bundle = %digest.short(),
-                "cannot read the bundle: only objects with the owner label are deleted"
+                "cannot read the manifests of a deleted Application; only its resources with the owner label will \
+                 be deleted"
             ),
         }
     }
