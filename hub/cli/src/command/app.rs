@@ -3,6 +3,7 @@
 mod actions;
 mod begin;
 mod change;
+mod connection;
 mod create;
 mod delete;
 mod diff;

@@ -195,6 +195,22 @@ async fn app_wait_times_out_and_reports_the_current_state() {
 }
 
 #[tokio::test]
+async fn app_wait_and_app_get_name_a_cluster_that_no_agent_has_joined() {
+let hub = hub(idle, &[app("a", "OutOfSync", "Missing")]).await;
+let cluster = |phase: &str| json!({"metadata": {"name": "eu-1"}, "status": {"phase": phase}});
+let names_cause = |text: &str| text.contains("cluster eu-1") && text.contains("agent");
+for (phase, is_expected) in [("Pending", true), ("Connected", false)] {
+hub.put(&format!("{CLUSTERS}/eu-1"), cluster(phase));
+let waited = run(&hub, "app wait a --health --timeout 2").await;
+assert_eq!(waited.code, 1, "{waited:?}");
+assert_eq!(names_cause(&waited.error), is_expected, "{waited:?}");
+assert_eq!(names_cause(&waited.talk), is_expected, "the cause is printed before the timeout: {waited:?}");
+let shown = run(&hub, "app get a").await;
+assert_eq!((shown.code, names_cause(&shown.talk)), (0, is_expected), "{shown:?}");
+}
+}
+
+#[tokio::test]
 async fn app_wait_delete_ends_when_the_application_is_deleted() {
     let hub = hub(idle, &[app("a", "Synced", "Healthy")]).await;
     let change = async {

@@ -11,7 +11,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    is_deleting, key, resources,
+    connection::missing_agent_hints, is_deleting, key, resources,
     spec::{SourceChoice, index_of},
 };
 use crate::{
@@ -84,7 +84,10 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
         Some(GetFormat::Name) => return output.line(view::qualified(&app)),
         Some(GetFormat::Wide | GetFormat::Tree | GetFormat::TreeDetailed) | None => {}
     }
-    let deleted = json::text(&app, &["metadata", "deletionTimestamp"]);
+    for hint in missing_agent_hints(client, vec![&app]).await {
+output.say(format!("Warning: {hint}"));
+}
+let deleted = json::text(&app, &["metadata", "deletionTimestamp"]);
     if !deleted.is_empty() {
         output.field("Being deleted since", deleted)?;
     }

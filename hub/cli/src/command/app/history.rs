@@ -10,7 +10,8 @@ use windlass_protocol::{
 use super::{
     app_path,
     begin::{begin, judge},
-    outcome::{Before, clusters, follow, sync_failed, tell_absent},
+    outcome::{Before, follow, sync_failed},
+connection::{clusters, tell_absent},
 };
 use crate::{
     client::Client,

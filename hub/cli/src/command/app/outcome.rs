@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use windlass_protocol::{
     application_status::{ApplicationStatus, ConditionView},
     json,
-    resource::Kind,
+    
     status::UNFINISHED,
 };
 
@@ -20,7 +20,7 @@ use super::{
     wait::{Waited, limit, print, until},
 };
 use crate::{
-    client::{Client, Query},
+    client::Client,
     failure::Failure,
     follow::Key,
     output::{Document, Output},
@@ -61,45 +61,6 @@ pub(super) async fn follow(
     });
     let overtaken: BTreeSet<&Key> = overtaken.map(|(key, _)| key).collect();
     verdict(last.values().flatten(), &overtaken, again)
-}
-
-/// Lists the clusters for [`tell_absent`]. Returns an empty list on errors, so users who may not list clusters only
-/// miss the hint.
-pub(super) async fn clusters(client: &Client) -> Vec<Value> {
-    client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default()
-}
-
-/// Prints a notice for each Application whose cluster's agent is not connected. Its operation starts when the agent
-/// connects.
-pub(super) fn tell_absent(clusters: &[Value], apps: &[Value], output: &mut Output) {
-    for app in apps {
-        if let Some(line) = absent(app, clusters) {
-            output.say(line);
-        }
-    }
-}
-
-fn absent(app: &Value, clusters: &[Value]) -> Option<String> {
-    let text = |field: &str| json::text(app, &["spec", "destination", field]);
-    let (name, server) = (text("name"), text("server"));
-    let cluster = clusters.iter().find(|cluster| {
-        let own = json::text(cluster, &["metadata", "name"]);
-        (!name.is_empty() && own == name)
-            || (!server.is_empty() && view::items(cluster, &["spec", "servers"]).any(|known| known == server))
-    })?;
-    let phase = json::text(cluster, &["status", "phase"]);
-    if phase.is_empty() || phase == "Connected" {
-        return None;
-    }
-    let since = json::text(cluster, &["status", "lastTransitionTime"]);
-    let since = if since.is_empty() { String::new() } else { format!(" since {since}") };
-    Some(format!(
-        "{}: cluster {} is {phase}{since}: the operation waits for its agent (--timeout limits the waiting, `windlass \
-         cluster get {}` tells more)",
-        view::qualified(app),
-        json::text(cluster, &["metadata", "name"]),
-        json::text(cluster, &["metadata", "name"]),
-    ))
 }
 
 /// Tracks one requested operation. It records the Application's operation state before the request, to tell the new
@@ -324,21 +285,6 @@ mod tests {
     use windlass_protocol::resource::OPERATION_INFO;
 
     use super::*;
-
-    #[test]
-    fn a_disconnected_cluster_is_named() {
-        let clusters = [
-            json!({"metadata": {"name": "eu-1"}, "spec": {"servers": ["https://eu"]}, "status": {"phase": "Disconnected",
-                "lastTransitionTime": "2026-01-01T00:00:00Z"}}),
-            json!({"metadata": {"name": "us-1"}, "status": {"phase": "Connected"}}),
-        ];
-        let app = |destination: Value| json!({"metadata": {"namespace": "argocd", "name": "a"}, "spec": {"destination": destination}});
-        for destination in [json!({"name": "eu-1"}), json!({"server": "https://eu"})] {
-            let line = absent(&app(destination), &clusters).unwrap();
-            assert!(line.starts_with("argocd/a: cluster eu-1 is Disconnected since 2026-01-01T00:00:00Z"), "{line}");
-        }
-        assert_eq!(absent(&app(json!({"name": "us-1"})), &clusters), None);
-    }
 
     #[test]
     fn the_requested_operation_is_distinguished_from_older_ones() {

@@ -1,0 +1,96 @@
+//! Explains that an Application makes no progress because the agent of its cluster is not connected.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use windlass_protocol::{
+    application_status::ApplicationStatus,
+    json,
+    resource::{ClusterPhase, Kind},
+    status::HealthStatus,
+};
+
+use crate::{
+    client::{Client, Query},
+    output::Output,
+    view,
+};
+
+/// How long to wait for the cluster list before giving up on a hint, so that a slow hub delays the command only briefly.
+const HINT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Lists the clusters for a hint. Returns an empty list on errors, so users who may not list clusters only miss the hint.
+pub(super) async fn clusters(client: &Client) -> Vec<Value> {
+    client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default()
+}
+
+/// Prints a notice for each Application whose requested operation cannot start because its cluster's agent is not connected.
+pub(super) fn tell_absent(clusters: &[Value], apps: &[Value], output: &mut Output) {
+    for hint in apps.iter().filter_map(|app| disconnected_hint(app, clusters)) {
+        output.say(format!("{hint}. The operation starts when the agent connects; use --timeout to limit the wait"));
+    }
+}
+
+/// Returns whether the Application's health is Missing, which is also how it appears before any agent has reported on it.
+pub(super) fn is_missing(app: &Value) -> bool {
+    ApplicationStatus::of(app).health().status() == Some(HealthStatus::Missing)
+}
+
+/// Returns a hint for each Missing Application whose cluster's agent is not connected.
+///
+/// The hub adds a condition only after a connected agent has stopped reporting, so the status alone does not show that no agent has joined.
+pub(super) async fn missing_agent_hints(client: &Client, mut apps: Vec<&Value>) -> Vec<String> {
+    apps.retain(|app| is_missing(app));
+    if apps.is_empty() {
+        return Vec::new();
+    }
+    let clusters = tokio::time::timeout(HINT_TIMEOUT, clusters(client)).await.unwrap_or_default();
+    apps.into_iter().filter_map(|app| disconnected_hint(app, &clusters)).collect()
+}
+
+/// Describes the state of the Application's cluster, or returns `None` if the cluster is connected or not in `clusters`.
+fn disconnected_hint(app: &Value, clusters: &[Value]) -> Option<String> {
+    let text = |field: &str| json::text(app, &["spec", "destination", field]);
+    let (name, server) = (text("name"), text("server"));
+    let cluster = clusters.iter().find(|cluster| {
+        let own = json::text(cluster, &["metadata", "name"]);
+        (!name.is_empty() && own == name)
+            || (!server.is_empty() && view::items(cluster, &["spec", "servers"]).any(|known| known == server))
+    })?;
+    let phase = json::text(cluster, &["status", "phase"]);
+    if phase.is_empty() || phase == ClusterPhase::Connected.as_str() {
+        return None;
+    }
+    let (app, name) = (view::qualified(app), json::text(cluster, &["metadata", "name"]));
+    if phase == ClusterPhase::Pending.as_str() {
+        return Some(format!(
+            "{app}: cluster {name} is {phase}: no agent has joined it yet. Check that windlass-agent is running and can \
+             reach the hub over UDP"
+        ));
+    }
+    let since = json::text(cluster, &["status", "lastTransitionTime"]);
+    let since = if since.is_empty() { String::new() } else { format!(" since {since}") };
+    Some(format!("{app}: cluster {name} is {phase}{since}; run `windlass cluster get {name}` for details"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_disconnected_cluster_is_named() {
+        let clusters = [
+            json!({"metadata": {"name": "eu-1"}, "spec": {"servers": ["https://eu"]}, "status": {"phase": "Disconnected",
+                "lastTransitionTime": "2026-01-01T00:00:00Z"}}),
+            json!({"metadata": {"name": "us-1"}, "status": {"phase": "Connected"}}),
+        ];
+        let app = |destination: Value| json!({"metadata": {"namespace": "argocd", "name": "a"}, "spec": {"destination": destination}});
+        for destination in [json!({"name": "eu-1"}), json!({"server": "https://eu"})] {
+            let line = disconnected_hint(&app(destination), &clusters).unwrap();
+            assert!(line.starts_with("argocd/a: cluster eu-1 is Disconnected since 2026-01-01T00:00:00Z"), "{line}");
+        }
+        assert_eq!(disconnected_hint(&app(json!({"name": "us-1"})), &clusters), None);
+    }
+}
