@@ -180,14 +180,15 @@ const SILENCES_MAX: usize = 10;
 
 async fn list_apps(client: &Client, options: List, output: &mut Output) -> Result<()> {
     let mut apps = options.options.fetch(client, Kind::Application).await?;
-    if apps.is_empty() && !options.options.all_namespaces {
-        output.say(format!("No Applications in namespace {}; -A looks into all.", client.namespace()));
-    }
+    let is_any_listed = !apps.is_empty();
     let destinations = match &options.cluster {
         Some(wanted) => Some(names_of(client, wanted).await),
         None => None,
     };
     apps.retain(|app| options.picks(app, destinations.as_deref()));
+    if apps.is_empty() {
+        output.say(options.empty_notice(client.namespace(), is_any_listed));
+    }
     apps.sort_by_cached_key(view::qualified);
     for (silence, count) in view::silences(&apps).into_iter().take(SILENCES_MAX) {
         output.say(format!("Warning: {silence}: the status of {count} listed Application(s) may be out of date"));
@@ -209,6 +210,20 @@ async fn names_of(client: &Client, wanted: &str) -> Vec<String> {
 }
 
 impl List {
+    /// Explains an empty list. `is_any_listed` is whether the hub returned Applications that the CLI's own filters then removed.
+    fn empty_notice(&self, namespace: &str, is_any_listed: bool) -> String {
+        let (scope, hint) = if self.options.all_namespaces {
+            ("any namespace".to_owned(), "")
+        } else {
+            (format!("namespace {namespace}"), "; use -A to search all namespaces")
+        };
+        match &self.options.selector {
+            _ if is_any_listed => format!("Warning: no Application in {scope} matches the given filters{hint}"),
+            Some(selector) => format!("Warning: no Application in {scope} matches the selector {selector}{hint}"),
+            None => format!("No Applications in {scope}{hint}"),
+        }
+    }
+
     /// Returns whether the Application passes the project, repository, path and cluster filters. `destinations`
     /// contains the name and URLs of the `--cluster` value.
     fn picks(&self, app: &Value, destinations: Option<&[String]>) -> bool {
@@ -247,8 +262,11 @@ impl Targets {
             apps = client.list(Kind::Application, Some(client.namespace()), &query).await?;
             apps.retain(|app| in_projects(&self.project, app));
             if apps.is_empty() {
-                let namespace = client.namespace();
-                return Err(Failure::new(format!("no Application in namespace {namespace} is selected")).into());
+                let selector = self.selector.iter().map(|selector| format!("--selector {selector}"));
+                let flags: Vec<String> =
+                    selector.chain(self.project.iter().map(|name| format!("--project {name}"))).collect();
+                let (namespace, flags) = (client.namespace(), flags.join(" "));
+                return Err(Failure::new(format!("no Application in namespace {namespace} matches {flags}")).into());
             }
         }
         for name in &self.names {

@@ -112,6 +112,23 @@ argocd/b  eu-1     web        shop     OutOfSync  Degraded  Manual      <none>
 }
 
 #[tokio::test]
+async fn a_selector_that_matches_no_application_is_named() {
+    let empty = hub(idle, &[]).await;
+    for line in ["app list -l team=shpo -o name", "app list -A -l team=shpo -o name"] {
+        let ended = run(&empty, line).await;
+        assert_eq!((ended.code, ended.data.as_str()), (0, ""), "{line}: {ended:?}");
+        assert!(ended.talk.starts_with("Warning: ") && ended.talk.contains("team=shpo"), "{line}: {ended:?}");
+    }
+    for line in ["app sync -l team=shpo", "app wait -l team=shpo", "app delete -l team=shpo -y"] {
+        let ended = run(&empty, line).await;
+        assert!(ended.code == 1 && ended.error.contains("team=shpo"), "{line}: {ended:?}");
+    }
+    let filled = hub(idle, &[app("a", "Synced", "Healthy")]).await;
+    assert!(run(&filled, "app list --project other").await.talk.starts_with("Warning: "));
+    assert_eq!(run(&filled, "app list --project shop").await.talk, "");
+}
+
+#[tokio::test]
 async fn app_get_prints_a_summary_and_fails_for_a_missing_application() {
     let hub = hub(idle, &[app("a", "Synced", "Healthy")]).await;
     let ended = run(&hub, "app get argocd/a").await;
@@ -196,18 +213,18 @@ async fn app_wait_times_out_and_reports_the_current_state() {
 
 #[tokio::test]
 async fn app_wait_and_app_get_name_a_cluster_that_no_agent_has_joined() {
-let hub = hub(idle, &[app("a", "OutOfSync", "Missing")]).await;
-let cluster = |phase: &str| json!({"metadata": {"name": "eu-1"}, "status": {"phase": phase}});
-let names_cause = |text: &str| text.contains("cluster eu-1") && text.contains("agent");
-for (phase, is_expected) in [("Pending", true), ("Connected", false)] {
-hub.put(&format!("{CLUSTERS}/eu-1"), cluster(phase));
-let waited = run(&hub, "app wait a --health --timeout 2").await;
-assert_eq!(waited.code, 1, "{waited:?}");
-assert_eq!(names_cause(&waited.error), is_expected, "{waited:?}");
-assert_eq!(names_cause(&waited.talk), is_expected, "the cause is printed before the timeout: {waited:?}");
-let shown = run(&hub, "app get a").await;
-assert_eq!((shown.code, names_cause(&shown.talk)), (0, is_expected), "{shown:?}");
-}
+    let hub = hub(idle, &[app("a", "OutOfSync", "Missing")]).await;
+    let cluster = |phase: &str| json!({"metadata": {"name": "eu-1"}, "status": {"phase": phase}});
+    let names_cause = |text: &str| text.contains("cluster eu-1") && text.contains("agent");
+    for (phase, is_expected) in [("Pending", true), ("Connected", false)] {
+        hub.put(&format!("{CLUSTERS}/eu-1"), cluster(phase));
+        let waited = run(&hub, "app wait a --health --timeout 2").await;
+        assert_eq!(waited.code, 1, "{waited:?}");
+        assert_eq!(names_cause(&waited.error), is_expected, "{waited:?}");
+        assert_eq!(names_cause(&waited.talk), is_expected, "the cause is printed before the timeout: {waited:?}");
+        let shown = run(&hub, "app get a").await;
+        assert_eq!((shown.code, names_cause(&shown.talk)), (0, is_expected), "{shown:?}");
+    }
 }
 
 #[tokio::test]

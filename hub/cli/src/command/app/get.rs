@@ -11,7 +11,8 @@ use windlass_protocol::{
 };
 
 use super::{
-    connection::missing_agent_hints, is_deleting, key, resources,
+    connection::missing_agent_hints,
+    is_deleting, key, resources,
     spec::{SourceChoice, index_of},
 };
 use crate::{
@@ -85,9 +86,9 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
         Some(GetFormat::Wide | GetFormat::Tree | GetFormat::TreeDetailed) | None => {}
     }
     for hint in missing_agent_hints(client, vec![&app]).await {
-output.say(format!("Warning: {hint}"));
-}
-let deleted = json::text(&app, &["metadata", "deletionTimestamp"]);
+        output.say(format!("Warning: {hint}"));
+    }
+    let deleted = json::text(&app, &["metadata", "deletionTimestamp"]);
     if !deleted.is_empty() {
         output.field("Being deleted since", deleted)?;
     }

@@ -10,8 +10,8 @@ use windlass_protocol::{
 use super::{
     app_path,
     begin::{begin, judge},
+    connection::{clusters, tell_absent},
     outcome::{Before, follow, sync_failed},
-connection::{clusters, tell_absent},
 };
 use crate::{
     client::Client,

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use windlass_protocol::{
     application_status::{ApplicationStatus, ConditionView},
     json,
-    
     status::UNFINISHED,
 };
 

@@ -15,11 +15,11 @@ use windlass_protocol::{
 use super::{
     Targets, app_path,
     begin::{begin, is_leaving, judge},
+    connection::{clusters, tell_absent},
     diff,
     elsewhere::at_revision,
     get, is_deleting, key,
     outcome::{Before, follow},
-connection::{clusters, tell_absent},
     revisions::Revisions,
     source::pair,
     spec::{duration, texts},

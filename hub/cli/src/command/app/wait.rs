@@ -21,7 +21,8 @@ use windlass_protocol::{
 
 use super::{
     Targets, app_path,
-    connection::{is_missing, missing_agent_hints}, diff::problems,
+    connection::{is_missing, missing_agent_hints},
+    diff::problems,
     is_deleting, is_operating,
     outcome::sync_failed,
     progress::{HOLDS, Progress},
@@ -343,7 +344,7 @@ async fn follow(
     let mut progress = Progress::new(keys.len() > 1);
     let deadline = limit.map(|limit| tokio::time::Instant::now() + limit);
     let mut has_checked_agents = false;
-while !waiting.is_empty() {
+    while !waiting.is_empty() {
         let next = follow.next(output);
         let news = match deadline {
             None => Ok(next.await),
@@ -355,9 +356,9 @@ while !waiting.is_empty() {
             last.clear();
         }
         let Ok(news) = news else {
-let hints = missing_agent_hints(client, awaited(&waiting, last)).await;
-return Err(timed_out(&waiting, last, limit, &hints).into());
-};
+            let hints = missing_agent_hints(client, awaited(&waiting, last)).await;
+            return Err(timed_out(&waiting, last, limit, &hints).into());
+        };
         let news = news?;
         for (key, app) in news {
             if !waiting.contains(&key) || is_stale(last.get(&key), app.as_ref()) {
@@ -373,23 +374,23 @@ return Err(timed_out(&waiting, last, limit, &hints).into());
             }
             last.insert(key, app);
             held.map_err(|failure| anyhow::Error::new(failure).context(name))?;
-}
-// A wait without a timeout must name the cause too. For a requested operation, the command has already printed it.
-if !has_checked_agents {
-let mut missing = awaited(&waiting, last);
-missing.retain(|app| is_missing(app) && !is_operating(app));
-has_checked_agents = !missing.is_empty();
-for hint in missing_agent_hints(client, missing).await {
-output.say(format!("Warning: {hint}"));
-}
-}
-}
-Ok(())
+        }
+        // A wait without a timeout must name the cause too. For a requested operation, the command has already printed it.
+        if !has_checked_agents {
+            let mut missing = awaited(&waiting, last);
+            missing.retain(|app| is_missing(app) && !is_operating(app));
+            has_checked_agents = !missing.is_empty();
+            for hint in missing_agent_hints(client, missing).await {
+                output.say(format!("Warning: {hint}"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the last known version of each existing Application that is still being waited for.
 fn awaited<'a>(waiting: &BTreeSet<Key>, last: &'a BTreeMap<Key, Option<Value>>) -> Vec<&'a Value> {
-waiting.iter().filter_map(|key| last.get(key)?.as_ref()).collect()
+    waiting.iter().filter_map(|key| last.get(key)?.as_ref()).collect()
 }
 
 /// Returns whether `new` is an older version of the same object than `known`. Results of reads and watches can arrive
@@ -404,7 +405,12 @@ fn is_stale(known: Option<&Option<Value>>, new: Option<&Value>) -> bool {
 }
 
 /// Builds the timeout error: the state of each Application that is still being waited for, followed by `hints`.
-fn timed_out(waiting: &BTreeSet<Key>, last: &BTreeMap<Key, Option<Value>>, limit: Option<Duration>, hints: &[String]) -> Failure {
+fn timed_out(
+    waiting: &BTreeSet<Key>,
+    last: &BTreeMap<Key, Option<Value>>,
+    limit: Option<Duration>,
+    hints: &[String],
+) -> Failure {
     let seconds = limit.map(|limit| limit.as_secs()).unwrap_or_default();
     let mut message = format!("timed out after {seconds} s (--timeout) waiting for:");
     for key in waiting {
@@ -435,10 +441,10 @@ fn timed_out(waiting: &BTreeSet<Key>, last: &BTreeMap<Key, Option<Value>>, limit
         };
         message.push_str(&format!("\n  {}/{}: {state}", key.0, key.1));
     }
-for hint in hints {
-message.push_str(&format!("\n  {hint}"));
-}
-Failure::new(message)
+    for hint in hints {
+        message.push_str(&format!("\n  {hint}"));
+    }
+    Failure::new(message)
 }
 
 #[cfg(test)]
