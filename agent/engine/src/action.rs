@@ -1,7 +1,8 @@
-//! What the engine asks its shell to do, and what comes back. Closed lists: a shell matches them without a wildcard.
+//! The actions that the engine requests from its caller (the agent, the hub or a simulator), and their outcomes.
+//! Callers match these enums without a wildcard, so that a new variant cannot be overlooked.
 //!
-//! Actions without an outcome yet may run side by side, the engine bounds their number. The shell retries nothing by itself
-//! beyond one request: waiting and trying again is decided here.
+//! Actions may run concurrently; the engine limits their number. The caller does not retry a failed action: the engine
+//! decides on retries and backoff.
 
 use std::{fmt, sync::Arc};
 
@@ -10,7 +11,7 @@ use windlass_protocol::{manifest::ResourceKey, time::Millis};
 
 use crate::{discovery::GroupKind, metadata::Metadata, packed::Packed, resume::ResumePoint};
 
-/// Names an action within the life of one [`crate::Reconciler`].
+/// The ID of an action, unique within one [`crate::Reconciler`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ActionId(pub u64);
 
@@ -20,84 +21,91 @@ impl fmt::Display for ActionId {
     }
 }
 
-/// One thing to do. Its outcome goes to [`crate::Reconciler::handle_outcome`] under the same id, exactly once.
+/// A request from the engine to its caller. The caller must pass the outcome to [`crate::Reconciler::handle_outcome`]
+/// exactly once, with the same ID.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Action {
-    /// Names the action in its outcome.
+    /// The ID under which the outcome must be reported.
     pub id: ActionId,
     pub work: Work,
 }
 
-/// The closed list of what a shell can be asked for.
+/// The I/O that the engine can request from its caller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
-    /// Make sure that a kind is watched and deliver what of it concerns this assignment, once completely.
+    /// Starts watching a kind, if necessary, and lists the objects of that kind that are relevant to this Application.
     ///
-    /// Answer: [`Outcome::Observed`] with every live object of the kind that [`crate::Reconciler::wants`] (tracked by this
-    /// application, or named by `keys` or an earlier request); what is not in the list is not there. Later changes go to
-    /// [`crate::Reconciler::handle_live`]. A shell without a cache may list by the owner label and get `keys` one by one.
+    /// Respond with [`Outcome::Observed`] and every live object of the kind that [`crate::Reconciler::wants`]: those
+    /// that this Application tracks, and those named by `keys` or by an earlier request. The engine treats any other
+    /// object as absent. Pass later changes to [`crate::Reconciler::handle_live`]. A caller without a cache may list by
+    /// the owner label and get `keys` one by one.
     Observe {
         kind: GroupKind,
-        /// The version in which the manifests are written, if there are any; read in it to avoid differences of conversion.
+        /// The API version of the manifests, if any. Read the objects in this version, so that conversion causes no
+        /// differences.
         version: Option<String>,
-        /// Objects whose state is needed although they may not carry our tracking yet.
+        /// The objects to return even if they do not have this Application's tracking annotation yet.
         keys: Vec<ResourceKey>,
     },
-    /// Ask the API server for its kinds again, give them to [`crate::Reconciler::handle_kinds`], then answer [`Outcome::Done`].
+    /// Repeats API discovery. Pass the result to [`crate::Reconciler::handle_kinds`], then respond with
+    /// [`Outcome::Done`].
     RefreshKinds,
-    /// Write one object. Answer: [`Outcome::Applied`].
+    /// Writes one object. Respond with [`Outcome::Applied`].
     Apply(Apply),
-    /// Delete one object, only while its uid is this one. Answer: [`Outcome::Deleting`], or [`Outcome::Gone`] when it is not
-    /// there (any more) or has another uid.
+    /// Deletes one object if its UID matches. Respond with [`Outcome::Deleting`], or with [`Outcome::Gone`] if the
+    /// object does not exist or has a different UID.
     Delete {
         key: ResourceKey,
-        /// Version to delete through; the preferred one when `None`.
+        /// The API version for the request, or `None` for the preferred version.
         version: Option<String>,
-        /// Precondition. `None` only where the live object was never seen.
+        /// The UID precondition. It is `None` only if the live object was never observed.
         uid: Option<String>,
-        /// What becomes of its dependents.
+        /// The propagation policy for the object's dependents.
         propagation: Propagation,
     },
-    /// Take our tracking annotation, owner label and hook finalizer from an object, while its uid is this one. Answer as for
-    /// [`Work::Apply`], or [`Outcome::Gone`].
+    /// Removes the tracking annotation, owner label and hook finalizer from an object if its UID matches. Respond with
+    /// [`Outcome::Applied`] or [`Outcome::Gone`].
     Untrack { key: ResourceKey, uid: Option<String> },
-    /// Take the finalizer of hooks from an object, while its uid is this one. Answer as for [`Work::Apply`], or
+    /// Removes the hook finalizer from an object if its UID matches. Respond with [`Outcome::Applied`] or
     /// [`Outcome::Gone`].
     LetGo { key: ResourceKey, uid: Option<String> },
-    /// Read the Pods that an object controls. Answer: [`Outcome::Observed`] with them, in no order.
+    /// Lists the Pods that `owner` controls or selects. Respond with [`Outcome::Observed`], in any order.
     Pods {
         owner: ResourceKey,
         uid: String,
-        /// Of a workload, whose Pods may belong to something between them: the labels that it selects them by. Else "".
+        /// The label selector of a workload or Service, whose Pods need not name it as their owner. Empty to match by
+        /// owner reference.
         selector: String,
     },
-    /// Bring this to the disk. Nothing else is asked for until [`Outcome::Done`]. A failure is asked for again later.
+    /// Saves the resume point to disk. The engine requests nothing else until it gets [`Outcome::Done`], and retries
+    /// after a failure.
     Persist(Box<ResumePoint>),
 }
 
-/// A write of one object, which is parsed or [`Packed`].
+/// A request to write one object. The manifest is either parsed or [`Packed`].
 #[derive(Clone, PartialEq)]
 pub struct Apply<O = Arc<Value>> {
-    /// Group, kind, namespace and name.
     pub key: ResourceKey,
-    /// The whole object as it is to be sent (tracking included). Contains secret values for Secrets: never log it.
+    /// The complete object to send, including the tracking metadata. Never log it: it may be a Secret.
     pub manifest: O,
     pub mode: ApplyMode,
-    /// Whether the API server should only say what would happen.
+    /// Whether the API server only validates the write, without storing it.
     pub dry_run: DryRun,
-    /// `Validate=false`: unknown fields are not refused.
+    /// How the API server treats unknown fields. The sync option `Validate=false` makes it ignore them.
     pub validation: Validation,
-    /// Whether the object may be merged by the client where the API server cannot apply it (`ServerSideApply` unset).
+    /// Whether the caller may fall back to a client-side merge if server-side apply fails. False with
+    /// `ServerSideApply=true`.
     pub may_merge: bool,
-    /// The write would change the number of replicas, be it by leaving it out, and an autoscaler of which this application knows
-    /// nothing may be in charge of it: then the number stays.
+    /// Whether the write would change `spec.replicas`, possibly by omitting it. If an autoscaler from outside this
+    /// Application targets the object, the caller must keep the live replica count.
     pub may_be_scaled: bool,
-    /// Another tool made it: the patch of [`crate::takeover`] comes first.
+    /// Whether another tool owns fields of the object, so that the caller must send the patch from [`crate::takeover`]
+    /// first.
     pub takes_over: bool,
 }
 
 impl Apply {
-    /// Packs the manifest, for a write that waits for its turn.
+    /// Packs the manifest, to save memory while the write is queued.
     #[must_use]
     pub fn pack(self) -> Apply<Packed> {
         let Self { key, manifest, mode, dry_run, validation, may_merge, may_be_scaled, takes_over } = self;
@@ -106,7 +114,7 @@ impl Apply {
 }
 
 impl<O> fmt::Debug for Apply<O> {
-    /// Without the manifest: it may be a Secret.
+    /// Omits the manifest, which may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Apply")
             .field("key", &self.key)
@@ -116,66 +124,68 @@ impl<O> fmt::Debug for Apply<O> {
     }
 }
 
-/// How an object is written.
+/// The method used to write an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyMode {
-    /// Server-side apply as manager `windlass`, with force.
+    /// Forced server-side apply with the field manager `windlass`.
     ServerSide,
-    /// Three-way merge with the last-applied annotation, as kubectl (`ServerSideApply=false`).
+    /// A three-way merge with the last-applied annotation, as `kubectl apply` does (`ServerSideApply=false`).
     ClientSide,
-    /// Create; when it exists, replace all of it (`Replace=true`).
+    /// Creates the object, or replaces it completely if it exists (`Replace=true`).
     Replace,
-    /// Delete, wait until it is gone, create (`Replace=true,Force=true`, or an immutable field with force).
+    /// Deletes the object, waits until it is gone, and creates it again. Used for `Replace=true,Force=true`, and for a
+    /// forced change of an immutable field.
     Recreate,
-    /// Create only. "Already exists" is [`FailureReason::AlreadyExists`]: the engine then looks at the object.
+    /// Creates the object. If it exists, the action fails with [`FailureReason::AlreadyExists`] and the engine reads
+    /// the object.
     Create,
 }
 
-/// Whether a write really writes.
+/// Whether a write is a dry run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DryRun {
     #[default]
     No,
-    /// The API server evaluates it and stores nothing.
+    /// The API server validates the request but stores nothing.
     Server,
 }
 
-/// What the API server does about unknown and duplicate fields.
+/// How the API server treats unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Validation {
-    /// Refuses them (`fieldValidation=Strict`).
+    /// Rejects the object (`fieldValidation=Strict`).
     #[default]
     Strict,
-    /// Drops them silently (`Validate=false`).
+    /// Drops the fields without an error (`Validate=false`).
     Ignore,
 }
 
-/// `propagationPolicy` of a deletion.
+/// The `propagationPolicy` of a delete request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Propagation {
-    /// Dependents are deleted before their owner goes (Argo CD's default).
+    /// Dependents are deleted before their owner. This is Argo CD's default.
     #[default]
     Foreground,
-    /// The owner goes at once, dependents follow.
+    /// The owner is deleted immediately, and its dependents afterwards.
     Background,
-    /// Dependents stay.
+    /// Dependents are not deleted.
     Orphan,
 }
 
-/// The result of an action. Its objects are parsed or [`Packed`].
+/// The result of an action. Objects in it are either parsed or [`Packed`].
 #[derive(Clone, PartialEq)]
 pub enum Outcome<O = Arc<Value>> {
-    /// Done; nothing to tell.
+    /// The action succeeded and has no result value.
     Done,
-    /// The object as the API server returned it (with a dry run: as it would be).
+    /// The object that the API server returned. For a dry run, it is the object that would have been stored.
     Applied(O),
-    /// The deletion is accepted; the object may stay until its finalizers are done.
+    /// The API server accepted the deletion. The object may exist until its finalizers are removed.
     Deleting,
-    /// There is no such object (with this uid).
+    /// The object does not exist, or has a different UID.
     Gone,
-    /// The complete answer to [`Work::Observe`].
+    /// The complete list of objects for [`Work::Observe`] or [`Work::Pods`].
     Observed(Vec<O>),
-    /// It did not work.
+    /// The action failed.
     Failed(Failure),
 }
 
@@ -193,7 +203,7 @@ impl Outcome {
 }
 
 impl<O: Metadata> fmt::Debug for Outcome<O> {
-    /// Names objects, never their content: it may be a Secret.
+    /// Prints object keys only, because the content may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("Done"),
@@ -206,58 +216,64 @@ impl<O: Metadata> fmt::Debug for Outcome<O> {
     }
 }
 
-/// Why an action did not work.
+/// The error of a failed action.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// What kind of failure, decides whether to try again.
+    /// The category of the failure, which determines whether the action is retried.
     pub reason: FailureReason,
-    /// The API server's own words, whole.
+    /// The API server's complete error message.
     pub message: String,
-    /// How long the API server wants to be left alone (`Retry-After`); zero where it says nothing.
+    /// The delay that the API server requested with `Retry-After`, or zero.
     pub pause: Millis,
 }
 
 impl Failure {
-    /// A failure with its text.
+    /// Returns a failure without a retry delay.
     #[must_use]
     pub fn new(reason: FailureReason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), pause: Millis(0) }
     }
 
-    /// The same with a pause that the API server asks for.
+    /// Sets the retry delay that the API server requested.
     #[must_use]
     pub fn after(self, pause: Millis) -> Self {
         Self { pause, ..self }
     }
 }
 
+/// The category of a failed action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureReason {
-    /// The manifest is wrong, whatever else the cluster holds: an unknown field, a wrong type, a field that cannot be changed.
+    /// The manifest is invalid regardless of the cluster's state: it has an unknown field or a wrong type, or changes
+    /// an immutable field.
     Invalid,
-    /// The cluster refuses this object as it stands now: admission, quota, a webhook that is down. Trying again at once is useless.
+    /// The cluster currently rejects the object, for example because of an admission rule, a quota or an unavailable
+    /// webhook. An immediate retry would fail too.
     Rejected,
-    /// It will work soon without any doing: a namespace is on its way out, or what every namespace gets is not there yet.
+    /// The failure will resolve itself soon: the namespace is still terminating, or its default ServiceAccount does not
+    /// exist yet.
     NotYet,
     /// The API server does not serve the kind (404 on the path, "no matches for kind").
     NoMatch,
-    /// The object, or the namespace that it should be in, does not exist.
+    /// The object or its namespace does not exist.
     NotFound,
-    /// It exists already ([`ApplyMode::Create`]).
+    /// The object already exists ([`ApplyMode::Create`]).
     AlreadyExists,
-    /// A precondition or resourceVersion did not hold; look again.
+    /// A precondition or the `resourceVersion` did not match. The object must be read again.
     Conflict,
-    /// The agent may not do this (403 of authorization, not of admission).
+    /// The agent is not authorized to make the request. A 403 from admission control is `Rejected` instead.
     Forbidden,
-    /// The API server answers, but something inside of it failed. Worth a few tries, then it is this object's failure.
+    /// The API server reported an internal error. The request is retried a few times before the object counts as
+    /// failed.
     Internal,
-    /// API server not reachable, overloaded, or too slow. Not the object's fault: tried again with backoff.
+    /// The API server is unreachable, overloaded or too slow. The request is retried with backoff, and the object does
+    /// not count as failed.
     Unavailable,
 }
 
 impl FailureReason {
-    /// What an API server means with the code, reason and message of a `Status`.
+    /// Classifies a Kubernetes `Status` error by its code, reason and message.
     #[must_use]
     pub fn of_status(code: u16, reason: &str, message: &str) -> Self {
         let says = |words: &[&str]| words.iter().any(|words| message.contains(words));
@@ -266,13 +282,14 @@ impl FailureReason {
             404 => Self::NotFound,
             409 if reason == "AlreadyExists" => Self::AlreadyExists,
             409 => Self::Conflict,
-            // Before everything else: webhooks answer with any code, and what they say is no statement on the manifest.
+            // Webhooks can return any status code, and their rejection does not mean that the manifest is invalid.
             400..=599 if says(ADMISSION) => Self::Rejected,
             403 if says(NOT_YET) => Self::NotYet,
-            // Admission refuses with 403 too; only the authorizer speaks of what a user cannot do.
+            // Admission control also returns 403, but only the authorizer's message has the form "User ... cannot ...".
             403 if message.contains(" cannot ") && message.contains("User ") => Self::Forbidden,
             422 if says(TAKEN) => Self::Rejected,
-            // Server-side apply answers a wrong type with a 500 that has no reason; trouble of the server always has one.
+            // Server-side apply reports a wrong field type as a 500 without a reason. Server faults have a reason or
+            // match `INTERNAL`.
             400 | 413 | 415 | 422 => Self::Invalid,
             500 if reason.is_empty() && !says(INTERNAL) => Self::Invalid,
             500 => Self::Internal,
@@ -282,10 +299,11 @@ impl FailureReason {
     }
 }
 
-/// What a server says about paths of types that it does not serve (a plain text right after a definition), and clients about kinds.
+/// Phrases in errors about a kind that is not served. Right after a CRD is created, the API server may return a
+/// plain-text 404.
 const NO_MATCH: &[&str] = &["could not find the requested resource", "no matches for kind", "404 page not found"];
-/// Who speaks when an object is refused by a rule of the cluster, or by a rule that cannot be asked. Whole phrases: an object may be
-/// named `webhook`.
+/// Phrases in errors from an admission webhook or policy that rejected the object or could not be called. Single words
+/// would be ambiguous, because an object may be named `webhook`.
 const ADMISSION: &[&str] = &[
     "admission webhook \"",
     "failed calling webhook",
@@ -294,23 +312,24 @@ const ADMISSION: &[&str] = &[
     "ValidatingAdmissionPolicy '",
     "MutatingAdmissionPolicy '",
 ];
-/// A namespace on its way out, and a service account that the controllers have not made yet.
+/// Phrases in errors about a terminating namespace, or a ServiceAccount that has not been created yet.
 const NOT_YET: &[&str] = &["because it is being terminated", "error looking up service account"];
-/// Ports and addresses that another object has at this moment.
+/// Phrases in errors about a port or IP address that is allocated to another object.
 const TAKEN: &[&str] = &["already allocated"];
-/// Trouble of the server with its own storage, which it passes on without a reason.
+/// Phrases in storage errors that the API server passes on without a `reason`.
 const INTERNAL: &[&str] =
     &["etcdserver:", "rpc error:", "context deadline exceeded", "context canceled", "transport is closing"];
 
-/// A change of a live object, from a watch.
+/// A watch event for one live object.
 #[derive(Clone, PartialEq)]
 pub enum LiveChange<O = Arc<Value>> {
-    /// It was added or modified; the whole object (managedFields included).
+    /// The object was added or modified. Contains the complete object, including `managedFields`.
     Present(O),
-    /// It is gone. A DELETED event of a filtered watch has to be checked with a GET before.
+    /// The object was deleted. With a label selector, confirm a DELETED event with a GET first, because the object may
+    /// only have lost its label.
     Gone {
         key: ResourceKey,
-        /// The uid it had; another object of the same name is not affected.
+        /// The UID of the deleted object. A newer object with the same name is not affected.
         uid: String,
     },
 }
@@ -325,7 +344,7 @@ impl LiveChange {
 }
 
 impl<O: Metadata> fmt::Debug for LiveChange<O> {
-    /// Names the object, never its content: it may be a Secret.
+    /// Prints the object key only, because the content may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Present(object) => write!(f, "Present({})", object.key()),

@@ -1,6 +1,7 @@
-//! What can be done with an object at a person's word: the actions that Argo CD has built in for the kinds of Kubernetes.
+//! The built-in resource actions (`restart`, `scale` and others) that Argo CD provides for standard Kubernetes kinds.
 //!
-//! Written as merge patches that are bound to the object that was looked at; self-heal may undo one (`scale`), as in Argo CD.
+//! Most actions are merge patches with a UID precondition. As in Argo CD, self-heal may revert an action such as
+//! `scale`.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -10,23 +11,23 @@ use windlass_protocol::{
     time::Millis,
 };
 
-/// The annotation of a pod template that makes a new rollout, as `kubectl rollout restart` sets it.
+/// The Pod template annotation that `kubectl rollout restart` sets to trigger a restart.
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
-/// Replicas that a person may ask for.
+/// The highest replica count that the `scale` action accepts.
 const REPLICAS_MAX: u64 = 10_000;
-/// Bytes of a Job's name; its pods get a suffix.
+/// The maximum length of a generated Job name, which leaves room for the suffix of its Pods.
 const JOB_NAME_MAX: usize = 52;
 
-/// What an action does.
+/// The write that performs a resource action.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Deed {
-    /// A merge patch of the object.
+    /// A merge patch for the resource.
     Patch(Value),
-    /// A Job of a CronJob.
+    /// A Job to create from a CronJob's template.
     Job(Value),
 }
 
-/// What an object offers.
+/// Returns the built-in actions for a resource, and whether each is currently disabled.
 #[must_use]
 pub fn offers(key: &ResourceKey, live: &Value) -> Vec<ActionOffer> {
     let flag = |field: &str| json::at(live, &["spec", field]) == Some(&Value::Bool(true));
@@ -52,10 +53,10 @@ pub fn offers(key: &ResourceKey, live: &Value) -> Vec<ActionOffer> {
     }
 }
 
-/// What an action means for an object.
+/// Returns the write that performs `action` on the resource.
 ///
 /// # Errors
-/// The object has no such action, or a parameter is missing; in words.
+/// Returns a message for the user if the action is unknown, or if a parameter is missing or invalid.
 pub fn deed(
     key: &ResourceKey,
     live: &Value,
@@ -66,7 +67,7 @@ pub fn deed(
     let spec = match action {
         "restart" => json!({"template": {"metadata": {"annotations": {RESTARTED_AT: now.rfc3339()}}}}),
         "pause" => json!({"paused": true}),
-        // Kubernetes leaves out what is false.
+        // Kubernetes omits `paused` when it is false.
         "resume" if key.kind == "Deployment" => json!({"paused": null}),
         "resume" => json!({"suspend": false}),
         "suspend" => json!({"suspend": true}),
@@ -74,7 +75,7 @@ pub fn deed(
         "create-job" => return Ok(Deed::Job(job_of(key, live, now))),
         _ => return Err(format!("{key} has no action {action:?}")),
     };
-    // Only the object that was looked at; another one of its name is another object.
+    // The UID prevents patching a different object that has since been created with the same name.
     let uid = json::text(live, &["metadata", "uid"]);
     Ok(Deed::Patch(json!({"metadata": {"uid": uid}, "spec": spec})))
 }
@@ -83,11 +84,11 @@ fn replicas(parameters: &[(String, String)]) -> Result<u64, String> {
     let given = parameters.iter().find(|(name, _)| name == "replicas").map(|(_, value)| value.trim().parse::<u64>());
     match given {
         Some(Ok(replicas)) if replicas <= REPLICAS_MAX => Ok(replicas),
-        _ => Err(format!("parameter replicas: a whole number from 0 to {REPLICAS_MAX} is needed")),
+        _ => Err(format!("parameter \"replicas\" must be an integer from 0 to {REPLICAS_MAX}")),
     }
 }
 
-/// A Job as the CronJob would make one now.
+/// Returns a Job built from the CronJob's template, like `kubectl create job --from=cronjob`.
 fn job_of(key: &ResourceKey, cron: &Value, now: Millis) -> Value {
     let template = json::at(cron, &["spec", "jobTemplate"]).cloned().unwrap_or_default();
     let stem: String = key.name.chars().take(JOB_NAME_MAX - 11).collect();
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn offers_follow_the_object() {
+    fn available_actions_depend_on_kind_and_state() {
         let names = |kind: &ResourceKey, live: &Value| -> Vec<(String, bool)> {
             offers(kind, live).into_iter().map(|offer| (offer.name, offer.disabled)).collect()
         };
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn deeds_are_bound_to_the_object() {
+    fn action_patches_have_a_uid_precondition() {
         let live = json!({"apiVersion": "apps/v1", "metadata": {"uid": "u"}, "spec": {}});
         let deployment = key("apps", "Deployment");
         let deed = |action: &str, parameters: &[(String, String)]| {
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_are_made_of_their_template() {
+    fn jobs_are_built_from_the_cron_job_template() {
         let cron = json!({"apiVersion": "batch/v1", "metadata": {"uid": "u"}, "spec": {"jobTemplate": {
             "metadata": {"labels": {"a": "b"}}, "spec": {"template": {"spec": {}}}}}});
         let job = job_of(&key("batch", "CronJob"), &cron, Millis::from_secs(7));

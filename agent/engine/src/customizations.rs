@@ -1,5 +1,8 @@
-//! What the ConfigMap `argocd-cm` says of the objects of clusters: which kinds are left out, what of them is ignored, and the scripts for
-//! their health and actions. Read once whenever it changes; what cannot be read is a condition, and everything else holds.
+//! The resource settings from the `argocd-cm` ConfigMap: excluded kinds, ignored differences, health scripts and custom
+//! actions.
+//!
+//! They are parsed whenever the ConfigMap changes. An invalid key is reported as a condition, and the other keys still
+//! apply.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +12,24 @@ use windlass_protocol::{
     json, manifest, yaml,
 };
 
-/// The label of `application.instanceLabelKey`, if that is not set.
+/// The default value of `application.instanceLabelKey`.
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 const PREFIX: &str = "resource.customizations";
 
-/// The settings in the form that decisions need.
+/// The parsed resource settings from `argocd-cm`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Customizations {
     kinds: BTreeMap<String, KindSettings>,
     excluded: Vec<Filter>,
-    /// Only these, where there are any.
+    /// The entries of `resource.inclusions`. If there are any, all other kinds are excluded.
     included: Vec<Filter>,
     instance_label: Option<String>,
     problems: Vec<String>,
-    /// Which kinds are left alone is not known.
+    /// Whether `resource.exclusions` or `resource.inclusions` is invalid, so that the excluded kinds are unknown.
     is_undecided: bool,
 }
 
-/// What is said of kinds that match `group/Kind`, or `Kind` for those of the core.
+/// The customizations for the kinds that match one `group/Kind` pattern (`Kind` for the core group).
 #[derive(Clone, Debug, Default, PartialEq)]
 struct KindSettings {
     health: String,
@@ -34,18 +37,19 @@ struct KindSettings {
     ignored: Option<Value>,
 }
 
-/// Actions that users define for a kind.
+/// The user-defined resource actions for one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Actions {
-    /// The script that says which of them an object offers.
+    /// The Lua script that lists the actions available for a resource.
     pub discovery: String,
-    /// Scripts by the name of the action.
+    /// The Lua script of each action, by action name.
     pub scripts: BTreeMap<String, String>,
-    /// The built-in ones of the kind are offered as well.
+    /// Whether the kind's built-in actions are also available (`mergeBuiltinActions`).
     pub with_built_in: bool,
 }
 
-/// One entry of `resource.exclusions` or `resource.inclusions`. The hub has chosen those of this cluster.
+/// One entry of `resource.exclusions` or `resource.inclusions`. The hub sends only the entries that apply to this
+/// cluster.
 #[derive(Clone, Debug, PartialEq)]
 struct Filter {
     groups: Vec<String>,
@@ -53,7 +57,7 @@ struct Filter {
 }
 
 impl Customizations {
-    /// Reads the settings; an empty map means that there are none.
+    /// Parses the data of `argocd-cm`. An empty map gives the defaults.
     #[must_use]
     pub fn new(settings: &BTreeMap<String, String>) -> Self {
         let mut read = Self::default();
@@ -81,45 +85,47 @@ impl Customizations {
         read
     }
 
-    /// What could not be read, one sentence each.
+    /// Returns one error message for each key that could not be parsed.
     #[must_use]
     pub fn problems(&self) -> &[String] {
         &self.problems
     }
 
-    /// Why nothing may be applied: a kind that is to be left alone might be among it.
+    /// Returns the parse error of `resource.exclusions` or `resource.inclusions`, if any. Nothing may be applied in
+    /// that case, because any kind might be excluded.
     #[must_use]
     pub fn objection(&self) -> Option<&str> {
         let problem = self.problems.iter().find(|problem| problem.contains("clusions: "));
         problem.filter(|_| self.is_undecided).map(String::as_str)
     }
 
-    /// Whether objects of a kind are neither applied nor looked at.
+    /// Returns whether a kind is excluded, so that its resources are neither applied nor watched.
     #[must_use]
     pub fn excludes(&self, group: &str, kind: &str) -> bool {
         let any = |filters: &[Filter]| filters.iter().any(|filter| filter.matches(group, kind));
         any(&self.excluded) || (!self.included.is_empty() && !any(&self.included))
     }
 
-    /// The label that names the Application on each of its objects, beside our own marks.
+    /// Returns the key of the label that carries the Application name, if the tracking method uses a label. It is set
+    /// in addition to Windlass's own tracking metadata.
     #[must_use]
     pub fn instance_label(&self) -> Option<&str> {
         self.instance_label.as_deref()
     }
 
-    /// The health script for an object: one for its very kind before those for several.
+    /// Returns the custom health script for an object. An exact match of the kind takes precedence over a wildcard.
     #[must_use]
     pub fn health_script(&self, object: &Value) -> Option<&str> {
         self.find(object, |settings| (!settings.health.is_empty()).then_some(settings.health.as_str()))
     }
 
-    /// The actions that users define for the kind of an object.
+    /// Returns the user-defined actions for the object's kind.
     #[must_use]
     pub fn actions(&self, object: &Value) -> Option<&Actions> {
         self.find(object, |settings| (!settings.actions.discovery.is_empty()).then_some(&settings.actions))
     }
 
-    /// `ignoreDifferences` of the whole system, in the form that an Application has them.
+    /// Returns the system-level `ignoreDifferences` entries, in the same format as in an Application.
     pub fn ignored(&self) -> impl Iterator<Item = &Value> {
         self.kinds.values().filter_map(|settings| settings.ignored.as_ref())
     }
@@ -134,9 +140,11 @@ impl Customizations {
         fitting.find_map(|(_, settings)| pick(settings))
     }
 
-    /// `resource.customizations`: everything in one text, where `*` may stand in a name.
+    /// Parses the key `resource.customizations`: one YAML map for all kinds, whose keys may contain wildcards.
     fn together(&mut self, text: &str) -> Result<(), String> {
-        let Value::Object(all) = value(text)? else { return Err("a map of kinds is needed".to_owned()) };
+        let Value::Object(all) = value(text)? else {
+            return Err("expected a YAML map with one entry for each group/Kind".to_owned());
+        };
         for (name, settings) in all {
             let of = |key: &str| json::text(&settings, &[key]).to_owned();
             let known = self.kinds.entry(name.clone()).or_default();
@@ -152,16 +160,16 @@ impl Customizations {
         Ok(())
     }
 
-    /// `resource.customizations.WHAT.GROUP_KIND`
+    /// Parses a key of the form `resource.customizations.TYPE.GROUP_KIND`. `rest` is `TYPE.GROUP_KIND`.
     fn single(&mut self, rest: &str, text: &str) -> Result<(), String> {
         let Some((what, kind)) = rest.split_once('.') else {
-            return Err("the key has to end in .GROUP_KIND, or .KIND for the core group".to_owned());
+            return Err("the key must end in .GROUP_KIND, or in .KIND for the core group".to_owned());
         };
         let name = match (kind, kind.split('_').collect::<Vec<_>>().as_slice()) {
             ("all", _) => "*".to_owned(),
             (_, [group, kind]) => name_of(group, kind),
             (_, [kind]) if !kind.is_empty() => (*kind).to_owned(),
-            _ => return Err("the key has to end in .GROUP_KIND, or .KIND for the core group".to_owned()),
+            _ => return Err("the key must end in .GROUP_KIND, or in .KIND for the core group".to_owned()),
         };
         match what {
             "health" => text.clone_into(&mut self.kinds.entry(name).or_default().health),
@@ -170,9 +178,14 @@ impl Customizations {
                 let ignored = ignored(&name, text)?;
                 self.kinds.entry(name).or_default().ignored = Some(ignored);
             }
-            // What they spare Argo CD, a watch that looks at differences only does not cost.
+            // These keys are accepted and ignored. Windlass reacts only to differences, so it does not need Argo CD's
+            // tuning.
             "ignoreResourceUpdates" | "knownTypeFields" | "useOpenLibs" => {}
-            other => return Err(format!("there is no customization {other:?}")),
+            other => {
+                return Err(format!(
+                    "unknown customization type {other:?}; expected health, actions or ignoreDifferences"
+                ));
+            }
         }
         Ok(())
     }
@@ -187,7 +200,7 @@ impl Filter {
     }
 }
 
-/// As Argo CD names kinds: those of the core without a slash.
+/// Returns `group/Kind`, or only `Kind` for the core group, as Argo CD does.
 fn name_of(group: &str, kind: &str) -> String {
     if group.is_empty() { kind.to_owned() } else { format!("{group}/{kind}") }
 }
@@ -208,7 +221,7 @@ fn filters(text: &str) -> Result<Vec<Filter>, String> {
             .iter()
             .map(|entry| Filter { groups: texts(entry, "apiGroups"), kinds: texts(entry, "kinds") })
             .collect()),
-        _ => Err("a list of {apiGroups, kinds, clusters} is needed".to_owned()),
+        _ => Err("expected a YAML list of entries with the fields apiGroups, kinds and clusters".to_owned()),
     }
 }
 
@@ -224,14 +237,14 @@ fn actions(text: &str) -> Result<Actions, String> {
         scripts: definitions.map(script).collect(),
         with_built_in: value.get("mergeBuiltinActions") == Some(&Value::Bool(true)),
     };
-    if read.discovery.is_empty() { Err("discovery.lua is needed".to_owned()) } else { Ok(read) }
+    if read.discovery.is_empty() { Err("the field discovery.lua is required".to_owned()) } else { Ok(read) }
 }
 
-/// An entry of `ignoreDifferences[]` for the kinds of a name.
+/// Parses an `ignoreDifferences` customization into an Application-style entry for the kinds that `name` matches.
 fn ignored(name: &str, text: &str) -> Result<Value, String> {
     let value = value(text)?;
     if !value.is_object() {
-        return Err("jsonPointers, jqPathExpressions or managedFieldsManagers are needed".to_owned());
+        return Err("expected a YAML map with jsonPointers, jqPathExpressions or managedFieldsManagers".to_owned());
     }
     let (group, kind) = match name {
         "*" => ("*", "*"),
@@ -281,7 +294,7 @@ mod tests {
         ]);
         assert!(read.excludes("", "Event") && read.excludes("metrics.k8s.io", "NodeMetrics"));
         assert!(!read.excludes("", "Secret") && !read.excludes("apps", "Deployment"));
-        assert!(read.excludes("batch", "Job"), "not among what is included");
+        assert!(read.excludes("batch", "Job"), "Job is not in resource.inclusions");
         assert!(!Customizations::default().excludes("", "Event"));
     }
 
@@ -297,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_and_the_rest_holds() {
+    fn invalid_keys_are_reported_and_valid_keys_still_apply() {
         let read = read(&[
             ("resource.exclusions", "- {kinds: [Event"),
             ("resource.customizations.health", "x"),
@@ -312,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn methods_with_a_label_name_it() {
+    fn label_tracking_methods_set_the_instance_label() {
         let method = |method: &str| read(&[("application.resourceTrackingMethod", method)]).instance_label;
         assert_eq!(method("annotation"), None);
         assert_eq!(method("annotation+label").as_deref(), Some(INSTANCE_LABEL));

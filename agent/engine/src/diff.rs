@@ -1,9 +1,10 @@
-//! Is a live object as its manifest says? With the semantics of server-side apply: what the manifest sets must be there; what
-//! others own, or the API server defaults, is no difference; what we own but no longer set is one.
+//! Compares a live object with its manifest, using the semantics of server-side apply. Every field in the manifest must
+//! match. Fields that other managers own or that the API server defaults are ignored. A field that Windlass owns but
+//! the manifest no longer sets is a difference.
 //!
-//! Without a schema some answers are approximations in favour of the common case. [`compare`] is exact when the shell supplies
-//! what a dry run of the apply predicts; and what the API server made of a manifest when it was applied is remembered
-//! ([`crate::resume::Baseline`]) and is no difference later. Values never leave this module, only pointers and digests.
+//! Without a schema, some results are approximations that favour the common case. [`compare`] is exact if the caller
+//! supplies the result of a dry run. Changes that the API server made to a manifest when it was applied are recorded
+//! ([`crate::resume::Baseline`]) and ignored later. Results contain only JSON pointers and digests, never field values.
 
 mod defaults;
 mod fields;
@@ -33,22 +34,24 @@ use crate::{
 use defaults::Defaults;
 use fields::Owned;
 
+/// The fields in which a live object differs from its manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Difference {
-    /// JSON pointer into the manifest (for fields to remove: into the live object) to digest of the live value there.
+    /// The JSON pointer of each differing field, with the digest of its live value. Pointers refer to the manifest,
+    /// except that those of fields to remove refer to the live object.
     pub fields: BTreeMap<String, Digest>,
-    /// There are more than were kept.
+    /// Whether more fields differ than `fields` lists.
     pub truncated: bool,
 }
 
 impl Difference {
-    /// Whether nothing differs.
+    /// Returns whether no field differs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.fields.is_empty()
     }
 
-    /// Without what the API server is known to make of this manifest.
+    /// Removes the `known` differences, which the API server introduced when it stored this manifest.
     #[must_use]
     pub fn without(mut self, known: &BTreeMap<String, Digest>) -> Self {
         if !self.truncated {
@@ -57,7 +60,7 @@ impl Difference {
         self
     }
 
-    /// The pointers in words, for a message; no values.
+    /// Returns the JSON pointers as a comma-separated list for a message. It contains no field values.
     #[must_use]
     pub fn describe(&self) -> String {
         let mut text = self.fields.keys().cloned().collect::<Vec<_>>().join(", ");
@@ -68,9 +71,10 @@ impl Difference {
     }
 }
 
-/// Compares a desired manifest (normalised) with a live object, after ignored fields were taken from both.
+/// Compares a normalized manifest with a live object and returns at most `max` differences. Remove ignored fields from
+/// both first.
 ///
-/// `predicted` is what a dry run of the apply returned; with it the comparison is exact. At most `max` differences are kept.
+/// If `predicted` contains the result of a dry-run apply, the comparison is exact.
 #[must_use]
 pub fn compare(desired: &Value, live: &Value, predicted: Option<&Value>, max: usize) -> Difference {
     let Some(predicted) = predicted else {
@@ -81,8 +85,8 @@ pub fn compare(desired: &Value, live: &Value, predicted: Option<&Value>, max: us
     walk.found
 }
 
-/// The same for an object that another tool wrote: `inherited` are the fields that count as ours
-/// ([`crate::takeover::inherited`]).
+/// Compares a manifest with an object that another tool created. The fields in `inherited` are treated as owned by
+/// Windlass ([`crate::takeover::inherited`]).
 pub(crate) fn compare_inherited(desired: &Value, live: &Value, inherited: &Value, max: usize) -> Difference {
     compare_owned(desired, live, Owned::of(inherited), max)
 }
@@ -94,7 +98,7 @@ fn compare_owned(desired: &Value, live: &Value, owned: Owned<'_>, max: usize) ->
         return walk.found;
     };
     for (key, value) in desired_map {
-        // The group is part of the key that paired them; the version is the API server's business.
+        // The group and kind already match, and the API server converts between versions.
         if key == "apiVersion" || key == "kind" || (key == "rules" && is_aggregated(desired)) {
             continue;
         }
@@ -111,26 +115,26 @@ fn compare_owned(desired: &Value, live: &Value, owned: Owned<'_>, max: usize) ->
     walk.found
 }
 
-/// A ClusterRole whose rules a controller fills in.
+/// Returns whether the manifest is an aggregated ClusterRole, whose `rules` a controller fills in.
 fn is_aggregated(desired: &Value) -> bool {
     manifest::kind(desired) == "ClusterRole" && desired.get("aggregationRule").is_some()
 }
 
-/// A step of a path.
+/// One segment of the path to a field.
 #[derive(Clone, Debug)]
 enum Step<'a> {
     Key(&'a str),
     Index(usize),
 }
 
-/// The walk over both objects.
+/// The state of a recursive comparison of a manifest with its live object.
 #[derive(Debug)]
 struct Walk<'a> {
     path: Vec<Step<'a>>,
     found: Difference,
     max: usize,
     secret: bool,
-    /// A NetworkPolicy.
+    /// Whether the object is a NetworkPolicy.
     is_policy: bool,
     defaults: Defaults,
 }
@@ -153,7 +157,7 @@ impl<'a> Walk<'a> {
         self.path.pop();
     }
 
-    /// Notes a difference at the current path.
+    /// Records a difference at the current path.
     fn note(&mut self, live: Option<&Value>) {
         if self.found.fields.len() >= self.max {
             self.found.truncated = true;
@@ -183,7 +187,7 @@ impl<'a> Walk<'a> {
         keys.into_iter().nth(back).unwrap_or_default()
     }
 
-    /// One desired field against its live counterpart.
+    /// Compares one field of the manifest with the same field of the live object.
     fn field(
         &mut self,
         key: &'a str,
@@ -244,14 +248,15 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Whether a field that Git does not set changes what the object selects or lets through: the API replaces such maps as a whole.
+    /// Returns whether extra live fields at the current path are differences. This applies to selectors and
+    /// NetworkPolicy rules, where an extra field changes the meaning and the API replaces the map as a whole.
     fn is_closed(&self) -> bool {
         let is_inside =
             |names: &[&str]| self.path.iter().any(|step| matches!(step, Step::Key(key) if names.contains(key)));
         SELECTORS.contains(&self.parent_key(0)) || (self.is_policy && is_inside(&["ingress", "egress"]))
     }
 
-    /// Live fields that we own but no longer set.
+    /// Records the live fields that Windlass owns but the manifest no longer sets.
     fn removed(
         &mut self,
         desired: &'a Map<String, Value>,
@@ -272,7 +277,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// What prepare adds is ours without standing in the manifest.
+    /// Returns whether `key` is a label or annotation that Windlass adds itself, and that is therefore not in the
+    /// manifest.
     fn is_ours_by_design(&self, key: &str) -> bool {
         let added = [
             manifest::TRACKING_ANNOTATION,
@@ -283,8 +289,8 @@ impl<'a> Walk<'a> {
         added.contains(&key) && self.path.len() == 2
     }
 
-    /// A live value that we own and the manifest has not: only the owned leaves below it are ours to remove. `beside`: the map that it
-    /// is in.
+    /// Records a live value that Windlass owns but the manifest does not set. Only owned leaf fields are recorded.
+    /// `beside` is the map that contains the value.
     fn leftover(&mut self, live: &'a Value, beside: &'a Map<String, Value>, owned: Owned<'a>, depth: usize) {
         if self.defaults.has(&self.path, live, beside) {
             return;
@@ -321,13 +327,13 @@ impl<'a> Walk<'a> {
         self.is_quantity() && quantity::equal(desired, live)
     }
 
-    /// Whether the current path is where Kubernetes' types have quantities.
+    /// Returns whether the field at the current path is a resource quantity in the built-in Kubernetes types.
     fn is_quantity(&self) -> bool {
         let free = matches!(self.path.first(), Some(Step::Key("metadata" | "data" | "stringData" | "binaryData")));
         !free && (QUANTITY_MAPS.contains(&self.parent_key(1)) || QUANTITY_FIELDS.contains(&self.parent_key(0)))
     }
 
-    /// Strict comparison of two objects, for predicted results.
+    /// Records every difference between the result of a dry run and the live object.
     fn exact(&mut self, predicted: &Value, live: &Value) {
         let mut pointers = Vec::new();
         exact(predicted, live, &mut String::new(), &mut pointers, self.max + 1);
@@ -369,10 +375,11 @@ fn exact(predicted: &Value, live: &Value, path: &mut String, found: &mut Vec<(St
     }
 }
 
-/// Bytes of a pointer beyond which a comparison goes no deeper.
+/// The JSON pointer length, in bytes, at which a comparison stops descending.
 const POINTER_MAX: usize = 4096;
 
-/// A value that typed API objects drop when they are stored: empty, zero, false. Maps of texts keep their empty texts.
+/// Returns whether the API server omits this value when it stores a typed object: null, empty, zero or false. Empty
+/// strings in string maps such as labels are kept.
 fn is_unset(key: &str, value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -387,7 +394,8 @@ fn is_unset(key: &str, value: &Value) -> bool {
     }
 }
 
-/// Whether a value without content says something by being there: `emptyDir: {}` is a kind of volume, `podSelector: {}` selects all.
+/// Returns whether an empty map is significant by its presence. For example, `emptyDir: {}` selects a volume type and
+/// `podSelector: {}` selects all Pods.
 fn is_chosen(key: &str, value: &Value) -> bool {
     match value {
         Value::Object(map) if map.is_empty() => !STRING_MAPS.contains(&key) && !QUANTITY_MAPS.contains(&key),
@@ -400,12 +408,12 @@ fn same_number(left: &serde_json::Number, right: &serde_json::Number) -> bool {
     left == right || left.as_f64().zip(right.as_f64()).is_some_and(|(left, right)| left == right)
 }
 
-/// Maps that select objects: each entry narrows or widens.
+/// The names of selector maps, in which every entry changes the set of selected objects.
 const SELECTORS: [&str; 5] = ["selector", "matchLabels", "podSelector", "namespaceSelector", "nodeSelector"];
-/// What the API server, or Argo Rollouts, adds there by itself.
+/// The keys that the API server or Argo Rollouts adds to selectors and NetworkPolicy rules automatically.
 const FILLED_IN: [&str; 3] = ["protocol", "rollouts-pod-template-hash", "controller-uid"];
 
-/// Maps with keys of the user's choice, where an empty text is a value.
+/// The names of maps with user-defined keys, in which an empty string is a real value.
 const STRING_MAPS: [&str; 9] = [
     "labels",
     "annotations",
@@ -417,7 +425,7 @@ const STRING_MAPS: [&str; 9] = [
     "parameters",
     "volumeAttributes",
 ];
-/// Maps whose values are quantities.
+/// The names of maps whose values are resource quantities.
 const QUANTITY_MAPS: [&str; 13] = [
     "limits",
     "overhead",
@@ -433,7 +441,7 @@ const QUANTITY_MAPS: [&str; 13] = [
     "allocatable",
     "allocatedResources",
 ];
-/// Fields that are quantities.
+/// The names of fields that are resource quantities.
 const QUANTITY_FIELDS: [&str; 6] =
     ["sizeLimit", "averageValue", "value", "divisor", "targetAverageValue", "targetValue"];
 

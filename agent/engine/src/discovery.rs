@@ -1,4 +1,5 @@
-//! What the API server serves: kinds, their scope and versions. A plain table, filled by the shell from discovery.
+//! The kinds that the API server serves, with their scopes and versions. The caller fills this table from API
+//! discovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +11,10 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-/// Group and kind without a version: what a watch is for.
+/// An API group and kind, without a version. There is one watch for each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupKind {
-    /// API group; empty for the core group.
+    /// The API group, which is empty for the core group.
     pub group: String,
     pub kind: String,
 }
@@ -24,36 +25,36 @@ impl GroupKind {
         Self { group: group.into(), kind: kind.into() }
     }
 
-    /// Of an object's key.
+    /// Returns the group and kind of a resource key.
     #[must_use]
     pub fn of(key: &ResourceKey) -> Self {
         Self::new(&*key.group, &*key.kind)
     }
 }
 
-/// The kinds of one API server.
+/// The kinds that one API server serves, according to API discovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kinds {
     served: BTreeMap<GroupKind, Facts>,
     unavailable: BTreeSet<String>,
 }
 
-/// What discovery says about one kind.
+/// The scope and served versions of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Facts {
     scope: Scope,
-    /// Preferred version first.
+    /// The served versions, with the preferred version first.
     versions: Vec<String>,
 }
 
 impl Kinds {
-    /// A server that serves nothing.
+    /// Returns an empty table.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a version of a kind; the first one added of a kind is its preferred version.
+    /// Adds a served version of a kind. The first version added becomes the preferred version.
     pub fn insert(&mut self, kind: GroupKind, scope: Scope, version: impl Into<String>) {
         let version = version.into();
         let facts = self.served.entry(kind).or_insert_with(|| Facts { scope, versions: Vec::new() });
@@ -63,35 +64,36 @@ impl Kinds {
         }
     }
 
-    /// Takes a kind out: it is not served any more.
+    /// Removes a kind that is no longer served.
     pub fn remove(&mut self, kind: &GroupKind) {
         self.served.remove(kind);
     }
 
-    /// Notes that discovery of a group failed: nothing may be concluded from the absence of its kinds.
+    /// Records that discovery failed for an API group, so that its unlisted kinds are not assumed to be absent.
     pub fn set_unavailable(&mut self, group: impl Into<String>) {
         self.unavailable.insert(group.into());
     }
 
-    /// Whether a kind that is not listed certainly does not exist.
+    /// Returns whether the kind is definitely not served: it is not listed, and discovery of its group succeeded.
     #[must_use]
     pub fn is_absent(&self, kind: &GroupKind) -> bool {
         !self.served.contains_key(kind) && !self.unavailable.contains(&kind.group)
     }
 
-    /// Whether the kind is served in some version.
+    /// Returns whether the kind is served in any version.
     #[must_use]
     pub fn contains(&self, kind: &GroupKind) -> bool {
         self.served.contains_key(kind)
     }
 
-    /// Whether the kind is served in this version.
+    /// Returns whether the kind is served in this version.
     #[must_use]
     pub fn serves(&self, kind: &GroupKind, version: &str) -> bool {
         self.served.get(kind).is_some_and(|facts| facts.versions.iter().any(|served| served == version))
     }
 
-    /// The scope, from discovery, else from the list of built-in kinds, else unknown.
+    /// Returns the kind's scope from discovery, falling back to the list of built-in kinds. Returns `None` if the kind
+    /// is in neither.
     #[must_use]
     pub fn scope(&self, kind: &GroupKind) -> Option<Scope> {
         if let Some(facts) = self.served.get(kind) {
@@ -100,18 +102,18 @@ impl Kinds {
         manifest::scope(&kind.group, &kind.kind)
     }
 
-    /// The served versions of a kind, the preferred one first.
+    /// Returns the served versions of a kind, with the preferred version first.
     pub fn versions(&self, kind: &GroupKind) -> impl Iterator<Item = &str> {
         self.served.get(kind).into_iter().flat_map(|facts| facts.versions.iter().map(String::as_str))
     }
 
-    /// All kinds, sorted.
+    /// Returns all served kinds with their scopes, sorted.
     pub fn iter(&self) -> impl Iterator<Item = (&GroupKind, Scope)> {
         self.served.iter().map(|(kind, facts)| (kind, facts.scope))
     }
 }
 
-/// The kind and scope that a CustomResourceDefinition defines, if the manifest is one.
+/// Returns the kind and scope that a CustomResourceDefinition defines, or `None` for any other manifest.
 #[must_use]
 pub fn defined_by(crd: &Value) -> Option<(GroupKind, Scope)> {
     if manifest::kind(crd) != "CustomResourceDefinition" || manifest::group_version(crd).0 != "apiextensions.k8s.io" {

@@ -1,4 +1,5 @@
-//! Self-heal: how often an object may be healed. The first heal is immediate; one that keeps drifting waits longer each time.
+//! Self-heal backoff. The first self-heal of a resource is immediate, and the delay doubles if the resource keeps
+//! drifting.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use windlass_protocol::{manifest::ResourceKey, time::Millis};
 
 use crate::settings::Settings;
 
-/// The recent heals of one assignment.
+/// The self-heal backoff state of one Application's resources.
 #[derive(Clone, Debug, Default)]
 pub struct Heals {
     recent: BTreeMap<ResourceKey, Heal>,
@@ -19,7 +20,7 @@ struct Heal {
 }
 
 impl Heals {
-    /// When an object may be healed.
+    /// Returns the earliest time at which the resource may be self-healed again.
     #[must_use]
     pub fn due(&self, key: &ResourceKey, settings: &Settings) -> Millis {
         let Some(heal) = self.recent.get(key) else { return Millis(0) };
@@ -27,7 +28,7 @@ impl Heals {
         heal.last.plus(Millis(doubled.min(settings.heal_max.0)))
     }
 
-    /// Notes a heal of these objects; forgets those that have been calm.
+    /// Records a self-heal of these resources, and resets the backoff of resources whose cooldown has passed.
     pub fn note<'a>(&mut self, keys: impl IntoIterator<Item = &'a ResourceKey>, settings: &Settings, now: Millis) {
         self.recent.retain(|_, heal| now.since(heal.last) < settings.heal_cooldown);
         for key in keys {
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heals_that_come_back_wait_longer() {
+    fn repeated_self_heals_back_off() {
         let (mut heals, settings, key) = (Heals::default(), Settings::default(), ResourceKey::default());
         assert_eq!(heals.due(&key, &settings), Millis(0));
         heals.note([&key], &settings, Millis(10_000));

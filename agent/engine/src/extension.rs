@@ -1,23 +1,25 @@
-//! What runs outside of this crate: Lua health overrides and jq path expressions, behind one trait.
+//! The trait through which the engine runs Lua health checks and jq path expressions, whose interpreters are outside
+//! this crate.
 
 use std::fmt::Debug;
 
 use serde_json::Value;
 use windlass_protocol::status::Health;
 
-/// Interpreters that a shell may supply. Both calls must be deterministic and bounded in time and memory.
+/// The Lua and jq interpreters that the caller may supply. Both methods must be deterministic, and bounded in time and
+/// memory.
 pub trait Extension: Debug + Send + Sync {
-    /// A health override for this live object; `None` leaves it to the built-in rule.
+    /// Returns the result of a custom health check for the object, or `None` to use the built-in check.
     fn health(&self, live: &Value) -> Option<Health>;
 
-    /// JSON pointers to what a jq path expression selects in an object.
+    /// Returns the JSON pointers of the fields that a jq path expression selects in an object.
     ///
     /// # Errors
-    /// The expression cannot be run; in words, for a condition.
+    /// Returns a message for an Application condition if the expression fails.
     fn paths(&self, expression: &str, object: &Value) -> Result<Vec<String>, String>;
 }
 
-/// No interpreter: overrides do not exist, path expressions are reported as a condition.
+/// An [`Extension`] without interpreters. It has no custom health checks, and every jq expression fails.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoExtension;
 
@@ -27,6 +29,6 @@ impl Extension for NoExtension {
     }
 
     fn paths(&self, _expression: &str, _object: &Value) -> Result<Vec<String>, String> {
-        Err("jqPathExpressions are not supported here".to_owned())
+        Err("cannot evaluate the expression: no jq interpreter is available".to_owned())
     }
 }

@@ -1,6 +1,7 @@
-//! Health of live objects: Argo CD's built-in rules, generic conditions for kinds without one, and the worst of many.
+//! Assesses the health of live objects with Argo CD's built-in checks, or from generic conditions for kinds without a
+//! check.
 //!
-//! A rule reads one object and nothing else. Overrides (Lua) come in through [`crate::Extension`].
+//! Each check reads only one object. Custom Lua checks are supplied through [`crate::Extension`].
 
 mod conditions;
 mod rules;
@@ -14,21 +15,22 @@ use windlass_protocol::{
 
 use crate::{extension::Extension, metadata::Metadata, pair};
 
-/// Annotation that keeps an object out of the application's health.
+/// The annotation that excludes a resource from the Application's health.
 pub const IGNORE_ANNOTATION: &str = "argocd.argoproj.io/ignore-healthcheck";
-/// Annotation that makes generic conditions of an object hold a wave.
+/// The annotation that makes a sync wave wait for the `Ready` condition of a resource without a health check.
 pub const WAIT_READY_ANNOTATION: &str = "windlass.io/wait-ready";
 
-/// What a verdict rests on.
+/// The source of a health result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Basis {
-    /// A rule for the kind, or an override.
+    /// A built-in or custom health check for the kind.
     Rule,
-    /// `status.conditions` of a kind without a rule: holds a wave only if it was Ready before, or asks for it.
+    /// The `status.conditions` of a kind without a health check. A sync wave waits for such a resource only if it was
+    /// Ready before or has the `windlass.io/wait-ready` annotation.
     Conditions,
 }
 
-/// Health of a live object; `None` for kinds that have none.
+/// Returns the health of a live object, or `None` if its kind has no health status.
 #[must_use]
 pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, Basis)> {
     if pair::is_terminating(live) {
@@ -64,19 +66,19 @@ fn pending_deletion(live: &Value) -> String {
     format!("Pending deletion, which waits for {}", finalizers.join(", "))
 }
 
-/// Whether an object counts in the application's health.
+/// Returns whether a resource is included in the Application's health.
 #[must_use]
 pub fn counts(object: &impl Metadata) -> bool {
     object.control_annotation(IGNORE_ANNOTATION) != Some("true")
 }
 
-/// The worst of many; Healthy when there is none.
+/// Returns the worst of the statuses, or Healthy if there are none.
 #[must_use]
 pub fn worst(all: impl IntoIterator<Item = HealthStatus>) -> HealthStatus {
     all.into_iter().max().unwrap_or(HealthStatus::Healthy)
 }
 
-/// Whether a group belongs to Kubernetes itself, where kinds without a rule have no health.
+/// Returns whether an API group is built into Kubernetes. Built-in kinds without a health check have no health status.
 fn is_built_in(group: &str) -> bool {
     group.is_empty()
         || group == "apps"
@@ -107,7 +109,7 @@ fn unknown(message: impl Into<String>) -> Health {
     Health::new(HealthStatus::Unknown, message)
 }
 
-/// A whole number at a path; 0 where there is none.
+/// Returns the integer at `path`, or 0 if there is none.
 fn number(object: &Value, path: &[&str]) -> i64 {
     optional_number(object, path).unwrap_or(0)
 }
@@ -116,12 +118,12 @@ fn optional_number(object: &Value, path: &[&str]) -> Option<i64> {
     json::at(object, path).and_then(Value::as_i64)
 }
 
-/// `status.FIELD[]`.
+/// Returns the elements of the list `status.FIELD`.
 fn list<'a>(object: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
     json::at(object, &["status", field]).and_then(Value::as_array).into_iter().flatten()
 }
 
-/// `status.conditions[]`.
+/// Returns the elements of `status.conditions`.
 fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
     json::at(object, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten()
 }
@@ -130,18 +132,19 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     conditions(object).find(|condition| json::text(condition, &["type"]) == kind)
 }
 
-/// Whether a condition has this status (`True`, `False`, `Unknown`).
+/// Returns whether the condition of type `kind` has this status (`True`, `False` or `Unknown`).
 fn condition_is(object: &Value, kind: &str, status: &str) -> bool {
     condition(object, kind).is_some_and(|condition| json::text(condition, &["status"]) == status)
 }
 
-/// Whether the controller has seen the newest spec; not where it does not say.
+/// Returns whether the controller has observed the latest generation. Without `status.observedGeneration`, this is true
+/// only if the object has no generation.
 fn is_observed(object: &Value) -> bool {
     let seen = json::at(object, &["status", "observedGeneration"]);
     is_newest(object, seen).unwrap_or_else(|| number(object, &["metadata", "generation"]) == 0)
 }
 
-/// Whether an `observedGeneration`, of a status or of a condition, is that of the newest spec; `None` where none is given.
+/// Returns whether an `observedGeneration` value has reached `metadata.generation`, or `None` if the value is missing.
 fn is_newest(object: &Value, observed: Option<&Value>) -> Option<bool> {
     let seen = observed.and_then(generation_number)?;
     Some(number(object, &["metadata", "generation"]) <= seen)

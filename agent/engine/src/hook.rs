@@ -1,5 +1,5 @@
-//! Hooks: objects that run at a point of a sync instead of being part of the comparison. Argo CD's annotations, and Helm's where
-//! Argo CD's are absent.
+//! Resource hooks, which run in a phase of a sync and are not compared with the cluster. Argo CD's annotations take
+//! precedence over Helm's.
 
 use std::sync::Arc;
 
@@ -12,25 +12,27 @@ use crate::{metadata::Metadata, order::Phase};
 pub const HOOK_ANNOTATION: &str = "argocd.argoproj.io/hook";
 /// Argo CD's delete policy annotation.
 pub const DELETE_POLICY_ANNOTATION: &str = "argocd.argoproj.io/hook-delete-policy";
-/// Marks a hook object with the attempt of the operation that made it: found again after a restart, replaced by a later one.
+/// The annotation that identifies the sync attempt that created a hook. After a restart, the agent uses it to tell its
+/// current hook from an older one.
 pub const RUN_ANNOTATION: &str = "windlass.io/hook-run";
-/// Keeps a hook object until its end is written down: one that deletes itself when it is done (`ttlSecondsAfterFinished`) would
-/// otherwise look like one that never ran.
+/// The finalizer that keeps a hook until its result is saved. Without it, a Job with `ttlSecondsAfterFinished` could
+/// disappear and look as if it had never run.
 pub const FINALIZER: &str = "windlass.io/hook";
-/// The same of Argo CD; left behind where it was replaced while a hook ran.
+/// Argo CD's hook finalizer. It remains on hooks that were running when Windlass replaced Argo CD.
 const ARGO_FINALIZER: &str = "argocd.argoproj.io/hook-finalizer";
 
-/// What an object is to a sync.
+/// The way a sync treats a manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
     /// An ordinary resource.
     Resource,
-    /// A hook of these phases.
+    /// A hook that runs in these phases.
     Hook(Vec<Phase>),
-    /// Neither applied nor compared nor pruned: `Skip`, Helm's tests and rollback hooks.
+    /// A manifest that is not applied, compared or pruned: a `Skip` hook, or a Helm test or rollback hook.
     Skipped,
 }
 
+/// Returns whether a manifest is a resource, a hook or skipped, according to its annotations.
 #[must_use]
 pub fn role(manifest: &impl Metadata) -> Role {
     if let Some(list) = manifest.control_annotation(HOOK_ANNOTATION) {
@@ -72,18 +74,18 @@ fn helm_phase(name: &str) -> Option<Phase> {
     }
 }
 
-/// When a hook object is deleted.
+/// The parsed `hook-delete-policy` of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeletePolicy {
-    /// After its phase succeeded.
+    /// Whether the hook is deleted after it succeeds (`HookSucceeded`).
     pub succeeded: bool,
-    /// After it failed.
+    /// Whether the hook is deleted after it fails (`HookFailed`).
     pub failed: bool,
-    /// Before a new one is created.
+    /// Whether the previous hook is deleted before a new one is created (`BeforeHookCreation`).
     pub before_creation: bool,
 }
 
-/// The delete policy of a hook; without one, it is deleted before the next is created.
+/// Returns a hook's delete policy. The default is `BeforeHookCreation`.
 #[must_use]
 pub fn delete_policy(manifest: &impl Metadata) -> DeletePolicy {
     let list = manifest.control_annotation(DELETE_POLICY_ANNOTATION);
@@ -95,7 +97,8 @@ pub fn delete_policy(manifest: &impl Metadata) -> DeletePolicy {
     DeletePolicy { succeeded, failed, before_creation: before || !(succeeded || failed) }
 }
 
-/// Whether a hook runs nothing, holds no data, and stays for others to read.
+/// Returns whether a hook is only configuration that stays in the cluster, such as a ConfigMap or a Role. Such hooks
+/// run no code, so a rollback can safely apply them again.
 pub(crate) fn is_passive(hook: &impl Metadata) -> bool {
     let is_read = matches!(
         (hook.group_version().0, hook.kind()),
@@ -106,10 +109,11 @@ pub(crate) fn is_passive(hook: &impl Metadata) -> bool {
     is_read && !delete_policy(hook).succeeded
 }
 
-/// The hook object of one run: marked, held, and named from `generateName` and the run where it has no name of its own.
+/// Returns the object to create for one run of a hook, with the run annotation and the finalizer. A hook with
+/// `generateName` gets a name derived from `run`.
 ///
-/// `run` names the application, the operation, its attempt and the place of the hook: the same run has the same name whatever
-/// dies, so "already exists" means that it was made before.
+/// `run` identifies the Application, the operation, the attempt and the hook's position. The name is therefore the same
+/// after a crash, and "already exists" means that this run has already created the hook.
 #[must_use]
 pub fn instance(manifest: &Value, run: &str) -> Value {
     let mut object = manifest.clone();
@@ -126,13 +130,14 @@ pub fn instance(manifest: &Value, run: &str) -> Value {
     object
 }
 
-/// Whether a live object is held by the finalizer of hooks.
+/// Returns whether a live object has the hook finalizer of Windlass or Argo CD.
 #[must_use]
 pub fn is_held(live: &impl Metadata) -> bool {
     live.finalizers().iter().any(|name| is_of_hooks(name))
 }
 
-/// The merge patch that lets a hook go; refused unless the object is still the one that was read.
+/// Returns the merge patch that removes the hook finalizers. The patch fails if the object has changed since it was
+/// read.
 #[must_use]
 pub fn releasing(live: &Value) -> Value {
     let kept: Vec<&str> = manifest::finalizers(live).into_iter().filter(|name| !is_of_hooks(name)).collect();
@@ -147,18 +152,18 @@ fn is_of_hooks(finalizer: &str) -> bool {
     finalizer == FINALIZER || finalizer == ARGO_FINALIZER
 }
 
-/// How far the work of a hook is, seen from its Pods.
+/// Whether a hook's containers have started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// A container runs, or has run.
+    /// A container is running or has run.
     Begun,
-    /// No container has run yet; one may at any moment.
+    /// No container has run yet, but one may start at any time.
     Waiting,
-    /// No container can run: an image or a configuration is not there.
+    /// The containers cannot start, for example because an image or a ConfigMap is missing.
     Stuck,
 }
 
-/// How far a running hook is; `pods` are those that it controls. A hook that is a Pod speaks for itself.
+/// Returns whether a hook has started. `pods` are the Pods that it controls; a hook that is itself a Pod needs none.
 #[must_use]
 pub fn start(hook: &Value, pods: &[Arc<Value>]) -> Start {
     let counted = ["succeeded", "failed"]
@@ -197,7 +202,7 @@ fn start_of_pod(pod: &Value) -> Start {
     if all.iter().any(cannot) { Start::Stuck } else { Start::Waiting }
 }
 
-/// What the kubelet says while a container cannot be started as it is written.
+/// The waiting reasons that the kubelet reports for a container that cannot be started.
 const CANNOT_START: &[&str] = &[
     "ErrImagePull",
     "ImagePullBackOff",
@@ -233,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_name_their_objects() {
+    fn generated_hook_names_depend_on_the_run() {
         let first = instance(&with(json!({})), "shop/7/0/0");
         assert_eq!(first, instance(&with(json!({})), "shop/7/0/0"));
         assert_ne!(manifest::name(&first), manifest::name(&instance(&with(json!({})), "shop/8/0/0")));
@@ -243,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn hooks_are_held_and_let_go() {
+    fn the_hook_finalizer_is_added_and_removed() {
         let mut hook = with(json!({}));
         hook["metadata"]["finalizers"] = json!(["example.com/own"]);
         let mut live = instance(&hook, "shop/7/0/0");
@@ -253,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_is_seen_in_the_pods() {
+    fn the_start_of_a_hook_is_read_from_its_pods() {
         let job = json!({"kind": "Job", "status": {"active": 1}});
         let check = |status: Value, expected: Start| {
             let pod = json!({"kind": "Pod", "status": status});

@@ -1,8 +1,12 @@
-//! Reconciliation of one cluster as pure code on JSON objects: pairing, comparison, health, order, pruning, and the state machine
-//! that turns an assignment into actions.
+//! The sync engine for one cluster: resource tracking, diffing, health checks, sync order, pruning, and the state
+//! machine that turns an Application's desired state into actions.
 //!
-//! The shell (the agent, the hub for its own API, the simulator) performs [`Action`]s and brings back outcomes and changes of
-//! live objects; this crate decides. It never opens a socket, reads a clock, draws a random number or touches a disk.
+//! This crate makes decisions but does no I/O: it uses no socket, clock, disk or random numbers. Its caller (the agent,
+//! the hub for app-of-apps, or the simulator) performs the [`Action`]s and passes back their outcomes and the changes
+//! of live objects.
+//!
+//! An *assignment* is one Application on one cluster, and a *bundle* is its rendered manifests. The *target* bundle is
+//! compared with the cluster. The *released* bundle is the one that the hub allows the agent to apply.
 //!
 //! ```text
 //! assignment, bundles, kinds, live objects, outcomes  --handle_*-->  Reconciler  --poll_action-->  Action

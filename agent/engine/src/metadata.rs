@@ -1,4 +1,4 @@
-//! The metadata that decisions read from every object, whether it is parsed or [packed](crate::Packed).
+//! Access to the metadata of an object, whether it is parsed or [packed](crate::Packed).
 
 use std::sync::Arc;
 

@@ -1,81 +1,90 @@
-//! Whether an object that one application deletes belongs to another of the same cluster: what moves between applications keeps its
-//! life, also where the other one is new, and nobody has read it yet.
+//! Decides whether a resource that one Application is about to delete has moved to another Application on the same
+//! cluster.
+//!
+//! A moved resource must not be deleted and recreated, even if the other Application is new and its manifests have not
+//! been rendered yet.
 
 use windlass_protocol::{ids::NamespacedName, manifest::ResourceKey, time::Millis};
 
 use crate::action::{Failure, FailureReason};
 
-/// Who renames an application deletes one and makes another: in which order, and how soon, is not to matter.
+/// The delay before a deleted Application's resources are deleted. Renaming an Application deletes one and creates
+/// another, in either order.
 const MOMENT: Millis = Millis::from_secs(2);
-/// What one commit takes from an application and gives to a new one is missed here before it is known there.
+/// The delay before a resource that may contain data is pruned. If a commit moves it to a new Application, the agent
+/// learns of the removal first.
 const COMMIT: Millis = Millis::from_secs(5);
-/// That a neighbour cannot be read is told a moment after the commit that broke it.
+/// The delay before an automatic prune. The agent learns that another Application cannot be rendered shortly after the
+/// commit that broke it.
 const NEWS: Millis = Millis::from_secs(1);
 
-/// The application that deletes.
+/// The state of the Application that is about to delete a resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Leaver {
-    /// How long its assignment has been what it is.
+    /// The time since the Application's desired state last changed.
     pub unchanged_for: Millis,
-    /// How long it has been ending, if it is.
+    /// The time since the deletion of the Application began, or `None` if it is not being deleted.
     pub ending_for: Option<Millis>,
-    /// Whether somebody asked for the deletion.
+    /// Whether a user requested the sync or the deletion of the Application.
     pub is_asked_for: bool,
-    /// Whether somebody has approved what these manifests prune.
+    /// Whether a user approved pruning for these manifests (`--approve-prune`).
     pub is_approved: bool,
 }
 
-/// Another application of the cluster.
+/// Another Application on the same cluster, to which the resource may have moved.
 #[derive(Clone, Copy, Debug)]
 pub struct Neighbour<'a> {
     pub name: &'a NamespacedName,
-    /// Whether it has something in the object's namespace, or deploys there.
+    /// Whether this Application deploys to the resource's namespace or has resources there.
     pub is_near: bool,
-    /// Whether both read one repository: one commit can take the object from one and give it to the other.
+    /// Whether both Applications use the same repository, so that one commit can move the resource between them.
     pub is_sibling: bool,
-    /// Whether the object, or one that would go with it, is among its manifests; `None` while they are not read.
+    /// Whether this Application's manifests contain the resource, or one that would be deleted with it. `None` while
+    /// the manifests are loading.
     pub wants: Option<bool>,
-    /// Why nobody knows what it wants by now, if that is so.
+    /// The reason why this Application's current manifests are unknown, if they are.
     pub ignorance: Option<Ignorance>,
 }
 
-/// Why nobody knows what an application wants.
+/// The reason why an Application's current manifests are unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ignorance {
-    /// Nothing of it could be rendered yet.
+    /// The Application has never been rendered successfully.
     NeverRead,
-    /// Its newest commit cannot be rendered.
+    /// The Application's latest commit fails to render.
     Unreadable,
-    /// It is left alone (`skip-reconcile`).
+    /// The Application has the `skip-reconcile` annotation.
     LeftAlone,
-    /// It was left alone or could not be read until now, and the hub may not have told yet.
+    /// The Application was skipped or failed to render until a moment ago, and the hub may not have sent its new
+    /// manifests yet.
     Resumed,
 }
 
 impl Ignorance {
     const fn as_str(self) -> &'static str {
         match self {
-            Self::NeverRead => "none of its manifests could be rendered yet",
-            Self::Unreadable => "its newest commit cannot be rendered",
-            Self::LeftAlone => "it is left alone (skip-reconcile)",
-            Self::Resumed => "nobody could say until now",
+            Self::NeverRead => "whose manifests have never been rendered successfully",
+            Self::Unreadable => "whose latest commit fails to render",
+            Self::LeftAlone => "whose manifests are unknown while it has the skip-reconcile annotation",
+            Self::Resumed => "whose latest manifests have not reached the agent yet",
         }
     }
 }
 
-/// Whether another application has something.
+/// Whether another Application's manifests contain a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
     Yes,
     No,
-    /// Nobody knows now, for a reason that passes by itself.
+    /// Not known yet, for a temporary reason. Contains the message for the user.
     Unknown(String),
-    /// Nobody knows before a person has done something.
+    /// Not known until a user fixes or resumes the other Application. Contains the message for the user.
     Perhaps(String),
 }
 
 impl Wanted {
-    /// Why the deletion cannot be yet: who asked for it is told, what nobody asked for waits.
+    /// Returns the failure that blocks the deletion while the result is unknown. A manual sync fails if a user must
+    /// intervene; every other deletion is retried.
     #[must_use]
     pub fn failure(self, leaver: Leaver) -> Option<Failure> {
         match self {
@@ -88,14 +97,18 @@ impl Wanted {
     }
 }
 
-/// Whether two applications read one repository, by the one of it that each was told of because nobody could read that. Where several
-/// are broken, all others are told of the same one, and that one of another.
+/// Returns whether this Application and `other` use the same repository.
+///
+/// The hub sends each Application the name of one other Application in its repository whose manifests are unknown:
+/// `told` for this one, and `other_was_told` for `other`. If several are unknown, all Applications get the same name,
+/// except that Application itself.
 #[must_use]
 pub fn are_siblings(told: &str, other: &str, other_was_told: &str) -> bool {
     !told.is_empty() && (told == other || told == other_was_told)
 }
 
-/// Whether one of the neighbours wants the object. `newcomers` are applications that are to come, with their namespaces.
+/// Returns whether another Application's manifests contain the resource. `newcomers` lists the name and namespace of
+/// each new Application that has not been rendered for this cluster yet.
 #[must_use]
 pub fn wanted<'a>(
     object: &ResourceKey,
@@ -108,11 +121,12 @@ pub fn wanted<'a>(
     }
     let holds_data = may_hold_data(object);
     let is_held = |ignorance: &Ignorance, is_here: bool| match (ignorance, leaver.ending_for) {
-        // Its folder may have been renamed, with everything in it.
+        // The Application's directory may have been renamed, which moves all its resources.
         (Ignorance::NeverRead, Some(_)) => is_here || holds_data,
         (Ignorance::NeverRead, None) => !leaver.is_approved || holds_data,
         (_, None) => !leaver.is_asked_for || holds_data,
-        // Who ends an application has said what becomes of everything, but for what a broken file may have taken over.
+        // The user chose to delete everything. Only data waits, because it may have moved to the Application that fails
+        // to render.
         (Ignorance::Unreadable | Ignorance::Resumed, Some(_)) => holds_data,
         (Ignorance::LeftAlone, Some(_)) => false,
     };
@@ -120,16 +134,25 @@ pub fn wanted<'a>(
     for other in neighbours {
         match other.wants {
             Some(true) => return Wanted::Yes,
-            None => wanted = Wanted::Unknown(format!("the manifests of application {} are being read", other.name)),
+            None => {
+                wanted = Wanted::Unknown(format!(
+                    "not deleted yet: checking whether the resource has moved to Application {}",
+                    other.name
+                ))
+            }
             Some(false) => {
                 let is_here = !object.namespace.is_empty() && other.is_near;
-                // One that is left alone may stay so: only what cannot be had again waits for it.
+                // An Application can stay skipped indefinitely, so only resources that may contain data wait for it.
                 let moves = |why: &Ignorance| other.is_sibling && (*why != Ignorance::LeftAlone || holds_data);
                 let holds = |why: &Ignorance| (is_here || moves(why)) && is_held(why, is_here);
                 if let Some(why) = other.ignorance.filter(|why| wanted == Wanted::No && holds(why)) {
-                    let mut message = format!("it may have moved to application {}: {}", other.name, why.as_str());
+                    let mut message = format!(
+                        "not deleted: the resource may have moved to Application {}, {}",
+                        other.name,
+                        why.as_str()
+                    );
                     if leaver.is_asked_for && leaver.ending_for.is_none() && !holds_data {
-                        message.push_str(". A sync with --approve-prune prunes it all the same");
+                        message.push_str(". To prune it anyway, sync with --approve-prune");
                     }
                     let passes = why == Ignorance::Resumed;
                     wanted = if passes { Wanted::Unknown(message) } else { Wanted::Perhaps(message) };
@@ -140,7 +163,7 @@ pub fn wanted<'a>(
     wanted
 }
 
-/// Why an object may belong to a new application, of which nothing is known yet.
+/// Returns a message if the deletion must wait because the resource may belong to a new Application.
 fn newcomer<'a>(
     object: &ResourceKey,
     leaver: Leaver,
@@ -152,19 +175,20 @@ fn newcomer<'a>(
         None => !leaver.is_asked_for && leaver.unchanged_for < NEWS,
     };
     if is_early {
-        // A moment is left to applications that may take it over: nothing that anybody has to know.
+        // The message is empty because this short delay is not worth reporting.
         return Some(String::new());
     }
     let is_near = |namespace: &str| object.namespace.is_empty() || namespace == object.namespace;
     let is_held = leaver.ending_for.is_some() || may_hold_data(object);
     let (name, _) = newcomers.find(|(_, namespace)| is_held && is_near(namespace))?;
     Some(format!(
-        "application {name} is new and was not read yet: it may want it. Mend what its conditions say, or delete it"
+        "not deleted: the resource may have moved to the new Application {name}, which has not been rendered yet. \
+         Fix the errors in that Application's conditions, or delete that Application"
     ))
 }
 
-/// Whether something may go with an object that Git cannot give back: a volume, all that is in a Namespace or of a kind, or whatever a
-/// custom resource stands for.
+/// Returns whether deleting the resource may destroy data that Git cannot restore. This applies to volumes, Namespaces,
+/// CRDs and all custom resources.
 pub(crate) fn may_hold_data(object: &ResourceKey) -> bool {
     let is_built_in = !object.group.contains('.') || object.group.ends_with(".k8s.io");
     let is_listed = matches!(

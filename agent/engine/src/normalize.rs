@@ -1,14 +1,15 @@
-//! One form for what means the same: desired manifests before they are compared and sent, live objects before an exact comparison.
+//! Normalizes manifests before they are compared or applied, and live objects before an exact comparison.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value};
 use windlass_protocol::{json, manifest};
 
-/// Annotation of kubectl's client-side apply.
+/// The annotation in which client-side `kubectl apply` stores the applied manifest.
 pub const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// A desired manifest without what a manifest cannot decide (status, server's metadata, nulls), and with `stringData` folded into
-/// `data`: the API server does the same, but would keep the ownership of a field that is then never seen again.
+/// Returns the manifest without `status`, server-managed metadata and nulls, and with a Secret's `stringData` merged
+/// into `data`. The API server would also merge it, but would record ownership of a `stringData` field that is never
+/// returned.
 #[must_use]
 pub fn desired(manifest: &Value) -> Value {
     into_desired(manifest.clone())
@@ -30,7 +31,8 @@ pub(crate) fn into_desired(mut object: Value) -> Value {
     object
 }
 
-/// An object without metadata that changes by itself, and without status: for the comparison of a predicted with a live object.
+/// Returns the object without `status` and server-managed metadata, so that a dry-run result can be compared with the
+/// live object.
 #[must_use]
 pub fn stable(object: &Value) -> Value {
     let mut stable = object.clone();
@@ -64,7 +66,7 @@ fn strip_metadata(object: &mut Value) {
     }
 }
 
-/// A null in a manifest means "not set", as for kubectl.
+/// Removes null fields recursively. As with kubectl, null in a manifest means "not set".
 fn drop_nulls(value: &mut Value, depth: usize) {
     if depth > DEPTH_MAX {
         return;
@@ -79,7 +81,7 @@ fn drop_nulls(value: &mut Value, depth: usize) {
     }
 }
 
-/// No Kubernetes type nests as deep; a manifest that does is compared only so far.
+/// The maximum nesting depth that is normalized and compared field by field. No Kubernetes type is nested this deeply.
 pub(crate) const DEPTH_MAX: usize = 100;
 
 fn fold_string_data(secret: &mut Value) {
@@ -93,7 +95,7 @@ fn fold_string_data(secret: &mut Value) {
     }
 }
 
-/// The bytes of a base64 text as Go reads it: line breaks do not count.
+/// Decodes base64 and ignores line breaks, as Go does.
 #[must_use]
 pub(crate) fn base64_bytes(text: &str) -> Option<Vec<u8>> {
     let text: String = text.chars().filter(|character| !matches!(character, '\r' | '\n')).collect();

@@ -1,8 +1,8 @@
-//! Sync options: on the application, on the operation, and on the object, where the object wins.
+//! Sync options from the Application, the operation and the resource. A resource's own options take precedence.
 
 use crate::metadata::Metadata;
 
-/// Annotation with options of one object.
+/// The annotation that contains a resource's own sync options.
 pub const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,14 +11,15 @@ pub struct SyncOptions {
 }
 
 impl SyncOptions {
-    /// From the application's and the operation's options; the operation wins.
+    /// Parses `Name=value` options. Later entries take precedence, so pass the operation's options after the
+    /// Application's.
     #[must_use]
     pub fn new<'a>(options: impl IntoIterator<Item = &'a String>) -> Self {
         let entries = options.into_iter().filter_map(|option| split(option)).map(owned).collect();
         Self { entries }
     }
 
-    /// The value of an option without regard to an object.
+    /// Returns the value of an option, ignoring resource annotations.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         self.entries.iter().rev().find(|(known, _)| known == name).map(|(_, value)| &**value)
@@ -29,14 +30,14 @@ impl SyncOptions {
         on_object(object, name).or_else(|| self.value(name))
     }
 
-    /// Whether an option is set to this value for an object.
+    /// Returns whether an option has this value for a resource, whose own annotation takes precedence.
     #[must_use]
     pub fn is(&self, object: &impl Metadata, name: &str, value: &str) -> bool {
         self.value_for(object, name) == Some(value)
     }
 }
 
-/// The value of an option that the object itself carries.
+/// Returns the value of an option in the resource's own `sync-options` annotation.
 #[must_use]
 pub fn on_object<'a>(object: &'a impl Metadata, name: &str) -> Option<&'a str> {
     let list = object.control_annotation(OPTIONS_ANNOTATION)?;
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_object_wins() {
+    fn resource_options_take_precedence() {
         let options = SyncOptions::new(&["Prune=false".to_owned(), "Replace=true".to_owned()]);
         let plain = json!({});
         let own = json!({"metadata": {"annotations": {OPTIONS_ANNOTATION: "Prune=true, Validate=false"}}});

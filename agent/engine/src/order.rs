@@ -1,33 +1,34 @@
-//! The order of a sync: phase, wave, kind, name, as Argo CD.
+//! The order in which a sync applies resources: by phase, wave, kind and name, as in Argo CD.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::manifest::ResourceKey;
 
 use crate::metadata::Metadata;
 
-/// Annotation with the wave of an object; may be negative.
+/// The annotation that sets a resource's sync wave, which may be negative.
 pub const WAVE_ANNOTATION: &str = "argocd.argoproj.io/sync-wave";
 
-/// When a hook runs, in order. `SyncFail` runs only after a failure; the last two belong to the end of an application.
+/// The hook phases in execution order. `SyncFail` runs only after a failure. `PreDelete` and `PostDelete` run when the
+/// Application is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
-    /// Hooks before anything is applied.
+    /// Hooks that run before any resource is applied.
     PreSync,
-    /// The manifests, and hooks beside them.
+    /// The ordinary resources, and the hooks that run together with them.
     #[default]
     Sync,
-    /// Hooks after everything is healthy.
+    /// Hooks that run after all resources are healthy.
     PostSync,
-    /// Hooks after a failure.
+    /// Hooks that run after a sync fails.
     SyncFail,
-    /// Hooks before anything is deleted.
+    /// Hooks that run before the Application's resources are deleted.
     PreDelete,
-    /// Hooks after everything is gone.
+    /// Hooks that run after the Application's resources are deleted.
     PostDelete,
 }
 
 impl Phase {
-    /// The name, as Argo CD writes it.
+    /// Returns the phase's name in Argo CD.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -40,7 +41,7 @@ impl Phase {
         }
     }
 
-    /// Whether it belongs to a sync.
+    /// Returns whether the phase is part of a sync, as opposed to the deletion of an Application.
     #[must_use]
     pub const fn is_of_sync(self) -> bool {
         match self {
@@ -50,7 +51,7 @@ impl Phase {
     }
 }
 
-/// The wave of an object; Helm's hook weight counts only where Argo CD's annotation is absent. Not a number: 0.
+/// Returns a resource's sync wave, falling back to Helm's hook weight. A missing or invalid value gives 0.
 #[must_use]
 pub fn wave(object: &impl Metadata) -> i64 {
     object
@@ -60,19 +61,19 @@ pub fn wave(object: &impl Metadata) -> i64 {
         .map_or(0, i64::from)
 }
 
-/// Place of a kind inside a wave; kinds that are not listed come last.
+/// Returns the position of a kind in the apply order within a wave. Unlisted kinds come last.
 #[must_use]
 pub fn kind_rank(kind: &str) -> usize {
     KINDS.iter().position(|known| *known == kind).unwrap_or(KINDS.len())
 }
 
-/// Sort key of an object inside a wave.
+/// Returns the key that sorts resources within a wave.
 #[must_use]
 pub fn rank(key: &ResourceKey) -> (usize, [&str; 4]) {
     (kind_rank(&key.kind), names(key))
 }
 
-/// Sort key of an object among others of its [`kind_rank`].
+/// Returns the key that sorts resources with the same [`kind_rank`].
 #[must_use]
 pub fn names(key: &ResourceKey) -> [&str; 4] {
     [&key.kind, &key.name, &key.namespace, &key.group]

@@ -1,4 +1,5 @@
-//! An API server that is away: for a while what was seen last still counts, then nobody can call anything Synced or Healthy.
+//! Tracks API server outages. The last observed status is reported for a short time, after which sync and health become
+//! Unknown.
 
 use windlass_protocol::{
     status::{Condition, HealthStatus, SyncStatus, conditions},
@@ -7,44 +8,45 @@ use windlass_protocol::{
 
 use crate::status::StatusView;
 
-/// How long what was seen last counts; a restart of an API server takes less.
+/// How long the last observed status is still reported during an outage. An API server normally restarts faster than
+/// this.
 pub const TRUSTED: Millis = Millis(45_000);
 
-/// Since when nothing reaches the API server, and why.
+/// The start time and first error of the current API server outage, if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outage(Option<(Millis, String)>);
 
 impl Outage {
-    /// A request did not reach it. The first error of an outage stays.
+    /// Records that a request did not reach the API server. Only the first error of an outage is kept.
     pub fn begin(&mut self, error: &str, now: Millis) {
         self.0.get_or_insert_with(|| (now, error.to_owned()));
     }
 
-    /// It answers.
+    /// Records that the API server is reachable again.
     pub fn end(&mut self) {
         self.0 = None;
     }
 
-    /// Returns its error from its start on; `None` without an outage.
+    /// Returns the error of the current outage, however short, or `None` if there is no outage.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
         self.0.as_ref().map(|(_, error)| &**error)
     }
 
-    /// When it is too long; `None` without an outage.
+    /// Returns the time at which the last observed status expires, or `None` if there is no outage.
     #[must_use]
     pub fn due(&self) -> Option<Millis> {
         self.0.as_ref().map(|(since, _)| since.plus(TRUSTED))
     }
 
-    /// Its error, once it is too long.
+    /// Returns the error of the current outage once it has lasted for [`TRUSTED`].
     #[must_use]
     pub fn error(&self, now: Millis) -> Option<&str> {
         self.0.as_ref().filter(|(since, _)| since.plus(TRUSTED) <= now).map(|(_, error)| &**error)
     }
 }
 
-/// What is left to say of an assignment whose objects nobody sees.
+/// Sets the sync and health status to Unknown and adds `error` as a condition, because the cluster cannot be observed.
 pub fn blind(view: &mut StatusView, error: &str) {
     (view.sync, view.health) = (SyncStatus::Unknown, HealthStatus::Unknown);
     error.clone_into(&mut view.message);

@@ -1,5 +1,7 @@
-//! Whose an object is. The proof is the tracking annotation that names its own object; the inventory stands in where the
-//! annotation was removed from the very object that we applied. The owner label is never a proof.
+//! Determines which Application owns a live object.
+//!
+//! Ownership comes from the tracking annotation, which is valid only if it names the object that carries it. If the
+//! annotation was removed, the UID in the inventory is used instead. The owner label is never evidence of ownership.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -9,28 +11,29 @@ use windlass_protocol::{
 
 use crate::{hook::RUN_ANNOTATION, metadata::Metadata};
 
-/// Finalizers of ours all begin with this.
+/// The prefix of all Windlass finalizers.
 const OWN_FINALIZERS: &str = "windlass.io/";
 
-/// Who manages a live object.
+/// The Application that manages a live object, relative to the Application being reconciled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     Ours,
-    /// Another application, by its tracking name.
+    /// Another Application, identified by its tracking name.
     Other(String),
-    /// Nobody says so.
+    /// No Application tracks the object.
     Nobody,
 }
 
-/// The application that a live object's tracking annotation names; `None` unless the annotation names this very object.
+/// Returns the Application named in the object's tracking annotation. Returns `None` if the annotation is missing or
+/// refers to a different object.
 ///
-/// Argo CD writes the destination namespace into the annotation of cluster-scoped objects; any namespace is accepted there.
+/// For cluster-scoped objects any namespace is accepted, because Argo CD writes the destination namespace there.
 #[must_use]
 pub fn tracked_by(live: &impl Metadata) -> Option<&str> {
     names_itself(live.control_annotation(TRACKING_ANNOTATION)?, &live.key())
 }
 
-/// The application of a tracking annotation, if it names the object with this key.
+/// Returns the Application name from a tracking ID, if the ID refers to the object with this key.
 #[must_use]
 pub fn names_itself<'a>(tracking: &'a str, key: &ResourceKey) -> Option<&'a str> {
     let mut parts = tracking.splitn(3, ':');
@@ -42,7 +45,7 @@ pub fn names_itself<'a>(tracking: &'a str, key: &ResourceKey) -> Option<&'a str>
     (same && same_namespace && !application.is_empty()).then_some(application)
 }
 
-/// Whose a live object is. `known_uid` is the uid that the inventory holds for its key.
+/// Returns the owner of a live object. `known_uid` is the UID that the inventory has for the object's key.
 #[must_use]
 pub fn owner(live: &impl Metadata, tracking_name: &str, known_uid: Option<&str>) -> Owner {
     match tracked_by(live) {
@@ -53,26 +56,26 @@ pub fn owner(live: &impl Metadata, tracking_name: &str, known_uid: Option<&str>)
     }
 }
 
-/// `metadata.uid`, or "".
+/// Returns `metadata.uid`, or "" if it is not set.
 #[must_use]
 pub fn uid(live: &impl Metadata) -> &str {
     live.uid()
 }
 
-/// Whether another object controls this one (a Pod of a ReplicaSet): such objects are never pruned, their owner is.
+/// Returns whether the object has a controller, as a Pod has its ReplicaSet. Such objects are never pruned directly.
 #[must_use]
 pub fn is_controlled(live: &impl Metadata) -> bool {
     live.is_controlled()
 }
 
-/// Whether the object is on its way out.
+/// Returns whether the object has a deletion timestamp.
 #[must_use]
 pub fn is_terminating(live: &impl Metadata) -> bool {
     live.is_terminating()
 }
 
-/// The merge patch that takes tracking, label and our finalizers from an object of an application; refused unless it is still the one
-/// that was read. `None` where another application has taken it over by now: its marks stay.
+/// Returns the merge patch that removes the tracking annotation, owner label and Windlass finalizers. The patch fails
+/// if the object has changed since it was read. Returns `None` if another Application now tracks the object.
 #[must_use]
 pub fn untracking(live: &Value, application: &str) -> Option<Value> {
     if tracked_by(live).is_some_and(|tracker| tracker != application) {
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_application_has_taken_over_keeps_its_marks() {
+    fn an_object_tracked_by_another_application_is_not_untracked() {
         let live = tracked("new:/ConfigMap:n/a");
         assert_eq!(untracking(&live, "old"), None);
         assert!(untracking(&live, "new").is_some());

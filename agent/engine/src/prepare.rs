@@ -1,4 +1,5 @@
-//! The manifest as it is sent: normalised, with tracking annotation and owner label on the object itself (never in templates).
+//! Prepares a manifest for applying: normalizes it and adds the tracking annotation and owner label. Pod templates are
+//! not changed.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -9,7 +10,7 @@ use windlass_protocol::{
 
 use crate::normalize;
 
-/// The object to apply for a desired manifest.
+/// Returns the normalized manifest with the tracking annotation and owner label.
 #[must_use]
 pub fn prepare(manifest: &Value, key: &ResourceKey, tracking_name: &str) -> Value {
     into_prepared(manifest.clone(), key, tracking_name)
@@ -22,7 +23,7 @@ pub(crate) fn into_prepared(manifest: Value, key: &ResourceKey, tracking_name: &
     json::set(&mut object, &["metadata", "annotations", TRACKING_ANNOTATION], Value::from(tracking));
     json::set(&mut object, &["metadata", "labels", OWNER_LABEL], Value::from(owner_label(tracking_name)));
     if key.kind == "NetworkPolicy" && key.group == "networking.k8s.io" {
-        // Said aloud, so that rules which somebody adds there go.
+        // Sending empty lists explicitly removes any rules that were added manually.
         for rules in POLICY_RULES {
             if json::at(&object, &["spec", rules]).is_none()
                 && json::at(&object, &["spec"]).is_some_and(Value::is_object)
@@ -34,10 +35,11 @@ pub(crate) fn into_prepared(manifest: Value, key: &ResourceKey, tracking_name: &
     object
 }
 
-/// What a NetworkPolicy lets through; without any it lets nothing through.
+/// The NetworkPolicy fields that list allowed traffic. A policy without rules allows none.
 pub(crate) const POLICY_RULES: [&str; 2] = ["ingress", "egress"];
 
-/// Says of a strategy that has no parameters that it has none: the API server filled them in for the one before, and refuses both.
+/// Sets `rollingUpdate` to null if the workload uses another update strategy. The API server defaulted that field for
+/// the previous strategy, and rejects the combination.
 pub fn give_up_defaults(object: &mut Value) {
     let field = match windlass_protocol::manifest::kind(object) {
         "Deployment" => "strategy",
@@ -52,8 +54,8 @@ pub fn give_up_defaults(object: &mut Value) {
     }
 }
 
-/// Adds what only the cluster decides and nobody may change or lose, where the manifest says nothing of it: a write of the whole object is
-/// refused without, or parts a volume from its claim.
+/// Copies cluster-assigned fields from the live object if the manifest omits them. Without them, a replace would be
+/// rejected or would unbind a volume from its claim.
 pub fn keep_given(object: &mut Value, live: &Value) {
     let kind = windlass_protocol::manifest::kind(object).to_owned();
     for (_, path) in GIVEN.iter().filter(|(of, _)| *of == kind) {
@@ -65,7 +67,8 @@ pub fn keep_given(object: &mut Value, live: &Value) {
     }
 }
 
-/// By kind, as the API server of Kubernetes 1.36 asks for it. What it keeps by itself (the addresses of a Service) is not here.
+/// The cluster-assigned fields that a replace must include in Kubernetes 1.36, by kind. Fields that the API server
+/// preserves itself, such as a Service's IP addresses, are not listed.
 const GIVEN: [(&str, &[&str]); 8] = [
     ("PersistentVolumeClaim", &["spec", "volumeName"]),
     ("PersistentVolumeClaim", &["spec", "storageClassName"]),
@@ -77,8 +80,8 @@ const GIVEN: [(&str, &[&str]); 8] = [
     ("Job", &["spec", "template", "metadata", "labels", "batch.kubernetes.io/job-name"]),
 ];
 
-/// The value of the owner label for an application: its tracking name where that is a valid label value, else a readable part of
-/// it with a digest.
+/// Returns the owner label value for an Application. This is its tracking name or, if that is not a valid label value,
+/// a readable prefix followed by a digest.
 #[must_use]
 pub fn owner_label(tracking_name: &str) -> String {
     let alphanumeric = |character: Option<char>| character.is_some_and(|character| character.is_ascii_alphanumeric());
@@ -96,9 +99,9 @@ pub fn owner_label(tracking_name: &str) -> String {
     if readable.is_empty() { digest } else { format!("{readable}-{digest}") }
 }
 
-/// Characters of a label value.
+/// The maximum length of a label value.
 const LABEL_MAX: usize = 63;
-/// 50 characters, a dash and 12 digits make 63.
+/// The length of the readable prefix. With a dash and a 12-character digest, it fills a label value.
 const READABLE: usize = 50;
 
 #[cfg(test)]

@@ -1,21 +1,22 @@
-//! What may be deleted: the object's own options, and the brake on a bundle that loses much at once.
+//! Decides whether a resource may be deleted, based on its sync options and on the safeguard against pruning many
+//! resources at once.
 
 use windlass_protocol::resource::DELETION_APPROVED_ANNOTATION;
 
 use crate::{metadata::Metadata, options::SyncOptions, pair, settings::Settings};
 
-/// Whether one object that is no longer desired may be deleted.
+/// Whether a resource may be pruned or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may.
+    /// The resource may be deleted.
     Allowed,
-    /// `Prune=false`, or another object controls it.
+    /// The resource must be kept, for example because of `Prune=false` or because another object controls it.
     Kept,
-    /// `Prune=confirm` without an approval.
+    /// The resource has `Prune=confirm` or `Delete=confirm`, and no user has confirmed the deletion.
     NeedsConfirmation,
 }
 
-/// Whether a live object that is no longer desired may be deleted, by its own options and the sync's.
+/// Returns whether a resource that is no longer in Git may be pruned, according to its own and the sync's options.
 #[must_use]
 pub fn verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
     if pair::is_controlled(live) || helm_keeps(live) {
@@ -28,8 +29,8 @@ pub fn verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
     }
 }
 
-/// Whether a live object may be deleted when its application is. A CustomResourceDefinition stays, as in Argo CD: everybody's objects of
-/// its kind would go with it.
+/// Returns whether a resource may be deleted together with its Application. As in Argo CD, CRDs are kept, because
+/// deleting one deletes every custom resource of its kind.
 #[must_use]
 pub fn delete_verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
     let defines = live.kind() == "CustomResourceDefinition";
@@ -47,20 +48,21 @@ fn helm_keeps(live: &impl Metadata) -> bool {
     live.control_annotation("helm.sh/resource-policy") == Some("keep")
 }
 
-/// Whether an object is left out of the sync status when it is not desired (`compare-options: IgnoreExtraneous`).
+/// Returns whether the resource has `compare-options: IgnoreExtraneous`, so that it does not affect the sync status
+/// when it is not in Git.
 #[must_use]
 pub fn ignores_extraneous(live: &impl Metadata) -> bool {
     let options = live.control_annotation("argocd.argoproj.io/compare-options").unwrap_or_default();
     options.split(',').any(|option| option.trim() == "IgnoreExtraneous")
 }
 
-/// Whether an object asks to be pruned after everything else.
+/// Returns whether `PruneLast=true` applies to the resource.
 #[must_use]
 pub fn is_last(live: &impl Metadata, sync: &SyncOptions) -> bool {
     sync.is(live, "PruneLast", "true")
 }
 
-/// Whether pruning so many of so many objects at once is beyond the budget.
+/// Returns whether pruning `pruned` of `managed` resources in one sync requires approval.
 #[must_use]
 pub const fn is_over_budget(settings: &Settings, pruned: usize, managed: usize) -> bool {
     pruned > settings.prune_budget && pruned.saturating_mul(100) > managed.saturating_mul(settings.prune_percent)
@@ -95,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_brake_needs_number_and_share() {
+    fn approval_is_required_only_above_both_count_and_percentage() {
         let settings = Settings::default();
         assert!(!is_over_budget(&settings, 5, 5));
         assert!(is_over_budget(&settings, 6, 6));

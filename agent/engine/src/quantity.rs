@@ -1,10 +1,11 @@
-//! Quantities of Kubernetes (`1500m`, `1.5Gi`, `2e3`) compared by value, exactly, without floats.
+//! Compares Kubernetes quantities (`1500m`, `1.5Gi`, `2e3`) by their exact value, without floating point.
 //!
-//! Grammar: k8s.io/apimachinery `pkg/api/resource/quantity.go`. Fractions below one nano are rounded up, as there.
+//! The grammar is that of `pkg/api/resource/quantity.go` in k8s.io/apimachinery. As in Kubernetes, fractions below one
+//! nano are rounded up.
 
 use serde_json::Value;
 
-/// Whether two JSON scalars are the same quantity. A text that is no quantity equals nothing.
+/// Returns whether two JSON scalars are the same quantity. Returns false if either is not a valid quantity.
 #[must_use]
 pub fn equal(left: &Value, right: &Value) -> bool {
     match (value(left), value(right)) {
@@ -21,7 +22,7 @@ pub(crate) fn value(scalar: &Value) -> Option<i128> {
     }
 }
 
-/// The quantity in billionths; `None` when the text is none, or beyond what 128 bits hold.
+/// Parses a quantity into billionths. Returns `None` if it is invalid or does not fit into 128 bits.
 #[must_use]
 pub fn nanos(text: &str) -> Option<i128> {
     let text = text.trim();
@@ -53,7 +54,7 @@ fn ten_to(power: i32) -> Option<i128> {
     10_i128.checked_pow(u32::try_from(power).ok()?)
 }
 
-/// Multiplier and decimal exponent of a suffix.
+/// Returns the multiplier and decimal exponent of a suffix such as `Mi` or `m`.
 fn scale(suffix: &str) -> Option<(i128, i32)> {
     let scale = match suffix {
         "" => (1, 0),
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_not_texts_are_compared() {
+    fn quantities_are_compared_by_value() {
         for (left, right) in [
             (json!("1000m"), json!(1)),
             (json!("1"), json!("1.0")),

@@ -1,5 +1,5 @@
-//! What has to survive the end of the process for one assignment: small, self-describing (store it as JSON), and enough that
-//! nothing is repeated that must not be.
+//! The sync state of one Application that must survive a restart, so that hooks and operations do not run twice. It is
+//! kept small and stored as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,218 +14,224 @@ use windlass_protocol::{
 
 use crate::order::Phase;
 
-/// They are written with every resume point.
+/// The maximum number of per-resource sync results to store. They are written with every resume point.
 pub const RESULTS_KEPT_MAX: usize = 500;
 
-/// The state of one assignment between two processes.
+/// The persisted sync state of one Application, from which the agent continues after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResumePoint {
-    /// `metadata.uid` of the Application: a resume point of another uid is not used.
+    /// The Application's `metadata.uid`. A resume point with a different UID is ignored.
     pub uid: String,
-    /// What we applied or found tracked by us. Written before the first object of an operation is created.
+    /// The resources that this Application applied or tracks. A resource is saved here before it is created.
     pub inventory: Vec<InventoryItem>,
-    /// The bundle of the last successful whole sync.
+    /// The bundle of the last successful full sync.
     pub applied: Option<BundleRef>,
-    /// The newest asked operation that was begun; it runs once.
+    /// The ID of the last requested operation that was started, so that it is not started again.
     pub last_asked: OperationId,
-    /// The last automatic attempt: one per (digest, parameters).
+    /// The last automatic sync attempt. Only one is made for each combination of bundle and sync policy.
     pub attempt: Option<Attempt>,
-    /// Raised with each operation of any cause; part of the names of generated hooks.
+    /// A counter that is incremented for every operation, whatever triggered it.
     pub sequence: u64,
-    /// The operation under way; continued after a restart.
+    /// The operation in progress, which continues after a restart.
     pub running: Option<RunningPoint>,
-    /// The newest operation's report.
+    /// The report of the last finished operation.
     pub report: Option<OperationReport>,
-    /// What it did to single objects; the first [`RESULTS_KEPT_MAX`].
+    /// The per-resource results of the last finished operation, up to [`RESULTS_KEPT_MAX`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub results: Vec<SyncResultResource>,
-    /// What the API server makes of manifests, where that differs from what was sent.
+    /// The fields that the API server stored differently from the applied manifests.
     pub baselines: Vec<Baseline>,
-    /// Set once the assignment is being ended.
+    /// The cascade mode, once the Application is being deleted.
     pub ending: Option<Cascade>,
-    /// How far the end is.
+    /// The current stage of the Application's deletion.
     pub end_stage: EndStage,
-    /// The bundle applied last, if it has hooks for the end of the application. Its content is kept until then.
+    /// The last applied bundle, if it has `PreDelete` or `PostDelete` hooks. Its manifests are kept so that those hooks
+    /// can run.
     pub farewell: Option<BundleRef>,
-    /// What a rollout has to undo if it goes back.
+    /// The changes that a rollback of the current rollout must undo.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
-    /// What was not pruned because a rollout could still go back.
+    /// The resources whose pruning was postponed because the rollout could still be rolled back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<ResourceKey>,
-    /// What was there before a release took it over that is not proven yet: it is not ours to delete.
+    /// The pre-existing resources that a rollout took over. Until its revision is verified, pruning untracks them
+    /// instead of deleting them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub adopted: BTreeSet<ResourceKey>,
-    /// The last good bundle at that time.
+    /// The last good bundle at the time when the resources in `adopted` were taken over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopted_after: Option<Digest>,
-    /// What was sick before the newest release.
+    /// The resources that were already unhealthy before the latest revision was rolled out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sickness: Option<Sickness>,
 }
 
-/// The objects that were sick when the first release after a proven one came.
+/// The resources that were already unhealthy when the first revision after the last good one was rolled out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Sickness {
-    /// The release that the excuses are about.
+    /// The released bundle for which `objects` was recorded.
     pub release: Digest,
-    /// The last good bundle then. While it stays, what falls sick may have done so by a release.
+    /// The last good bundle at that time. Until it changes, newly unhealthy resources are attributed to the rollouts
+    /// since then.
     pub good: Option<Digest>,
-    /// Nothing of an unproven release is left: the next one looks afresh.
+    /// Whether no unverified revision remains in the cluster, so that the next rollout records a new baseline.
     pub is_settled: bool,
-    /// Sorted.
+    /// The unhealthy resources and how long each is exempt, sorted by key.
     pub objects: Vec<(ResourceKey, Excuse)>,
 }
 
-/// How far a release does not answer for an object that was sick before it.
+/// How long a rollout ignores a resource that was already unhealthy before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Excuse {
-    /// It has touched the object.
+    /// The resource is not ignored, because the rollout changed it.
     Void,
-    /// While the object stays as it was: suspended, without an address, or removed after its work.
+    /// Ignored while it keeps this status: a suspended resource, a Service or Ingress without an address, or a Job
+    /// removed after completion.
     While(HealthStatus),
-    /// The object was on its way.
+    /// Ignored until it first becomes healthy, because it was Progressing.
     UntilHealthy,
-    /// The object was broken; one that crashes again and again is healthy in between.
+    /// Ignored for the whole rollout, because it was already failing. A crash-looping workload can be briefly healthy.
     Lasting,
 }
 
-/// What unproven releases did that applying the bundle of before does not take back.
+/// The changes of unverified revisions that applying the previous bundle would not revert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Undo {
-    /// The bundle of before.
+    /// The bundle that a rollback would apply.
     pub to: Digest,
-    /// Objects that were not there.
+    /// The resources that the unverified revisions created.
     pub created: BTreeSet<ResourceKey>,
-    /// Hooks that run nothing may have been written.
+    /// Whether configuration-only hooks, such as ConfigMaps, may have been overwritten.
     pub has_hooks: bool,
 }
 
-/// The stages of an end.
+/// The stages of deleting an Application, in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EndStage {
-    /// `PreDelete` hooks run.
+    /// The `PreDelete` hooks are running.
     PreDelete,
-    /// Objects are deleted.
+    /// The resources are being deleted.
     #[default]
     Objects,
-    /// `PostDelete` hooks run.
+    /// The `PostDelete` hooks are running.
     PostDelete,
-    /// What is left loses its tracking.
+    /// The tracking metadata is being removed from the remaining resources.
     Over,
 }
 
-/// An object that is ours.
+/// A resource that the Application manages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct InventoryItem {
     pub key: ResourceKey,
-    /// Its uid; empty while its creation is only intended.
+    /// The resource's UID, or "" if it has not been created yet.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uid: String,
 }
 
-/// An automatic attempt.
+/// The record of an automatic sync attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Attempt {
-    /// Of the released bundle.
+    /// The digest of the bundle that was synced.
     pub digest: Digest,
-    /// Of the assignment's policy.
+    /// The `parameters` value of the sync policy at the time of the attempt.
     pub parameters: u64,
-    /// The prune approval that held.
+    /// The prune approval that was in effect.
     pub approval: Option<String>,
-    /// Whether the attempt ended well.
+    /// Whether the sync succeeded.
     pub succeeded: bool,
 }
 
-/// An operation under way.
+/// The persisted state of the operation in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RunningPoint {
-    /// Number in [`ResumePoint::sequence`].
+    /// The value of [`ResumePoint::sequence`] for this operation.
     pub sequence: u64,
-    /// Names it in what its hooks carry; by [`Self::sequence`] when empty.
+    /// The operation's name in the run annotation of its hooks. If it is empty, [`Self::sequence`] is used.
     #[serde(default)]
     pub run: String,
     pub cause: Cause,
-    /// What it applies.
+    /// The bundle that the operation applies.
     pub bundle: BundleRef,
     pub retries: u32,
-    /// The agent's clock.
+    /// The start time according to the agent's clock.
     pub started_at: Millis,
-    /// Hooks of this attempt that are done and may have been deleted.
+    /// The run IDs of the hooks that succeeded in this attempt. Their objects may have been deleted since.
     #[serde(default)]
     pub done: Vec<String>,
-    /// Hooks of this attempt that failed, with what they said.
+    /// The error message of each hook that failed in this attempt, by run ID.
     #[serde(default)]
     pub failed: BTreeMap<String, String>,
-    /// Why this attempt failed, while `SyncFail` hooks run and failed hooks are deleted.
+    /// The failure message of this attempt, kept while `SyncFail` hooks run and failed hooks are deleted.
     #[serde(default)]
     pub failure: Option<String>,
-    /// The consent to deletions that was there before: only another one is meant for this operation.
+    /// The deletion confirmation that existed when the operation started. Only a newer confirmation applies to this
+    /// operation.
     #[serde(default)]
     pub consent_before: Option<Millis>,
-    /// What this operation set out to change, in all of its attempts: only the health of these can fail it.
+    /// The resources that any attempt of this operation changes. Only their health can fail the operation.
     #[serde(default)]
     pub changes: BTreeSet<ResourceKey>,
-    /// Everything that had to be tried before the first change was accepted.
+    /// Whether the dry run that precedes the first change has passed.
     #[serde(default)]
     pub tried: bool,
-    /// The cluster refused something when it was tried: what goes waits until everything else is there.
+    /// Whether pruning is postponed until all resources are applied, because the cluster rejected one in the dry run.
     #[serde(default)]
     pub prunes_last: bool,
-    /// Set once it has to stop.
+    /// The reason why the operation must stop early, if it must.
     #[serde(default)]
     pub stop: Option<Stop>,
 }
 
-/// Why an operation stops before its end.
+/// The reason why an operation is stopped before it completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stop {
-    /// Somebody said so.
+    /// A user terminated the operation.
     Terminated,
-    /// Another operation was asked for.
+    /// Another operation was requested.
     Asked,
-    /// Another bundle is released.
+    /// The hub released a newer bundle.
     Released,
 }
 
 impl Stop {
-    /// The message of the operation.
+    /// Returns the final message of the stopped operation.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Terminated => "Operation terminated",
-            Self::Asked => "superseded by an operation that was asked for",
+            Self::Asked => "superseded by a newly requested sync",
             Self::Released => "superseded by newer manifests",
         }
     }
 }
 
-/// Why an operation runs.
+/// The trigger of an operation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Cause {
-    /// Somebody asked for it.
+    /// A user or a rollout step requested the operation.
     Asked(Box<Operation>),
-    /// A new released bundle, automated.
+    /// Automated sync of a newly released bundle.
     Automatic,
-    /// Drift; only these objects.
+    /// Self-heal of these drifted resources.
     Heal(Vec<ResourceKey>),
-    /// The hooks of this phase, because the application ends.
+    /// The deletion of the Application, which runs the hooks of this phase.
     End(Phase),
 }
 
-/// Fields of one object that the API server keeps otherwise than they were sent (admission webhooks, pruned or rewritten fields).
+/// The fields of one resource that the API server stored differently from the manifest, for example because of a
+/// mutating webhook. They are not reported as drift.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Baseline {
     pub key: ResourceKey,
-    /// Of the manifest as sent.
+    /// The digest of the manifest that was applied.
     pub sent: Digest,
-    /// JSON pointer to digest of the live value.
+    /// The digest of each field's live value, by JSON pointer.
     pub fields: BTreeMap<String, Digest>,
 }

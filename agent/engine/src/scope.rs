@@ -1,5 +1,6 @@
-//! A bundle as it lands in a real cluster: namespaces filled in by the real scope of each kind, duplicates settled, the project's
-//! rules enforced once more. Never decides what to do about it.
+//! Resolves a bundle's manifests for a specific cluster: sets namespaces according to each kind's scope, removes
+//! duplicates, and checks the project's restrictions again. Problems are only recorded here; the sync decides how to
+//! handle them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,72 +27,72 @@ use crate::{
     prepare,
 };
 
-/// One manifest of a bundle in its place.
+/// One manifest of a bundle, resolved for the destination cluster.
 #[derive(Clone, PartialEq)]
 pub struct Item {
-    /// Group, kind, namespace and name. The name of a hook may be empty: it gets one per run.
+    /// The resource's key. The name is empty for a hook with `generateName`, which gets a name for each run.
     pub key: ResourceKey,
-    /// Version of the manifest, without the group.
+    /// The manifest's API version, without the group.
     pub version: String,
-    /// The manifest with its namespace, normalised, without tracking.
+    /// The normalized manifest with its final namespace, but without tracking metadata.
     pub manifest: Packed,
-    /// The project's objection, in Argo CD's words.
+    /// The reason why the manifest must not be applied, such as a project restriction or a missing namespace.
     pub denied: Option<String>,
     /// The project does not permit the object. Nothing that is reported may then depend on its live state.
     pub is_forbidden: bool,
 }
 
 impl fmt::Debug for Item {
-    /// Without the manifest: it may be a Secret.
+    /// Omits the manifest, which may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Item").field("key", &self.key).field("denied", &self.denied).finish_non_exhaustive()
     }
 }
 
-/// A bundle in a cluster.
+/// A bundle's manifests, resolved for the destination cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Placed {
-    /// Ordinary resources.
+    /// The resources that are not hooks.
     pub items: BTreeMap<ResourceKey, Item>,
-    /// Hooks with their phases, in the order of rendering.
+    /// The hooks and their phases, in the order in which they were rendered.
     pub hooks: Vec<(Item, Vec<Phase>)>,
-    /// Manifests that are neither applied nor pruned.
+    /// The manifests that are neither applied nor pruned.
     pub skipped: Vec<ResourceKey>,
-    /// Workloads whose replicas an autoscaler of the bundle sets.
+    /// The workloads that a HorizontalPodAutoscaler in this bundle targets.
     pub autoscaled: BTreeSet<ResourceKey>,
-    /// Kinds that the bundle itself defines.
+    /// The kinds that CRDs in this bundle define.
     pub defines: BTreeMap<GroupKind, Scope>,
-    /// What is odd about the bundle.
+    /// The warnings and errors found in the manifests.
     pub conditions: Vec<Condition>,
-    /// What is wrong with a manifest that has no place.
+    /// The error for the first manifest that lacks an `apiVersion`, `kind` or name.
     pub unplaced: Option<String>,
-    /// Every manifest has a place. Without this, nothing may be pruned.
+    /// Whether the set of desired resources is fully known. Nothing may be pruned otherwise.
     pub complete: bool,
-    /// The project rules that the bundle was placed with.
+    /// The project restrictions that the manifests were checked against.
     pub permitted: Permitted,
 }
 
-/// Where the manifests of a bundle go, and by which rules.
+/// The destination and the rules used to resolve a bundle's manifests.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
-    /// The destination's.
+    /// The Application's destination namespace.
     pub namespace: &'a str,
-    /// What objects name as their application.
+    /// The Application's name in tracking annotations.
     pub tracking_name: &'a str,
     pub permitted: &'a Permitted,
-    /// What the API server serves.
+    /// The kinds that the API server serves.
     pub kinds: &'a Kinds,
-    /// The hub's settings for kinds.
+    /// The resource settings from `argocd-cm`.
     pub customizations: &'a Customizations,
 }
 
-/// Places the manifests of a bundle.
+/// Resolves a bundle's manifests for the destination cluster.
 #[must_use]
 pub fn place(manifests: &[Value], place: &Place<'_>) -> Placed {
     place_packed(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place)
 }
 
-/// Places the manifests of a bundle, and parses one at a time.
+/// Resolves packed manifests like [`place`], parsing only one at a time to limit memory.
 pub(crate) fn place_packed(manifests: &[Packed], place: &Place<'_>) -> Placed {
     let mut placed = Placed { complete: true, permitted: place.permitted.clone(), ..Placed::default() };
     placed.defines = manifests.iter().filter_map(Packed::defined_kind).cloned().collect();
@@ -105,7 +106,7 @@ pub(crate) fn place_packed(manifests: &[Packed], place: &Place<'_>) -> Placed {
     placed
 }
 
-/// What a HorizontalPodAutoscaler scales; `None` for other objects.
+/// Returns the key of a HorizontalPodAutoscaler's scale target, or `None` for any other object.
 pub(crate) fn autoscaled(object: &Value) -> Option<ResourceKey> {
     let key = ResourceKey::of(object);
     if key.kind != "HorizontalPodAutoscaler" || key.group != "autoscaling" {
@@ -126,7 +127,8 @@ fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
     let role = hook::role(packed);
     let generated = matches!(role, Role::Hook(_)) && !json::text(&manifest, &["metadata", "generateName"]).is_empty();
     if raw.kind.is_empty() || version.is_empty() || (raw.name.is_empty() && !generated) {
-        let text = format!("manifest {raw} has no apiVersion, kind or name; nothing is pruned while it is there");
+        let text =
+            format!("manifest {raw} has no apiVersion, kind or name; nothing is synced or pruned until it is fixed");
         placed.conditions.push(Condition::new(conditions::COMPARISON_ERROR, text.clone()));
         placed.unplaced.get_or_insert(text);
         placed.complete = false;
@@ -134,7 +136,7 @@ fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
     }
     let kind = GroupKind::of(&raw);
     let defined = placed.defines.get(&kind).copied();
-    // A kind that nobody knows is taken for a namespaced one, as Argo CD does.
+    // As in Argo CD, an unknown kind is assumed to be namespaced.
     let scope = place.kinds.scope(&kind).or(defined).unwrap_or(Scope::Namespaced);
     let misshapen = manifest::misshapen_values(&manifest).map(|(_, words)| words);
     let mut object = normalize::into_desired(manifest);
@@ -181,7 +183,8 @@ fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
     }
 }
 
-/// Warns of lists with doubled keys. Only of built-in types is it known which lists have keys: no other group is without a dot.
+/// Returns a warning if a list has duplicate merge keys. Merge keys are known only for built-in types, so groups with a
+/// dot are not checked.
 fn doubled(key: &ResourceKey, object: &Value) -> Option<Condition> {
     let lists = if key.group.contains('.') { Vec::new() } else { diff::doubled_keys(object) };
     let Doubled { list, key: twice } = lists.first()?;
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_namespace_is_refused_here() {
+    fn a_namespaced_resource_without_a_namespace_is_denied() {
         let (customizations, permitted, kinds) = (Customizations::default(), permitted(), kinds());
         let place_in = |namespace: &str| {
             let bundle = [object("v1", "ConfigMap", "")];
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn projects_deny_in_argos_words() {
+    fn project_denials_use_argo_cd_messages() {
         let mut strict = permitted();
         strict.cluster_allow.clear();
         strict.namespaces = vec!["team-*".to_owned()];
@@ -314,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_and_nameless_manifests_are_told() {
+    fn duplicate_and_nameless_manifests_are_reported() {
         let nameless = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}});
         let bundle = [object("v1", "ConfigMap", "a"), object("v1", "ConfigMap", "a"), nameless];
         let placed = placed(&bundle, &permitted());

@@ -1,4 +1,4 @@
-//! The numbers and rules that hold for all assignments of one agent, each with its default and why.
+//! The limits and delays that apply to all Applications of one agent, with their defaults.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use crate::{
     extension::{Extension, NoExtension},
 };
 
-/// What a [`crate::Reconciler`] shares with the others of its shell.
+/// The settings and interpreters that all [`crate::Reconciler`]s of one process share.
 #[derive(Clone, Debug)]
 pub struct Environment {
     pub settings: Settings,
-    /// What the hub says of kinds.
+    /// The resource settings from `argocd-cm`, as sent by the hub.
     pub customizations: Arc<Customizations>,
     pub extension: Arc<dyn Extension>,
 }
@@ -24,35 +24,39 @@ impl Default for Environment {
     }
 }
 
+/// The limits and delays of the sync engine.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// Actions under way at once for one assignment. 16 keeps a small API server responsive.
+    /// The maximum number of concurrent actions for one Application. The default of 16 keeps a small API server
+    /// responsive.
     pub concurrency: usize,
-    /// Pause between two waves, so that controllers can see the first (Argo CD: 2 s).
+    /// The delay between two sync waves, which gives controllers time to observe the first. Argo CD uses 2 s.
     pub wave_delay: Millis,
-    /// Wait before a second heal of the same object (Argo CD's self-heal backoff starts at 2 s).
+    /// The delay before the second self-heal of the same resource. Argo CD's self-heal backoff starts at 2 s.
     pub heal_initial: Millis,
-    /// No wait between heals is longer.
+    /// The maximum delay between two self-heals of the same resource.
     pub heal_max: Millis,
-    /// After this long without a heal an object counts as calm again.
+    /// The time without a self-heal after which a resource's backoff is reset.
     pub heal_cooldown: Millis,
-    /// First wait after an unavailable API server; doubles.
+    /// The first retry delay when the API server is unavailable. It doubles with each failure.
     pub unavailable_initial: Millis,
-    /// No wait for the API server is longer.
+    /// The maximum retry delay when the API server is unavailable.
     pub unavailable_max: Millis,
-    /// How long an operation waits for what comes by itself, before the object that needs it fails: a CRD that is not served yet, a
-    /// namespace that is being terminated.
+    /// How long a sync waits for a temporary condition, such as a CRD that is not served yet or a terminating
+    /// namespace, before the resource fails.
     pub crd_timeout: Millis,
-    /// From the beginning of an operation to its first deletion. What moved between applications in one commit comes with another
-    /// assignment, a moment later.
+    /// The delay from the start of a sync to its first prune. If a commit moves a resource to another Application, that
+    /// Application's update arrives slightly later.
     pub prune_delay: Millis,
-    /// The brake: a sync that prunes more than this many objects ...
+    /// A sync needs approval if it prunes more than this number of resources and also exceeds `prune_percent`.
     pub prune_budget: usize,
-    /// ... and more than this share of what is managed needs an approval.
+    /// A sync needs approval if it prunes more than this percentage of the managed resources and also exceeds
+    /// `prune_budget`.
     pub prune_percent: usize,
-    /// Whether the Pods of workloads that do not become ready are read for their reasons: a simulation has none.
+    /// Whether the engine lists the Pods of unhealthy workloads to report the cause. Simulations without Pods disable
+    /// this.
     pub looks_at_pods: bool,
-    /// Differing fields kept per object, for messages.
+    /// The maximum number of differing fields that are recorded for one resource.
     pub differences_max: usize,
 }
 

@@ -1,10 +1,9 @@
-//! The embedded simulated cluster: behaves like an API server with its controllers, in virtual time. For the demo, chaos, tests, and
-//! as the store behind the hub's own API.
+//! An in-memory simulation of an API server and its controllers, in virtual time. It is used by the demo, the chaos
+//! tests and the unit tests.
 //!
-//! It has server-side apply with field ownership, preconditions, finalizers, garbage collection by owner references, namespaces that
-//! must exist, workloads whose pods become ready after a while, jobs that complete, custom resource definitions, and faults on
-//! demand. It never reads a clock: [`SimulatedCluster::advance`] says what time it is. The same calls give the same cluster, uids
-//! included.
+//! It implements server-side apply with field ownership, preconditions, finalizers, garbage collection, namespaces,
+//! workloads whose Pods become ready after a delay, Jobs, CRDs and fault injection. It never reads a clock:
+//! [`SimulatedCluster::advance`] sets the time. The same calls always produce the same state, including UIDs.
 
 mod apply;
 mod controllers;
@@ -30,23 +29,23 @@ use crate::{
     hook, scope,
 };
 
-/// A cluster in memory.
+/// An in-memory Kubernetes cluster that runs in virtual time.
 #[derive(Clone, Debug)]
 pub struct SimulatedCluster {
     store: Store,
     kinds: Arc<Kinds>,
-    /// Kinds that a definition brought.
+    /// The kinds that CRDs have added.
     custom: BTreeSet<GroupKind>,
-    /// When controllers last had nothing left to do.
+    /// The state at which the controllers were last idle, used to skip needless passes.
     rest: Option<Rest>,
-    /// What goes wrong.
+    /// The injected faults.
     pub faults: Faults,
-    /// How long things take.
+    /// The simulated durations, such as the time until a Pod is ready.
     pub delays: Delays,
 }
 
 impl SimulatedCluster {
-    /// A cluster with one node and the namespaces `default` and `kube-system`. The seed goes into the uids.
+    /// Returns a cluster with one node and the namespaces `default` and `kube-system`. UIDs are derived from `seed`.
     #[must_use]
     pub fn new(seed: u64, now: Millis) -> Self {
         let mut cluster = Self {
@@ -59,37 +58,37 @@ impl SimulatedCluster {
         };
         for name in ["default", "kube-system"] {
             let namespace = serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
-            // A namespace is always accepted.
+            // Creating a namespace cannot fail.
             let _ = cluster.apply(&namespace, "kube-apiserver", DryRun::No);
         }
         cluster.advance(now);
         cluster
     }
 
-    /// Lets controllers work up to this time. Time never goes back.
+    /// Advances the virtual time to `now` and runs the controllers. An earlier time does not move the clock back.
     pub fn advance(&mut self, now: Millis) {
         controllers::advance(self, now);
     }
 
-    /// When controllers have something to do next.
+    /// Returns the next time at which a controller has work to do.
     #[must_use]
     pub fn next_event_at(&self) -> Option<Millis> {
         controllers::next_event_at(self)
     }
 
-    /// The cluster's time.
+    /// Returns the cluster's virtual time.
     #[must_use]
     pub const fn now(&self) -> Millis {
         self.store.now
     }
 
-    /// What is served, custom resources included.
+    /// Returns the served kinds, including those of CRDs.
     #[must_use]
     pub fn kinds(&self) -> Arc<Kinds> {
         Arc::clone(&self.kinds)
     }
 
-    /// Serves one more kind without a definition (the hub's own kinds).
+    /// Serves an additional kind without a CRD, such as one of the hub's own kinds.
     pub fn serve(&mut self, kind: GroupKind, scope: Scope, version: &str) {
         Arc::make_mut(&mut self.kinds).insert(kind, scope, version);
     }
@@ -99,24 +98,24 @@ impl SimulatedCluster {
         self.store.get(key)
     }
 
-    /// The objects of a kind, sorted by namespace and name.
+    /// Returns the objects of a kind, sorted by namespace and name.
     #[must_use]
     pub fn list(&self, kind: &GroupKind) -> Vec<Arc<Value>> {
         self.store.iter().filter(|(key, _)| GroupKind::of(key) == *kind).map(|(_, object)| Arc::clone(object)).collect()
     }
 
-    /// All objects, sorted by key.
+    /// Returns all objects, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&ResourceKey, &Arc<Value>)> {
         self.store.iter()
     }
 
-    /// The next change since the last call. Several changes of one object come as its newest state.
+    /// Returns the next watch event. Several changes to one object are combined into one event with its latest state.
     pub fn poll_change(&mut self) -> Option<LiveChange> {
         self.store.poll_change()
     }
 
-    /// Performs the work of an action, as the API server would. [`Work::RefreshKinds`] and [`Work::Persist`] are the shell's: they
-    /// are answered with [`Outcome::Done`].
+    /// Performs an action as the API server would. [`Work::RefreshKinds`] and [`Work::Persist`] only return
+    /// [`Outcome::Done`], because the caller handles them.
     pub fn perform(&mut self, work: &Work) -> Outcome {
         if let Some(message) = &self.faults.down
             && !matches!(work, Work::Persist(_))
@@ -147,7 +146,7 @@ impl SimulatedCluster {
         let exists = self.store.get(&apply.key).is_some();
         let apply = &self.scaled(apply);
         if apply.mode == ApplyMode::Create {
-            // What is wrong with an object is said before that it is there already.
+            // As in Kubernetes, a validation error takes precedence over "already exists".
             self.admit(&apply.manifest)?;
         }
         match apply.mode {
@@ -171,7 +170,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// The write with the number of replicas that an autoscaler is in charge of, as a shell makes it.
+    /// Returns the write with the live replica count if an autoscaler targets the object, as the agent would send it.
     fn scaled(&self, apply: &Apply) -> Apply {
         let mut apply = apply.clone();
         let mut scaled = self.store.iter().filter_map(|(_, object)| scope::autoscaled(object));
@@ -184,10 +183,10 @@ impl SimulatedCluster {
         apply
     }
 
-    /// Server-side apply with force.
+    /// Applies a manifest with forced server-side apply.
     ///
     /// # Errors
-    /// What an API server would answer.
+    /// Returns the error that a real API server would return.
     pub fn apply(&mut self, manifest: &Value, manager: &str, dry_run: DryRun) -> Result<Arc<Value>, Failure> {
         let key = self.admit(manifest)?;
         let live = self.store.get(&key).cloned();
@@ -196,10 +195,10 @@ impl SimulatedCluster {
         Ok(self.write(&key, merged, dry_run))
     }
 
-    /// Replaces a whole object, or creates it.
+    /// Replaces an object, or creates it if it does not exist.
     ///
     /// # Errors
-    /// What an API server would answer.
+    /// Returns the error that a real API server would return.
     pub fn replace(&mut self, manifest: &Value, manager: &str, dry_run: DryRun) -> Result<Arc<Value>, Failure> {
         let key = self.admit(manifest)?;
         let live = self.store.get(&key).cloned();
@@ -208,10 +207,10 @@ impl SimulatedCluster {
         Ok(self.write(&key, replaced, dry_run))
     }
 
-    /// A JSON merge patch, as `kubectl edit` or another controller would send one.
+    /// Applies a JSON merge patch, as `kubectl edit` or another controller would.
     ///
     /// # Errors
-    /// The object is not there, or the result is refused.
+    /// Fails if the object does not exist or the patched object is invalid.
     pub fn patch(&mut self, key: &ResourceKey, patch: &Value, manager: &str) -> Result<Arc<Value>, Failure> {
         self.edit(key, manager, |object| {
             json_patch::merge(object, patch);
@@ -219,10 +218,10 @@ impl SimulatedCluster {
         })
     }
 
-    /// A JSON patch: a list of operations.
+    /// Applies a JSON Patch (RFC 6902).
     ///
     /// # Errors
-    /// The object is not there, an operation fails, or the result is refused.
+    /// Fails if the object does not exist, a patch operation fails, or the patched object is invalid.
     pub fn patch_by_operations(
         &mut self,
         key: &ResourceKey,
@@ -252,10 +251,10 @@ impl SimulatedCluster {
         Ok(self.write(key, object, DryRun::No))
     }
 
-    /// Deletes an object, if its uid is this one.
+    /// Deletes an object if its UID matches `uid`, or unconditionally if `uid` is `None`.
     ///
     /// # Errors
-    /// A fault that was set.
+    /// Fails if a fault is injected for the object.
     pub fn delete(
         &mut self,
         key: &ResourceKey,
@@ -285,7 +284,7 @@ impl SimulatedCluster {
         self.release(key, uid)
     }
 
-    /// Takes the finalizer of hooks off; a terminating object may go with it.
+    /// Removes the hook finalizer, which may complete the deletion of a terminating object.
     fn release(&mut self, key: &ResourceKey, uid: Option<&str>) -> Result<Outcome, Failure> {
         self.faults.check(key)?;
         let Some(live) = self.store.get(key).cloned() else { return Ok(Outcome::Gone) };
@@ -299,7 +298,8 @@ impl SimulatedCluster {
         Ok(if self.store.get(key).is_some() { Outcome::Applied(written) } else { Outcome::Gone })
     }
 
-    /// The checks before any write: kind, namespace, shape, faults.
+    /// Runs the checks that precede every write: the kind is served, no fault is injected, the manifest is valid and
+    /// the namespace exists.
     fn admit(&self, manifest: &Value) -> Result<ResourceKey, Failure> {
         let key = ResourceKey::of(manifest);
         let kind = GroupKind::of(&key);
@@ -349,7 +349,7 @@ fn not_found(key: &ResourceKey) -> Failure {
     Failure::new(FailureReason::NotFound, format!("{}{group} {:?} not found", plural(key), key.name))
 }
 
-/// The resource name of a kind, near enough for messages.
+/// Returns an approximate plural resource name for error messages.
 fn plural(key: &ResourceKey) -> String {
     let kind = key.kind.to_lowercase();
     match kind.strip_suffix('y') {
@@ -359,7 +359,7 @@ fn plural(key: &ResourceKey) -> String {
     }
 }
 
-/// The kinds of an ordinary cluster: group, version, namespaced kinds, cluster-scoped kinds.
+/// Returns the built-in kinds. Each table row is (group, version, namespaced kinds, cluster-scoped kinds).
 fn built_in() -> Kinds {
     const TABLE: [(&str, &str, &[&str], &[&str]); 14] = [
         (

@@ -1,4 +1,4 @@
-//! What an assignment reports: the view from which receipts and details are made.
+//! The status of one Application, from which the short status report and the detailed report for the hub are built.
 
 use std::borrow::Cow;
 
@@ -12,57 +12,58 @@ use windlass_protocol::{
     time::Millis,
 };
 
-/// State of one assignment. Times are the shell's `now` values.
+/// A snapshot of one Application's status. Times come from the caller's clock.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StatusView {
-    /// Namespace and name of the Application.
+    /// The Application's namespace and name.
     pub application: NamespacedName,
     pub uid: String,
-    /// Of what is worked on.
+    /// The sequence number of the released bundle that this status refers to.
     pub ordinal: Ordinal,
-    /// What was compared against; `None` while its content is not here.
+    /// The bundle that was compared with the cluster, or `None` while its manifests are not loaded.
     pub target: Option<Digest>,
-    /// The bundle of the last successful whole sync.
+    /// The bundle of the last successful full sync.
     pub applied: Option<Digest>,
-    /// Compared with the target.
+    /// The result of comparing the cluster with the target bundle.
     pub sync: SyncStatus,
-    /// Worst of all resources, now.
+    /// The worst current health of all resources.
     pub health: HealthStatus,
-    /// Worst since [`crate::Reconciler::acknowledge_report`].
+    /// The worst health since the last call to [`crate::Reconciler::acknowledge_report`].
     pub worst_health: HealthStatus,
-    /// Why health or comparison is as it is; whole.
+    /// The explanation of the health or sync status, not truncated.
     pub message: String,
-    /// How it is but for what was sick before its release, if anything was.
+    /// The health without the resources that were already unhealthy before the rollout, or `None` if there were none.
     pub release: Option<ReleaseHealth>,
-    /// The newest operation.
+    /// The running or most recent operation.
     pub operation: Option<OperationReport>,
-    /// Operations that were asked for and have ended since [`crate::Reconciler::acknowledge_report`], oldest first.
+    /// The requested operations that have finished since [`crate::Reconciler::acknowledge_report`], oldest first.
     pub ended: Vec<OperationReport>,
-    /// Every desired or managed object, sorted by key.
+    /// The status of every desired or managed resource, sorted by key.
     pub resources: Vec<ResourceStatus>,
-    /// What the newest operation did.
+    /// The per-resource results of the running or most recent operation.
     pub sync_result: Vec<SyncResultResource>,
-    /// What is wrong, sorted.
+    /// The Application's warnings and errors, sorted.
     pub conditions: Vec<Condition>,
-    /// Images of what runs, sorted.
+    /// The container images of the live resources, sorted.
     pub images: Vec<String>,
-    /// Set once the assignment is being ended.
+    /// The progress of the Application's deletion, or `None` if it is not being deleted.
     pub end: Option<End>,
 }
 
-/// How far the end of an assignment is.
+/// The progress of an Application's deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Under way; what it waits for.
+    /// The deletion is in progress. The message names the resource or hook that it is waiting for.
     Pending(String),
-    /// Something refuses to go; tried again with backoff. Why.
+    /// The deletion is blocked and is retried with backoff. The message gives the reason.
     Failing(String),
-    /// Nothing is left: the shell may forget the assignment.
+    /// The deletion is complete, and the caller may drop the reconciler.
     Done,
 }
 
 impl StatusView {
-    /// An assignment that nobody works on, and why.
+    /// Returns an Unknown status for an Application that is not being reconciled, with `reason` as its message and
+    /// condition.
     #[must_use]
     pub fn unattended(assignment: &Assignment, reason: &str) -> Self {
         Self {
@@ -86,7 +87,7 @@ impl StatusView {
         }
     }
 
-    /// The receipt for the hub; long messages are cut.
+    /// Returns the short status report for the hub, with long messages truncated.
     #[must_use]
     pub fn receipt(&self, observed_at: Millis, detail: Option<Digest>) -> Receipt {
         let release = self.release.clone().map(|release| ReleaseHealth { message: cut(&release.message), ..release });
@@ -110,7 +111,7 @@ impl StatusView {
         Receipt::of(receipt, release)
     }
 
-    /// What the detail blob is made of.
+    /// Returns the content of the detailed report: resources, sync results, conditions and images.
     #[must_use]
     pub fn detail(&self) -> DetailView<'_> {
         let Self { resources, sync_result, conditions, images, operation, .. } = self;
@@ -119,7 +120,8 @@ impl StatusView {
     }
 }
 
-/// Serializes as [`windlass_protocol::message::Detail`], without a copy of thousands of lines.
+/// A borrowed view that serializes like [`windlass_protocol::message::Detail`], to avoid copying thousands of resource
+/// entries.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DetailView<'a> {
@@ -131,24 +133,25 @@ pub struct DetailView<'a> {
     images: &'a [String],
 }
 
-/// Of the beginning of a message: the object, and what is wrong with it.
+/// The number of characters kept from the start of a truncated message, where the resource is named.
 const HEAD_CHARS: usize = 92;
-/// Of its end, which says what comes next. Between them stand three more.
+/// The number of characters kept from the end of a truncated message. Three more are reserved for " … ".
 const END_CHARS: usize = RECEIPT_MESSAGE_MAX - HEAD_CHARS - 3;
 
-/// Between what has failed and why.
+/// The separator between the summary and the cause in Argo CD's sync failure messages.
 const REASON: &str = ", reason: ";
-/// Longer words are values: API servers print whole pod templates before they say what is wrong with them.
+/// The length above which a word is abbreviated. API server errors can quote a whole Pod template as one word.
 const WORD_CHARS: usize = 60;
-/// Of both ends of such a value.
+/// The number of characters kept at each end of an abbreviated word.
 const VALUE_CHARS: usize = 10;
 
-/// A message that fits a receipt: what it speaks of stays, and what is wrong or comes next, which stands at its end.
+/// Shortens a message to fit a status report. It keeps the start, which names the resource, and the end, which gives
+/// the cause or the next step.
 fn cut(text: &str) -> String {
     if text.chars().count() <= RECEIPT_MESSAGE_MAX {
         return text.to_owned();
     }
-    // The phase says as much as Argo CD's words before the reason, unless nothing was changed.
+    // Drop Argo CD's summary, which only repeats the operation phase, but keep its "(dry run)" marker.
     let (head, reason) = text.split_once(REASON).unwrap_or(("", text));
     let before = head.ends_with(DRY_RUN).then_some(DRY_RUN);
     let words: Vec<Cow<'_, str>> = before.into_iter().chain(reason.split(' ')).map(shortened).collect();
@@ -159,7 +162,8 @@ fn cut(text: &str) -> String {
     }
     let head: String = text.chars().take(HEAD_CHARS).collect();
     let end: String = text.chars().skip(count - END_CHARS).collect();
-    // Half a word reads as another one. What follows a comma belongs to it: others look for `HOOK_STUCK`.
+    // Drop partial words, which are misleading. Keep one that ends in a comma, because hubs match on `HOOK_STUCK`,
+    // which starts with that comma.
     let head = head.rsplit_once(' ').map_or(&*head, |(whole, _)| whole);
     let half = end.split_once(' ').filter(|(half, _)| !half.ends_with(','));
     let end = half.map_or(&*end, |(_, whole)| whole);
@@ -187,7 +191,7 @@ mod tests {
     use crate::sync::RETRYING;
 
     #[test]
-    fn a_borrowed_detail_is_one() {
+    fn the_detail_view_serializes_like_a_detail() {
         let detail = Detail {
             resources: vec![ResourceStatus { name: "a".to_owned(), ..ResourceStatus::default() }],
             sync_result: vec![SyncResultResource { name: "b".to_owned(), ..SyncResultResource::default() }],
@@ -215,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_value_does_not_hide_what_it_is_of() {
+    fn long_values_are_abbreviated_and_the_field_name_is_kept() {
         let template = format!("{{\"labels\":{{\"{}\":null}}}}", "x".repeat(3_000));
         let refused =
             format!("Job.batch \"migrate\" is invalid: spec.template: Invalid value: {template}: field is immutable");

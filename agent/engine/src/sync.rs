@@ -1,4 +1,4 @@
-//! The state machine of one assignment.
+//! The state machine that reconciles one Application on one cluster.
 //!
 //! ```text
 //! new ──► handle_kinds, handle_desired (each of missing_bundles), handle_live, handle_outcome, handle_assignment, end
@@ -8,26 +8,27 @@
 //!            └─► status: make receipts; acknowledge_report when one is acknowledged
 //! ```
 //!
-//! Level-triggered: each poll looks at everything that is known and decides afresh. What must not be repeated is in the
-//! [`ResumePoint`], which is on the disk before the actions that depend on it.
+//! The reconciler is level-triggered: each poll decides from the complete current state. Steps that must not be
+//! repeated are recorded in the [`ResumePoint`], which is saved before the actions that depend on it.
 //!
-//! | file | part |
+//! | module | responsibility |
 //! |---|---|
-//! | `world` | live objects, observation, inventory |
+//! | `world` | the cache of live objects, and the inventory |
 //! | `facts` | facts about a live object that are read without parsing it |
-//! | `oversized` | bundles that exceed the memory of the shell |
-//! | `compare` | verdict of each object against a bundle |
-//! | `observe` | which kinds and bundles are needed |
-//! | `decide`, `succession` | whether an operation begins, stops, or makes way |
-//! | `build`, `plan`, `trial` | the tasks of an attempt, and what is tried before the first change |
-//! | `run`, `outcome`, `hooks` | their order, what became of them, and how hooks are cleaned up |
-//! | `back` | what is kept for the way back of a rollout, and what that undoes |
-//! | `sickness` | what was sick before a release, and what the release answers for |
+//! | `oversized` | bundles that exceed the memory limit |
+//! | `compare` | the sync status of each resource |
+//! | `observe` | loading the required bundles and live objects |
+//! | `decide`, `succession` | starting, stopping and superseding operations |
+//! | `build`, `plan`, `trial` | the tasks of an attempt, and the dry run before the first change |
+//! | `run`, `outcome`, `hooks` | running tasks, handling their results, and cleaning up hooks |
+//! | `back` | rollbacks |
+//! | `sickness` | resources that were already unhealthy before a rollout |
+//! | `recall` | recovery after the agent has lost its disk |
 //! | `time_of_day` | sync windows, and the times in reports |
-//! | `end` | tombstones |
-//! | `report` | status |
-//! | `pods`, `endpoints` | why workloads do not start, and whether anything answers behind Services |
-//! | `managed` | objects to look at |
+//! | `end` | deleting the Application |
+//! | `report` | the Application's status |
+//! | `pods`, `endpoints` | the Pods of unhealthy workloads and of Services |
+//! | `managed`, `shown` | desired and live objects for diffs |
 
 mod back;
 mod build;
@@ -94,8 +95,8 @@ use crate::{
     settings::Environment,
 };
 
-/// Reconciles one assignment. Every `now` comes from one monotonic clock of the shell; [`TimeOfDay`] converts it for sync windows
-/// and reports.
+/// The state machine that reconciles one Application on one cluster. Every `now` must come from the same monotonic
+/// clock; [`TimeOfDay`] converts it for sync windows and reports.
 pub struct Reconciler {
     environment: Arc<Environment>,
     assignment: Assignment,
@@ -103,42 +104,43 @@ pub struct Reconciler {
     ignore: IgnoreRules,
     kinds: Option<Arc<Kinds>>,
     bundles: BTreeMap<Digest, Result<Vec<Packed>, String>>,
-    /// The object keys of the bundles that exceed the memory of the shell.
+    /// The resource keys of the bundles that exceed the memory limit.
     oversized: BTreeMap<Digest, Vec<ResourceKey>>,
     is_observation_deferred: bool,
     comparisons: BTreeMap<Digest, Comparison>,
     world: World,
-    /// Without inventory and baselines, which are in the world.
+    /// The state to persist, except for the inventory and baselines, which are in `world`.
     record: ResumePoint,
     record_changed: bool,
-    /// It has to be written, too, before the running operation changes anything; one that changes nothing ends before that.
+    /// Whether `record` must be saved before the running operation makes its first change. An operation that changes
+    /// nothing skips that write.
     record_ahead: bool,
     record_retry: Millis,
     operation: Option<Operation>,
-    /// It remembers nothing.
+    /// Whether the reconciler started without a resume point and has not been polled yet.
     is_blank: bool,
-    /// Operations that were asked for and have ended since the last report.
+    /// The requested operations that have finished since the last acknowledged report.
     ended: Vec<OperationReport>,
-    /// Of the newest operation, once it is over.
+    /// The per-resource results of the last finished operation.
     results: Vec<SyncResultResource>,
     heals: Heals,
-    /// Objects that were in sync with the released bundle: only these are healed after a failed attempt.
+    /// The resources that have been in sync with the released bundle. After a failed sync, only these are self-healed.
     settled: BTreeSet<ResourceKey>,
-    /// The bundle for which that is complete.
+    /// The bundle for which `settled` was computed.
     settled_with: Option<Digest>,
-    /// Hooks that could not be let go yet: attempts, and when to try again.
+    /// The attempt count and next retry time for each hook whose finalizer could not be removed.
     letting_go: BTreeMap<ResourceKey, (u32, Millis)>,
-    /// When what was kept for a way back may go.
+    /// The time after which resources that were kept for a possible rollback may be pruned.
     spared_until: Option<Millis>,
     ending: Option<Ending>,
     guard: Option<Condition>,
-    /// What a sync window says, while it holds what would begin by itself.
+    /// The reason why an automatic sync is blocked, such as a sync window.
     withheld: Option<String>,
-    /// What the Pods of workloads say that do not become ready.
+    /// The results of inspecting the Pods of each unhealthy workload.
     pods: BTreeMap<ResourceKey, pods::Seen>,
-    /// What stands behind Services.
+    /// The readiness of the Pods that each Service selects.
     behind: BTreeMap<ResourceKey, endpoints::Behind>,
-    /// When the machine was polled last.
+    /// The time of the last poll.
     seen_at: Millis,
     time: TimeOfDay,
     /// The monotonic time at which the newest operation began.
@@ -147,18 +149,18 @@ pub struct Reconciler {
     next_action: u64,
     unavailable: Unavailable,
     refresh: Refresh,
-    /// The version of the world for which nothing was left to ask for.
+    /// The version of `world` at which all required objects had been requested.
     looked: Option<u64>,
     look_at: Option<Millis>,
     worst: Option<HealthStatus>,
-    /// The same of what the release answers for, where that is not everything.
+    /// Like `worst`, but ignoring resources that were already unhealthy before the rollout.
     worst_of_release: Option<HealthStatus>,
-    /// The hub remembers that this bundle had made nothing sick.
+    /// The bundle that, according to the hub, made no resource unhealthy. Set after the agent has lost its disk.
     blameless: Option<Digest>,
     timeout: Option<Millis>,
 }
 
-/// Backoff while the API server does not answer.
+/// The backoff state while the API server is unavailable.
 #[derive(Debug, Default)]
 struct Unavailable {
     failures: u32,
@@ -166,7 +168,7 @@ struct Unavailable {
     message: String,
 }
 
-/// When discovery may be asked again.
+/// The backoff state for repeating API discovery.
 #[derive(Debug, Default)]
 struct Refresh {
     wanted: bool,
@@ -175,7 +177,7 @@ struct Refresh {
 }
 
 impl Reconciler {
-    /// Starts with what the checkpoint holds. A resume point of another Application uid is ignored.
+    /// Returns a reconciler that continues from `resume`. A resume point with a different Application UID is ignored.
     #[must_use]
     pub fn new(assignment: Assignment, resume: Option<ResumePoint>, environment: Arc<Environment>) -> Self {
         let resume = resume.filter(|point| point.uid == assignment.uid);
@@ -233,13 +235,14 @@ impl Reconciler {
         }
     }
 
-    /// The assignment that is worked on.
+    /// Returns the desired state that the hub last sent for this Application.
     #[must_use]
     pub const fn assignment(&self) -> &Assignment {
         &self.assignment
     }
 
-    /// A newer desired state. Same uid; another uid is another assignment (end this one, make a new machine).
+    /// Updates the desired state. The UID must be the same; for a different UID, end this reconciler and create a new
+    /// one.
     pub fn handle_assignment(&mut self, assignment: Assignment) {
         let placed_otherwise = assignment.namespace != self.assignment.namespace
             || assignment.policy.permitted != self.assignment.policy.permitted
@@ -265,7 +268,8 @@ impl Reconciler {
         self.comparisons.retain(|digest, _| needed.contains(digest));
     }
 
-    /// Whether its target, or what was released to it, has such an object; `None` while they are not all read.
+    /// Returns whether the target or released bundle contains a resource that matches `is_such`. Returns `None` if
+    /// there is no match so far but a bundle is not loaded yet.
     #[must_use]
     pub fn desires(&self, is_such: &dyn Fn(&ResourceKey) -> bool) -> Option<bool> {
         let bundles = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
@@ -284,34 +288,35 @@ impl Reconciler {
         is_read.then_some(false)
     }
 
-    /// Whether what was released to it has this very object in any role, also as a hook.
+    /// Returns whether the released bundle contains this key, as a resource or as a hook.
     #[must_use]
     pub fn has_own(&self, key: &ResourceKey) -> bool {
         let released = self.assignment.released.as_ref().and_then(|bundle| self.comparisons.get(&bundle.digest));
         released.is_some_and(|comparison| comparison.has(key))
     }
 
-    /// Whether an operation runs.
+    /// Returns whether an operation is running.
     #[must_use]
     pub const fn is_operating(&self) -> bool {
         self.operation.is_some()
     }
 
-    /// Whether an operation that somebody waits for is over, and that is on the disk.
+    /// Returns whether a requested operation has finished and its result is saved, so that it can be reported.
     #[must_use]
     pub fn has_answer(&self) -> bool {
         !self.ended.is_empty() && !self.record_changed && !self.is_persisting()
     }
 
-    /// Whether what it deletes now was asked for by somebody: an operation, or the end of the application.
+    /// Returns whether the current deletions come from a requested sync or from deleting the Application, as opposed to
+    /// an automatic sync.
     #[must_use]
     pub fn is_asked_for(&self) -> bool {
         self.ending.is_some()
             || self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Asked(_)))
     }
 
-    /// What else the hub says of the Application. Before the first poll, so that nothing is begun that a rule forbids.
-    /// Says whether they are others than before.
+    /// Updates the hub's additional rules for the Application, such as sync windows, and returns whether they changed.
+    /// Call this before the first poll, so that no forbidden sync starts.
     pub fn handle_rules(&mut self, mut rules: ApplicationRules) -> bool {
         let last = rules.last.take().filter(|_| std::mem::take(&mut self.is_blank));
         let is_new = self.rules != rules;
@@ -322,7 +327,7 @@ impl Reconciler {
         is_new
     }
 
-    /// Other settings or interpreters: everything is judged anew.
+    /// Replaces the settings and interpreters, and re-evaluates the sync status and health of all resources.
     pub fn handle_environment(&mut self, environment: Arc<Environment>) {
         self.environment = environment;
         self.ignore = ignore_rules(&self.assignment, &self.environment);
@@ -332,24 +337,26 @@ impl Reconciler {
         self.note_health();
     }
 
-    /// Whether the Application is left alone: nothing is done, and what was last reported of it stays.
+    /// Returns whether the Application has `skip-reconcile`. It is then not reconciled, and keeps its last reported
+    /// status.
     #[must_use]
     pub const fn is_skipped(&self) -> bool {
         self.rules.skip_reconcile
     }
 
-    /// Digests of the bundles whose content is needed and was not given yet.
+    /// Returns the digests of the bundles whose manifests are required and have not been supplied yet.
     #[must_use]
     pub fn missing_bundles(&self) -> Vec<Digest> {
         self.needed_bundles().into_iter().filter(|digest| !self.bundles.contains_key(digest)).collect()
     }
 
-    /// The content of a bundle: all of its manifests, or why it cannot be had (reported; may be given again later).
+    /// Supplies a bundle's manifests, or the error from loading them. An error is reported as a condition, and the
+    /// manifests may be supplied later.
     pub fn handle_desired(&mut self, digest: Digest, manifests: Result<Vec<Value>, String>) {
         self.handle_packed_desired(digest, manifests.map(|manifests| manifests.iter().map(Packed::of).collect()));
     }
 
-    /// Takes the content of a bundle without parsing it; see [`Self::handle_desired`].
+    /// Supplies a bundle's manifests in packed form; see [`Self::handle_desired`].
     pub fn handle_packed_desired(&mut self, digest: Digest, manifests: Result<Vec<Packed>, String>) {
         if self.needed_bundles().contains(&digest) {
             self.comparisons.remove(&digest);
@@ -358,12 +365,12 @@ impl Reconciler {
         }
     }
 
-    /// Content has arrived: bundles that could not be had are missing again.
+    /// Marks the bundles that failed to load as missing again. Call this when new bundle content has arrived.
     pub fn retry_bundles(&mut self) {
         self.bundles.retain(|digest, manifests| manifests.is_ok() || self.oversized.contains_key(digest));
     }
 
-    /// What the API server serves; at start, and whenever it changed. Shared by all machines of a shell.
+    /// Supplies the result of API discovery. Call this at startup and whenever the result changes.
     pub fn handle_kinds(&mut self, kinds: Arc<Kinds>) {
         if self.kinds.as_ref() != Some(&kinds) {
             self.comparisons.clear();
@@ -372,8 +379,8 @@ impl Reconciler {
         self.looked = None;
     }
 
-    /// Whether changes of this object concern this assignment: desired, managed, or tracked by it. `tracking` is the value of
-    /// the tracking annotation. A shell may give more to [`Self::handle_live`] than is wanted.
+    /// Returns whether this Application desires, manages or tracks the object, and so needs its watch events.
+    /// `tracking` is the value of its tracking annotation. Passing other events to [`Self::handle_live`] is harmless.
     #[must_use]
     pub fn wants(&self, key: &ResourceKey, tracking: Option<&str>) -> bool {
         let tracked = tracking.and_then(|tracking| pair::names_itself(tracking, key));
@@ -383,12 +390,12 @@ impl Reconciler {
             || self.world.inventory().contains_key(key)
     }
 
-    /// One change from a watch. Older versions than the known one are ignored.
+    /// Processes one watch event. An event that is older than the cached object is ignored.
     pub fn handle_live(&mut self, change: LiveChange) {
         self.handle_packed_live(change.pack());
     }
 
-    /// Takes a change whose object is already packed; see [`Self::handle_live`].
+    /// Processes a watch event whose object is already packed; see [`Self::handle_live`].
     pub fn handle_packed_live(&mut self, change: LiveChange<Packed>) {
         let key = match &change {
             LiveChange::Present(object) => object.key(),
@@ -406,14 +413,14 @@ impl Reconciler {
         self.note_health_of(&key);
     }
 
-    /// Compare everything again: observed kinds are asked for anew.
+    /// Lists all observed kinds again, so that every resource is compared with fresh data.
     pub fn handle_refresh(&mut self) {
         self.world.forget(None);
         self.behind.clear();
     }
 
-    /// Ends the assignment as its tombstone says; [`crate::StatusView::end`] becomes `Done` when nothing is left. Final; only the
-    /// cascade may change.
+    /// Starts deleting the Application. [`crate::StatusView::end`] becomes `Done` when the deletion is complete. This
+    /// cannot be undone, but a later call may change the cascade mode.
     pub fn end(&mut self, cascade: Cascade) {
         if self.record.ending != Some(cascade) {
             if self.record.ending.is_none() {
@@ -426,19 +433,19 @@ impl Reconciler {
         }
     }
 
-    /// The next thing to do, if any may be begun now. Call until `None`.
+    /// Returns the next action that may start now. Call this repeatedly until it returns `None`.
     pub fn poll_action(&mut self, now: Millis) -> Option<Action> {
         self.timeout = None;
         self.seen_at = now;
         self.is_blank = false;
         if self.is_skipped() {
-            // Others have to know what it wants.
+            // Other Applications still need this one's manifests to decide whether they may prune.
             self.bring_up_to_date();
-            // What came of earlier actions is still kept.
+            // The outcomes of earlier actions must still be saved.
             return if self.record_changed && !self.is_persisting() { self.persist(now) } else { None };
         }
         self.bring_up_to_date();
-        // Each turn either acts, waits, or moves an operation forward by an event of its life; a handful are enough.
+        // Each iteration returns an action, waits, or advances the operation by one state, so few are needed.
         for _ in 0..TURNS_MAX {
             if self.is_persisting() {
                 return None;
@@ -480,21 +487,21 @@ impl Reconciler {
         None
     }
 
-    /// When [`Self::poll_action`] is worth calling although nothing was handled.
+    /// Returns the time at which [`Self::poll_action`] must be called again if no other event occurs.
     #[must_use]
     pub const fn poll_timeout(&self) -> Option<Millis> {
         self.timeout
     }
 
-    /// The last reported status is acknowledged by the hub: `worst_health` starts anew from the current health.
+    /// Records that the hub has acknowledged the last status report, and resets `worst_health` to the current health.
     pub fn acknowledge_report(&mut self) {
         self.ended.clear();
         (self.worst, self.worst_of_release) = (None, None);
         self.note_health();
     }
 
-    /// What has to be on the disk for a new machine to continue where this one is. The machine asks for it by
-    /// [`Work::Persist`] itself; for inspection and tests.
+    /// Returns the state that a new reconciler needs in order to continue. This is for inspection and tests: the
+    /// reconciler requests saving through [`Work::Persist`].
     #[must_use]
     pub fn resume_point(&self) -> ResumePoint {
         let inventory = self.world.inventory().iter();
@@ -509,7 +516,7 @@ impl Reconciler {
         }
     }
 
-    /// Whether the running operation has something to write or to delete, as far as its tasks are known.
+    /// Returns whether the running operation has a planned task that writes or deletes an object.
     fn may_change_something(&self) -> bool {
         let tasks = self.operation.as_ref().and_then(|operation| operation.tasks.as_ref());
         tasks.is_some_and(|tasks| tasks.iter().any(|task| task.acts() || task.is_hook()))
@@ -553,13 +560,13 @@ impl Reconciler {
         self.in_flight.insert(id, purpose);
     }
 
-    /// Asks to be polled again at a time; the earliest counts.
+    /// Requests a poll at the time `at`, unless an earlier one is already requested.
     fn wake(&mut self, at: Millis) {
         self.timeout = Some(self.timeout.map_or(at, |known| known.min(at)));
     }
 }
 
-/// Turns of one poll.
+/// The maximum number of state transitions in one call to `poll_action`.
 const TURNS_MAX: usize = 64;
 
 fn ignore_rules(assignment: &Assignment, environment: &Environment) -> IgnoreRules {
@@ -568,7 +575,7 @@ fn ignore_rules(assignment: &Assignment, environment: &Environment) -> IgnoreRul
 }
 
 impl fmt::Debug for Reconciler {
-    /// Without manifests: some are secrets.
+    /// Omits the manifests, which may contain Secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reconciler")
             .field("application", &self.assignment.application)
@@ -579,14 +586,13 @@ impl fmt::Debug for Reconciler {
     }
 }
 
-/// One outcome enters through the file that knows what it belongs to.
 impl Reconciler {
-    /// The outcome of an action, once. Unknown ids are ignored.
+    /// Processes the outcome of an action. Unknown IDs are ignored.
     pub fn handle_outcome(&mut self, action: ActionId, outcome: Outcome, now: Millis) {
         self.handle_packed_outcome(action, outcome.pack(), now);
     }
 
-    /// Takes an outcome whose objects are already packed; see [`Self::handle_outcome`].
+    /// Processes an outcome whose objects are already packed; see [`Self::handle_outcome`].
     pub fn handle_packed_outcome(&mut self, action: ActionId, outcome: Outcome<Packed>, now: Millis) {
         let applied = match &outcome {
             Outcome::Applied(object) => Some(object.key()),

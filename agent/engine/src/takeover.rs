@@ -1,5 +1,5 @@
-//! Takes an object over from the tool that wrote it before. What that tool owned becomes ours, so that a field which leaves Git later
-//! leaves the cluster, too.
+//! Transfers field ownership from the tool that previously deployed an object (Argo CD, Helm, kubectl and others) to
+//! Windlass. A field that is later removed from Git is then also removed from the cluster.
 
 use serde_json::{Map, Value, json};
 use windlass_protocol::{
@@ -15,11 +15,12 @@ use crate::{
     pair,
 };
 
-/// Field manager of `kubectl apply` without `--server-side`.
+/// The field manager of `kubectl apply` without `--server-side`.
 pub(crate) const KUBECTL_APPLY: &str = "kubectl-client-side-apply";
 
-/// Field managers of tools that deploy. `kubectl create`, `replace`, `edit`, `patch` and `scale` are not among them: what they set is
-/// somebody's wish, such as the password in a Secret whose other keys come from Git.
+/// The field managers of deployment tools, whose fields Windlass takes over. `kubectl create`, `replace`, `edit`,
+/// `patch` and `scale` are excluded because they make deliberate manual changes, such as adding a password to a Secret
+/// from Git.
 const TOOLS: [&str; 10] = [
     KUBECTL_APPLY,
     "kubectl",
@@ -33,23 +34,25 @@ const TOOLS: [&str; 10] = [
     FIELD_MANAGER,
 ];
 
-/// Label by which Argo CD tracks objects, alone or beside its annotation.
+/// The label that Argo CD uses for tracking, instead of or in addition to its annotation.
 const ARGO_LABEL: &str = "app.kubernetes.io/instance";
-/// Annotation by which several Argo CDs tell their objects apart.
+/// The annotation that distinguishes the objects of several Argo CD installations.
 const ARGO_INSTALLATION: &str = "argocd.argoproj.io/installation-id";
 
-/// The merge patch that makes a live object ours, before it is applied for the first time; `None` where there is nothing to take. It is
-/// refused unless the object is still the one that was read.
+/// Returns the merge patch that transfers other tools' fields to Windlass before an apply, or `None` if there are no
+/// such fields. The patch fails if the object has changed since it was read.
 #[must_use]
 pub fn takeover(live: &Value, desired: &Value) -> Option<Value> {
     let entries = json::at(live, &["metadata", "managedFields"])?.as_array()?;
     let mut ours = entries.iter().filter(is_whole).filter(is_ours);
     if ours.clone().any(|entry| applies(&entry)) {
-        // Lists with doubled keys were merged, which is noted beside what was applied: it would stay when it leaves Git.
+        // A list with duplicate keys was merged on the client, which created a separate Update entry. Its fields would
+        // not be removed when they are removed from Git.
         let was_merged = ours.any(|entry| !applies(&entry));
         let is_applied_over = entries.iter().any(|entry| text(entry, &["manager"]) == KUBECTL_APPLY);
         if is_applied_over {
-            // Somebody has applied it by hand since: what is not in Git goes again.
+            // A user has since run `kubectl apply`. Take over those fields, so that the ones that are not in Git are
+            // removed.
         } else if !was_merged || diff::doubled_keys(live).is_empty() || !diff::doubled_keys(desired).is_empty() {
             return None;
         }
@@ -75,13 +78,13 @@ pub(crate) fn is_possible(live: &Value) -> bool {
     takeover(live, &Value::Null).is_some()
 }
 
-/// Whether what tools own becomes ours.
+/// Returns whether Windlass may take over other tools' fields. `ClientSideApplyMigration=false` disables this.
 pub(crate) fn migrates(desired: &impl Metadata, options: &SyncOptions) -> bool {
     !options.is(desired, "ClientSideApplyMigration", "false")
 }
 
-/// What tools wanted of an object that we have never written, as `fieldsV1`: what of it is not in Git any more left it before the first
-/// sync. `None` for an object that we wrote.
+/// Returns the `fieldsV1` set that other deployment tools applied, or `None` if Windlass has already written the
+/// object. The comparison uses it to find fields that were removed from Git before the first sync.
 #[must_use]
 pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
     let entries = json::at(live, &["metadata", "managedFields"])?.as_array()?;
@@ -94,13 +97,15 @@ pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
     let former = entries.iter().filter(|entry| is_former(entry, version));
     let wanted: Vec<Value> = former
         .filter_map(|entry| match (&last, entry.get("fieldsV1")?) {
-            // Who writes without applying owns what the API server filled in, too.
+            // A manager that uses Update also owns defaulted fields, so keep only the fields of its last applied
+            // manifest.
             (Some(last), fields) if !applies(&entry) => Some(within(fields, last)),
             (_, fields) => Some(fields.clone()),
         })
         .collect();
     let mut fields = joined(wanted.iter(), desired);
-    // Marks of Argo CD, and none of Git: they go with the first sync, and ask for none.
+    // Argo CD's tracking metadata is not in Git. The first sync removes it, but it must not make the resource
+    // OutOfSync.
     let tracked = pair::tracked_by(live);
     if tracked.is_some() && tracked == manifest::label(live, ARGO_LABEL) {
         leave(&mut fields, &["f:metadata", "f:labels", &format!("f:{ARGO_LABEL}")]);
@@ -109,7 +114,7 @@ pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
     Some(fields)
 }
 
-/// The fields of a set that an object has.
+/// Returns the subset of a `fieldsV1` set that is present in `object`.
 fn within(fields: &Value, object: &Value) -> Value {
     let Some(fields) = fields.as_object() else { return Value::Null };
     let found = fields.iter().filter_map(|(key, below)| {
@@ -117,21 +122,22 @@ fn within(fields: &Value, object: &Value) -> Value {
             Some(("f", name)) => object.get(name)?,
             Some(("k", element)) => {
                 let element: Map<String, Value> = serde_json::from_str(element).ok()?;
-                // What a key leaves out was filled in.
+                // A key field that the manifest omits was defaulted.
                 let is_it = |item: &&Value| element.iter().all(|(name, key)| item.get(name).is_none_or(|it| it == key));
                 object.as_array()?.iter().find(is_it)?
             }
             _ => return Some((key.clone(), below.clone())),
         };
         let found = within(below, inner);
-        // Without anything below, it would stand for the whole value.
+        // An empty node would mean ownership of the whole value.
         let is_emptied = is_empty(&found) && !is_empty(below);
         (!is_emptied).then(|| (key.clone(), found))
     });
     Value::Object(found.collect())
 }
 
-/// Takes a field from a set, and what then holds nothing: that would stand for the whole value.
+/// Removes a field from a `fieldsV1` set, along with any parents that become empty. An empty node would mean ownership
+/// of the whole value.
 fn leave(fields: &mut Value, path: &[&str]) {
     if json::remove(fields, path).is_some()
         && let Some((_, above)) = path.split_last()
@@ -161,7 +167,7 @@ fn is_tool(entry: &&Value) -> bool {
     TOOLS.contains(&text(entry, &["manager"]))
 }
 
-/// The version in which tools wrote. Paths of another one cannot be joined with its.
+/// Returns the API version of the first deployment tool's entry. Field sets of different versions cannot be merged.
 fn version(entries: &[Value]) -> Option<&str> {
     entries.iter().filter(is_whole).find(is_tool).map(|entry| text(entry, &["apiVersion"]))
 }
@@ -170,27 +176,27 @@ fn is_former(entry: &&Value, version: &str) -> bool {
     is_whole(entry) && is_tool(entry) && text(entry, &["apiVersion"]) == version
 }
 
-/// Several sets of fields in one, without those that nobody takes over.
+/// Returns the union of several `fieldsV1` sets, without the fields that must not be taken over.
 fn joined<'a>(sets: impl Iterator<Item = &'a Value>, desired: &Value) -> Value {
     let mut fields = Map::new();
     for more in sets.filter_map(Value::as_object) {
         join(&mut fields, more);
     }
     if let Some(Value::Object(texts)) = fields.remove("f:stringData") {
-        // Where the values of a Secret are, whatever way they were written.
+        // The API server stores `stringData` in `data`.
         join(&mut fields, &Map::from_iter([("f:data".to_owned(), Value::Object(texts))]));
     }
     let mut fields = Value::Object(fields);
     leave(&mut fields, &["f:status"]);
     leave(&mut fields, &["f:metadata", "f:annotations", &format!("f:{LAST_APPLIED_ANNOTATION}")]);
     if json::at(desired, &["spec", "replicas"]).is_none() {
-        // Git leaves the number to somebody else: taken and not set, it would fall back to one.
+        // Git does not set the replica count. If Windlass owned the field, the next apply would reset it to 1.
         leave(&mut fields, &["f:spec", "f:replicas"]);
     }
     fields
 }
 
-/// Joins two sets of fields.
+/// Adds the fields of `more` to the `fieldsV1` set `fields`.
 fn join(fields: &mut Map<String, Value>, more: &Map<String, Value>) {
     for (key, value) in more {
         match (fields.get_mut(key), value) {
@@ -214,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_tools_owned_becomes_ours() {
+    fn fields_of_deployment_tools_are_taken_over() {
         let spec = |field: &str| json!({"f:spec": {field: {}, "f:replicas": {}}});
         let object = live(&[
             entry("kubectl-client-side-apply", "Update", &spec("f:a")),
@@ -226,13 +232,13 @@ mod tests {
         assert_eq!(entries.len(), 2);
         assert_eq!(entries[1]["fieldsV1"], json!({"f:spec": {"f:a": {}, "f:c": {}, "f:replicas": {}}}));
         assert_eq!((&patch["metadata"]["resourceVersion"], &entries[1]["operation"]), (&json!("7"), &json!("Apply")));
-        // A number that Git leaves to an autoscaler keeps its value: nobody owns it.
+        // A replica count that Git does not set gets no owner, so it keeps its value.
         let patch = takeover(&object, &json!({"spec": {}})).unwrap();
         assert_eq!(patch["metadata"]["managedFields"][1]["fieldsV1"]["f:spec"], json!({"f:a": {}, "f:c": {}}));
     }
 
     #[test]
-    fn what_was_merged_for_doubled_keys_is_taken_when_they_leave_git() {
+    fn merged_fields_are_taken_over_once_git_has_no_duplicate_keys() {
         let env = |names: &[&str]| json!({"spec": {"env": names.iter().map(|name| json!({"name": name})).collect::<Vec<_>>()}});
         let fields = |name: &str| json!({"f:spec": {"f:env": {name: {}}}});
         let merged = |names: &[&str]| {
@@ -249,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_tools_wanted_is_known_before_the_first_sync() {
+    fn fields_of_deployment_tools_are_known_before_the_first_sync() {
         let fields = json!({"f:spec": {
             "f:hostNetwork": {}, "f:dnsPolicy": {}, "f:replicas": {},
             "f:ports": {r#"k:{"port":80,"protocol":"TCP"}"#: {".": {}, "f:port": {}, "f:protocol": {}}},
@@ -260,17 +266,17 @@ mod tests {
         let port = json!({r#"k:{"port":80,"protocol":"TCP"}"#: {".": {}, "f:port": {}}});
         let wanted = json!({"f:spec": {"f:hostNetwork": {}, "f:ports": port}});
         assert_eq!(inherited(&object, &json!({})), Some(wanted));
-        // What was applied on the server is what was wanted.
+        // With server-side apply, the field set is exactly the set of applied fields.
         let object = live(&[entry("argocd-controller", "Apply", &fields)]);
         assert_eq!(inherited(&object, &json!({"spec": {"replicas": 2}})), Some(fields.clone()));
-        // Once we have written an object, our own fields count.
+        // Once Windlass has written an object, only its own fields are compared.
         let ours = entry(FIELD_MANAGER, "Update", &json!({}));
         assert_eq!(inherited(&live(&[entry("helm", "Update", &fields), ours]), &json!({})), None);
         assert_eq!(inherited(&live(&[entry("kubectl-edit", "Update", &fields)]), &json!({})), None);
     }
 
     #[test]
-    fn marks_of_argo_cd_ask_for_no_sync() {
+    fn argo_cd_tracking_metadata_is_not_inherited() {
         let object = |label: &str| {
             let marks = json!({"f:metadata": {"f:labels": {"f:app.kubernetes.io/instance": {}},
                 "f:annotations": {"f:argocd.argoproj.io/installation-id": {}}}});
@@ -283,12 +289,12 @@ mod tests {
             inherited(&object, &json!({})).unwrap()
         };
         assert_eq!(object("shop"), json!({}));
-        // Of a chart, and gone from it since.
+        // This label has another value, so it came from a chart and was removed from it since.
         assert_eq!(object("web"), json!({"f:metadata": {"f:labels": {"f:app.kubernetes.io/instance": {}}}}));
     }
 
     #[test]
-    fn what_is_ours_or_nobodys_is_not_taken() {
+    fn own_fields_and_manual_changes_are_not_taken_over() {
         let fields = json!({"f:spec": {}});
         let ours = entry(FIELD_MANAGER, "Apply", &fields);
         assert_eq!(takeover(&live(&[ours, entry("helm", "Update", &fields)]), &json!({})), None);

@@ -27,21 +27,21 @@ use windlass_protocol::{
 
 use self::lease::{LeaseState, Sighting};
 
-/// After all hubs were unreachable, a missing session proves nothing for this long: the active agent waits up to 30 s between
-/// its attempts to reconnect.
+/// How long a hub's report that no agent is connected is ignored after all hubs were unreachable. The active agent
+/// waits up to 30 s between attempts to reconnect.
 const RECONNECT_GRACE: Millis = Millis(35_000);
 
-/// A point in the order of desired states.
+/// The version of a cluster's desired state. Versions are ordered by epoch, then by generation.
 pub type Position = (Epoch, Generation);
 
-/// The work that a process does at present.
+/// The current role of an agent process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It reconciles and has the session with a hub. Each write still needs a [`Writer::permit`].
+    /// The process reconciles and has the session with a hub. Each write still needs a [`Writer::permit`].
     Active,
-    /// It only watches the Lease and probes the hubs.
+    /// The process only watches the Lease and probes the hubs.
     Standby,
-    /// Its identity is revoked.
+    /// The process does nothing, because its identity was revoked.
     Stopped,
 }
 
@@ -54,16 +54,16 @@ pub enum WriteBlock {
     Refused,
     /// The Lease could not be acquired or renewed in time.
     LeaseUnconfirmed,
-    /// The Lease does not record the position of the write yet.
+    /// The Lease does not yet record the desired-state version that the write is based on.
     NotRecorded,
-    /// The checkpoint is older than the position in the Lease.
+    /// The local checkpoint has an older desired state than the Lease records.
     Behind { checkpoint: Position, lease: Position },
 }
 
 /// The reason why a process waits for a hub to report that the cluster has no other agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deferral {
-    /// It cannot read the Lease. It connects only to report that, so it must not displace an agent that works.
+    /// The process cannot read the Lease. It connects only to report that, so it must not displace a working agent.
     LeaseUnknown,
     /// Another process was active after this one.
     Displaced,
@@ -72,14 +72,15 @@ enum Deferral {
 /// The last decision of a hub about this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Admission {
-    /// There is none since the process started or acquired the Lease. A session that a hub knows is that of a predecessor.
+    /// No hub has decided since the process started or acquired the Lease. Any session that a hub has belongs to a
+    /// predecessor.
     Pending,
     Admitted,
     Superseded,
     Revoked,
 }
 
-/// The state machine of one agent process.
+/// The state machine that decides whether this agent process may write to its cluster.
 #[derive(Clone, Debug)]
 pub struct Writer {
     /// The name of this process in the Lease; `None` for a simulated cluster, which has no Lease.
@@ -95,24 +96,25 @@ pub struct Writer {
     deferral: Option<Deferral>,
     lease: LeaseState,
     sighting: Option<Sighting>,
-    /// The start of the present series of denied attempts.
+    /// The time since which the API server has denied every request for the Lease.
     denied_since: Option<Millis>,
-    /// The newest position seen in the Lease.
+    /// The newest desired-state version seen in the Lease.
     recorded: Position,
-    /// The newest position in the checkpoint.
+    /// The newest desired-state version in the local checkpoint.
     position: Position,
-    /// The position up to which the checkpoint has missed no other process; `None` while the checkpoint is empty.
+    /// The desired-state version up to which the checkpoint has missed no work of another process. `None` while the
+    /// checkpoint is empty.
     continuous_to: Option<Position>,
     must_discard: bool,
     has_reached_hub: bool,
     vacant_since: Option<Millis>,
     trusts_vacancy_at: Millis,
-    /// After a handover, the successor has until then to acquire the Lease.
+    /// The time until which this process leaves the Lease to its successor after a handover.
     yields_until: Millis,
 }
 
 impl Writer {
-    /// Returns the machine of a process that starts. `checkpoint` is `None` if the checkpoint is empty.
+    /// Returns the initial state for a new process. `checkpoint` is `None` if the checkpoint is empty.
     #[must_use]
     pub fn new(name: Option<String>, checkpoint: Option<Position>) -> Self {
         Self {
@@ -137,7 +139,7 @@ impl Writer {
         }
     }
 
-    /// Returns the work that the process does now.
+    /// Returns whether the process is currently active, a standby or stopped.
     #[must_use]
     pub fn role(&self) -> Role {
         let has_turn = !matches!(self.lease, LeaseState::Pending | LeaseState::Foreign) && self.deferral.is_none();
@@ -150,7 +152,8 @@ impl Writer {
         }
     }
 
-    /// Permits a write that was decided at the position `decided_at`. Returns the time at which the permit ends, if it does.
+    /// Checks whether a write based on the desired-state version `decided_at` is allowed. Returns the time at which the
+    /// permission expires, if it does.
     ///
     /// # Errors
     /// The reason why the write must not start or continue.
@@ -177,7 +180,7 @@ impl Writer {
         Ok(until)
     }
 
-    /// Returns the newest position in the checkpoint.
+    /// Returns the newest desired-state version in the checkpoint.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
@@ -189,7 +192,8 @@ impl Writer {
         self.cluster.as_deref()
     }
 
-    /// Returns whether the shell must stop the executor, empty the checkpoint, and then call [`Self::handle_discarded`].
+    /// Returns whether the caller must stop the executor, empty the checkpoint, and then call
+    /// [`Self::handle_discarded`].
     #[must_use]
     pub const fn must_discard(&self) -> bool {
         self.must_discard
@@ -217,7 +221,8 @@ impl Writer {
         &self.lease_scope
     }
 
-    /// Takes a valid identity: one that was read, enrolled, or accepted again by a hub. `cluster` is the uid of its Cluster.
+    /// Records a valid agent identity: one that was loaded, enrolled, or accepted again by a hub. `cluster` is the UID
+    /// of its Cluster.
     pub fn handle_identity(&mut self, cluster: &str, lease_scope: &str) {
         let is_other = self.cluster.as_deref().is_some_and(|known| known != cluster);
         if is_other || self.admission == Admission::Revoked {
@@ -227,7 +232,8 @@ impl Writer {
         lease_scope.clone_into(&mut self.lease_scope);
     }
 
-    /// Takes desired state that has reached the checkpoint. Call it before the executor gets that state.
+    /// Records that a desired-state version was saved to the checkpoint. Call this before the executor receives that
+    /// state.
     pub fn handle_accepted(&mut self, position: Position) {
         self.position = self.position.max(position);
         if self.continuous_to.is_none() || self.lease == LeaseState::Denied {
@@ -235,14 +241,14 @@ impl Writer {
         }
     }
 
-    /// Takes the news that the checkpoint is empty.
+    /// Records that the checkpoint has been emptied.
     pub fn handle_discarded(&mut self) {
         self.must_discard = false;
         self.position = Position::default();
         self.continuous_to = None;
     }
 
-    /// Takes a hub's admission of this process.
+    /// Records that a hub accepted this process's session.
     pub fn handle_admitted(&mut self) {
         self.has_reached_hub = true;
         self.is_refused = false;
@@ -252,19 +258,19 @@ impl Writer {
         }
     }
 
-    /// Takes a permanent refusal whose reason is not known yet.
+    /// Records that a hub permanently refused this process, for a reason that is not known yet.
     pub const fn handle_refused(&mut self) {
         self.is_refused = true;
     }
 
-    /// Takes the news that the identity was revoked, or the cluster removed.
+    /// Records that the agent's identity was revoked or its Cluster was removed.
     pub const fn handle_revoked(&mut self) {
         self.admission = Admission::Revoked;
         self.must_discard = true;
     }
 
-    /// Takes the news that a hub knows a newer incarnation. If the role stays active, that incarnation belongs to an earlier
-    /// holder of the Lease, and the shell retries with a higher one.
+    /// Records that a hub has seen a newer incarnation (process number) of this agent. If the role stays active, that
+    /// incarnation belongs to an earlier holder of the Lease, and the caller reconnects with a higher number.
     pub fn handle_superseded(&mut self, now: Millis) {
         self.has_reached_hub = true;
         if self.admission == Admission::Revoked || (self.admission == Admission::Pending && self.holds_lease(now)) {
@@ -276,7 +282,8 @@ impl Writer {
         self.must_discard = true;
     }
 
-    /// Takes a hub's response to a probe. `None` comes from a hub that is too old to report the occupancy.
+    /// Records a hub's report on whether another agent is connected. `occupancy` is `None` if the hub is too old to
+    /// report it.
     pub fn handle_probed(&mut self, occupancy: Option<Occupancy>, now: Millis) {
         self.has_reached_hub = true;
         let is_vacant = occupancy == Some(Occupancy::Vacant) && now >= self.trusts_vacancy_at;
@@ -293,7 +300,7 @@ impl Writer {
         }
     }
 
-    /// Takes the news that no hub responded to a round of attempts.
+    /// Records that no hub responded in a round of connection attempts.
     pub const fn handle_hubs_unreachable(&mut self, now: Millis) {
         self.vacant_since = None;
         self.trusts_vacancy_at = now.plus(RECONNECT_GRACE);

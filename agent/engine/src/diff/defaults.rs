@@ -1,5 +1,8 @@
-//! What the API server fills in where a manifest says nothing. Who replaces or creates an object owns these fields, too, so that ownership
-//! does not tell them from fields that left Git; but a field that has its default would get it again.
+//! The default values that the API server sets for fields that a manifest omits.
+//!
+//! After a create or replace, Windlass also owns the defaulted fields, so ownership cannot distinguish them from fields
+//! that were removed from Git. A field with its default value is not a difference, because removing it would only
+//! restore the default.
 
 use std::sync::LazyLock;
 
@@ -8,7 +11,7 @@ use windlass_protocol::manifest;
 
 use super::Step;
 
-/// The defaults of one kind.
+/// The API server's default values for one kind.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Defaults(Option<&'static Value>);
 
@@ -19,7 +22,7 @@ impl Defaults {
         Self(if group.is_empty() { TABLE.get(kind) } else { TABLE.get(format!("{group}/{kind}")) })
     }
 
-    /// Whether a live field is as the API server fills it in. `path`: of the field; `beside`: the map that it is in.
+    /// Returns whether the live field at `path` has its default value. `beside` is the map that contains the field.
     pub(super) fn has(self, path: &[Step<'_>], value: &Value, beside: &Map<String, Value>) -> bool {
         let Some(mut place) = self.0 else { return false };
         let Some(Step::Key(field)) = path.last() else { return false };
@@ -38,12 +41,12 @@ impl Defaults {
             let Some(next) = next else { return false };
             place = next;
         }
-        // Null: only the API server decides.
+        // Null in the table matches any value, because the API server generates it.
         place.is_null() || place == value
     }
 }
 
-/// Defaults that follow from other fields.
+/// Returns the default of a field if it depends on sibling fields, such as `targetPort` on `port`.
 fn depends(field: &str, beside: &Map<String, Value>) -> Option<Value> {
     let text = |key: &str| beside.get(key).and_then(Value::as_str);
     match field {
@@ -59,14 +62,16 @@ fn depends(field: &str, beside: &Map<String, Value>) -> Option<Value> {
     }
 }
 
-/// Whether an image has the tag `latest`, which it also has without any tag or digest.
+/// Returns whether an image uses the tag `latest`, explicitly or because it has neither a tag nor a digest.
 fn is_latest(image: &str) -> bool {
     let (name, is_bare) = image.split_once('@').map_or((image, true), |(name, _)| (name, false));
     let last = name.rsplit('/').next().unwrap_or(name);
     last.split_once(':').map_or(is_bare, |(_, tag)| tag == "latest")
 }
 
-/// By group and kind, in the shape of the objects; an element of a list stands for all. As Kubernetes 1.36 fills them in; what is missing
-/// here is noted when an object is written ([`crate::resume::Baseline`]).
-static TABLE: LazyLock<Value> =
-    LazyLock::new(|| serde_json::from_str(include_str!("defaults.json")).expect("the file is JSON, as the tests show"));
+/// The defaults of Kubernetes 1.36 by group and kind, structured like the objects. The single element of a list applies
+/// to all elements. Defaults that are missing here are recorded when an object is applied
+/// ([`crate::resume::Baseline`]).
+static TABLE: LazyLock<Value> = LazyLock::new(|| {
+    serde_json::from_str(include_str!("defaults.json")).expect("defaults.json is valid JSON, which the tests verify")
+});

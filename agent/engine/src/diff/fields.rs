@@ -1,38 +1,39 @@
-//! `metadata.managedFields` of our own field manager: which fields we own, and what kind of list a list is.
+//! Reads `metadata.managedFields` to find out which fields Windlass owns, and how each list is merged.
 //!
-//! Format: FieldsV1 of structured-merge-diff: `f:<field>`, `k:<key fields as JSON>`, `v:<set element as JSON>`, `i:<index>`, `.`.
+//! The format is FieldsV1 from structured-merge-diff: `f:<field>`, `k:<key fields as JSON>`, `v:<set element as JSON>`,
+//! `i:<index>`, `.`.
 
 use serde_json::{Map, Value};
 use windlass_protocol::manifest::FIELD_MANAGER;
 
 use crate::takeover::KUBECTL_APPLY;
 
-/// A place in the set of fields that one manager owns; knows nothing where the manager owns nothing.
+/// A node in the `fieldsV1` tree of one field manager. It contains `None` if the manager owns nothing at this path.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Owned<'a>(Option<&'a Map<String, Value>>);
 
 impl<'a> Owned<'a> {
-    /// A whole set, as `fieldsV1`.
+    /// Returns the root node of a `fieldsV1` value.
     pub(super) fn of(fields: &'a Value) -> Self {
         Self(fields.as_object())
     }
 
-    /// The place of a field below this one.
+    /// Returns the node of the child field `key`.
     pub(super) fn child(self, key: &str) -> Self {
         Self(self.0.and_then(|map| map.get(&format!("f:{key}"))).and_then(Value::as_object))
     }
 
-    /// Names of the fields owned at or below this place.
+    /// Returns the names of the child fields that the manager owns, fully or in part.
     pub(super) fn keys(self) -> impl Iterator<Item = &'a str> {
         self.0.into_iter().flat_map(Map::keys).filter_map(|key| key.strip_prefix("f:"))
     }
 
-    /// Whether the whole value here is owned, not parts of it.
+    /// Returns whether this node has no children, so that ownership applies to the value as a whole.
     pub(super) fn is_leaf(self) -> bool {
         self.0.is_none_or(Map::is_empty)
     }
 
-    /// The owned elements of a list map: their key fields, and the place below.
+    /// Returns the key fields and the node of each owned element of a keyed list.
     pub(super) fn elements(self) -> impl Iterator<Item = (Map<String, Value>, Self)> {
         self.0.into_iter().flatten().filter_map(|(key, below)| {
             let key: Value = serde_json::from_str(key.strip_prefix("k:")?).ok()?;
@@ -41,43 +42,43 @@ impl<'a> Owned<'a> {
         })
     }
 
-    /// The owned elements of a set.
+    /// Returns the owned elements of a list that is merged as a set.
     pub(super) fn members(self) -> impl Iterator<Item = Value> {
         self.0.into_iter().flat_map(Map::keys).filter_map(|key| serde_json::from_str(key.strip_prefix("v:")?).ok())
     }
 
-    /// Whether anything is known here.
+    /// Returns whether the manager has an entry for this path.
     pub(super) const fn is_known(self) -> bool {
         self.0.is_some()
     }
 }
 
-/// What we own of a live object: by server-side apply, else by writes of ours that were none.
+/// Returns the fields that Windlass owns through server-side apply or, if it never applied the object, through updates.
 pub(super) fn owned_by_us(live: &Value) -> Owned<'_> {
     let by = |operation: &str| entries(live).find(|entry| is_ours(entry, operation)).and_then(fields);
     Owned(by("Apply").or_else(|| by("Update")))
 }
 
-/// What `kubectl apply` has set on an object that was ours already: as in Argo CD, that counts as wanted by Git and is gone with the
-/// next sync.
+/// Returns the fields that `kubectl apply` set on an object that Windlass had already applied. As in Argo CD, the next
+/// sync removes them unless they are in Git.
 pub(super) fn applied_over_us(live: &Value) -> Owned<'_> {
     let is_kubectl = |entry: &&Value| entry.get("manager").and_then(Value::as_str) == Some(KUBECTL_APPLY);
     let is_ours_already = entries(live).any(|entry| is_ours(entry, "Apply"));
     Owned(entries(live).find(is_kubectl).filter(|_| is_ours_already).and_then(fields))
 }
 
-/// Whether our server-side apply has set what a JSON pointer names.
+/// Returns whether Windlass set the field at `pointer` with server-side apply.
 pub(super) fn is_applied(live: &Value, pointer: &str) -> bool {
     entries(live).filter(|entry| is_ours(entry, "Apply")).filter_map(fields).any(|map| has(map, pointer))
 }
 
-/// The field sets of other managers by name, for `managedFieldsManagers`.
+/// Returns the field sets of the named field manager, for `managedFieldsManagers`.
 pub(super) fn owned_by<'a>(live: &'a Value, manager: &str) -> Vec<Owned<'a>> {
     let named = entries(live).filter(|entry| entry.get("manager").and_then(Value::as_str) == Some(manager));
     named.filter_map(fields).map(|map| Owned(Some(map))).collect()
 }
 
-/// Whether another manager than ours owns what a JSON pointer names.
+/// Returns whether a `managedFields` entry other than Windlass's server-side apply owns the field at `pointer`.
 pub(super) fn is_foreign(live: &Value, pointer: &str) -> bool {
     entries(live).filter(|entry| !is_ours(entry, "Apply")).filter_map(fields).any(|map| has(map, pointer))
 }

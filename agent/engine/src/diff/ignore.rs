@@ -1,4 +1,5 @@
-//! `ignoreDifferences`: fields that are left out of the comparison, at application and at system level.
+//! Implements `ignoreDifferences`, from the Application and from `argocd-cm`: fields that are excluded from the
+//! comparison.
 
 use serde_json::{Map, Value};
 use windlass_protocol::{
@@ -10,10 +11,10 @@ use windlass_protocol::{
 use super::fields::{self, Owned};
 use crate::extension::Extension;
 
-/// Begins what is said of an expression that cannot be run.
+/// The prefix of the error message for a jq path expression that fails.
 pub const IGNORE_FAILED: &str = "jqPathExpressions ";
 
-/// All rules of one assignment.
+/// All `ignoreDifferences` rules that apply to one Application.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct IgnoreRules {
     rules: Vec<Rule>,
@@ -29,24 +30,25 @@ struct Rule {
     ignored: Ignored,
 }
 
-/// What is ignored of one object.
+/// The fields to ignore in one object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ignored {
     pub pointers: Vec<String>,
-    /// jq path expressions.
+    /// The `jqPathExpressions` that select ignored fields.
     pub expressions: Vec<String>,
-    /// Field managers whose fields are theirs.
+    /// The field managers whose fields are ignored (`managedFieldsManagers`).
     pub managers: Vec<String>,
 }
 
 impl IgnoreRules {
-    /// Reads the entries; what is not a text is skipped (the hub has checked the Application's schema).
+    /// Parses `ignoreDifferences` entries. Values that are not strings are skipped, because the hub has already
+    /// validated the Application.
     #[must_use]
     pub fn new<'a>(entries: impl IntoIterator<Item = &'a Value>) -> Self {
         Self { rules: entries.into_iter().map(rule).collect() }
     }
 
-    /// What is ignored of the object with this key.
+    /// Returns the fields to ignore in the object with this key.
     #[must_use]
     pub fn of(&self, key: &ResourceKey) -> Ignored {
         let mut all = Ignored::default();
@@ -79,16 +81,16 @@ fn rule(entry: &Value) -> Rule {
 }
 
 impl Ignored {
-    /// Whether there is nothing to ignore.
+    /// Returns whether no field is ignored.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.pointers.is_empty() && self.expressions.is_empty() && self.managers.is_empty()
     }
 
-    /// Takes the ignored fields from both sides.
+    /// Removes the ignored fields from the manifest and from the live object.
     ///
     /// # Errors
-    /// A jq expression could not be run; the other rules have been applied.
+    /// Returns a message if a jq expression fails. The other rules are still applied.
     pub fn strip(&self, desired: &mut Value, live: &mut Value, extension: &dyn Extension) -> Result<(), String> {
         for manager in &self.managers {
             let original = live.clone();
@@ -115,7 +117,8 @@ impl Ignored {
     }
 }
 
-/// What a jq expression selects in an object, the last first: removing one moves those behind it.
+/// Returns the JSON pointers that a jq expression selects, in reverse order, so that removing a list element does not
+/// shift the remaining pointers.
 pub(super) fn selected(expression: &str, object: &Value, extension: &dyn Extension) -> Result<Vec<String>, String> {
     let mut pointers = match extension.paths(expression, object) {
         Ok(pointers) => pointers,
@@ -134,7 +137,7 @@ pub(super) fn selected(expression: &str, object: &Value, extension: &dyn Extensi
     Ok(pointers)
 }
 
-/// Removes what a JSON pointer names.
+/// Removes the field or list element at a JSON pointer.
 pub(super) fn remove(value: &mut Value, pointer: &str) {
     let Some((parent, last)) = pointer.rsplit_once('/') else { return };
     let last = last.replace("~1", "/").replace("~0", "~");
@@ -153,7 +156,8 @@ pub(super) fn remove(value: &mut Value, pointer: &str) {
     }
 }
 
-/// Removes an ignored field from our own field set too, or its absence would look like a field to remove.
+/// Removes an ignored field from `managedFields` too. Otherwise the comparison would report it as an owned field that
+/// must be removed.
 fn forget_owned(live: &mut Value, pointer: &str) {
     let entries = live.get_mut("metadata").and_then(|metadata| metadata.get_mut("managedFields"));
     for entry in entries.and_then(Value::as_array_mut).into_iter().flatten() {
@@ -168,7 +172,7 @@ fn forget_owned(live: &mut Value, pointer: &str) {
     }
 }
 
-/// Removes the leaves of a field set.
+/// Removes from `value` the leaf fields that `owned` lists.
 pub(super) fn remove_owned(value: &mut Value, owned: Owned<'_>, depth: usize) {
     if depth > crate::normalize::DEPTH_MAX {
         return;

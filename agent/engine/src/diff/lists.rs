@@ -1,5 +1,7 @@
-//! Lists: merged by key, sets, or atomic. Our managedFields tell which, where we have applied before; else the known key fields of
-//! built-in types; else a list is atomic.
+//! Compares lists, which are merged by key, merged as sets, or atomic.
+//!
+//! If Windlass has applied the object before, its `managedFields` entry gives the list type. Otherwise a table of the
+//! built-in types gives the merge keys. All other lists are atomic.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +25,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The key fields of a list of objects; `None` for other lists, and where keys are doubled or missing.
+    /// Returns the merge keys of a list. Returns `None` if the list is not keyed, or if an element has a duplicate or
+    /// missing key.
     fn keys_of(&self, key: &str, desired: &[Value], live: &[Value], owned: Owned<'_>) -> Option<Vec<String>> {
         let learnt = owned.elements().next().map(|(key, _)| key.keys().cloned().collect::<Vec<_>>());
         if owned.is_known() && learnt.is_none() {
@@ -61,7 +64,7 @@ impl<'a> Walk<'a> {
                 _ => walk.note(None),
             });
         }
-        // Elements that we own and no longer set.
+        // Find the elements that Windlass owns but the manifest no longer contains.
         for (key, _) in owned.elements() {
             let lost = identity(&Value::Object(key), keys);
             if desired.iter().any(|item| identity(item, keys) == lost) {
@@ -88,7 +91,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The whole list is one value, but its elements may have been defaulted.
+    /// Compares an atomic list element by element, allowing for fields that the API server has defaulted.
     fn atomic(&mut self, key: &'a str, desired: &'a [Value], live: &'a [Value], depth: usize) {
         if desired.len() != live.len() {
             if !(live.is_empty() && desired.iter().all(|item| is_unset(key, item))) {
@@ -104,23 +107,23 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// A list that is merged by key and has a key twice: server-side apply refuses it.
+/// A duplicate merge key in a keyed list. Server-side apply rejects such a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Doubled {
-    /// JSON pointer to the list.
+    /// The JSON pointer to the list.
     pub(crate) list: String,
-    /// In the API server's words: `[name="A"]`.
+    /// The duplicate key in the API server's notation, such as `[name="A"]`.
     pub(crate) key: String,
 }
 
 impl Doubled {
-    /// Whether a JSON pointer names the list or something in it.
+    /// Returns whether a JSON pointer refers to the list or to a value inside it.
     pub(crate) fn holds(&self, pointer: &str) -> bool {
         pointer.strip_prefix(&self.list).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 
-/// The lists of an object that have a key twice, each once.
+/// Returns one entry for each list in the object that has a duplicate merge key.
 pub(crate) fn doubled_keys(object: &Value) -> Vec<Doubled> {
     let mut found = Vec::new();
     find_doubled(object, &mut String::new(), &mut found);
@@ -154,7 +157,7 @@ fn find_doubled(value: &Value, pointer: &mut String, found: &mut Vec<Doubled>) {
     }
 }
 
-/// The first key that a list has twice.
+/// Returns the first duplicate merge key in a list.
 fn doubled_key(list: &str, items: &[Value]) -> Option<String> {
     let keys = known_keys(list, items)?;
     let mut seen = BTreeSet::new();
@@ -165,7 +168,8 @@ fn doubled_key(list: &str, items: &[Value]) -> Option<String> {
     Some(format!("[{}]", fields.join(",")))
 }
 
-/// The key fields of a list with unique, complete keys, by the table alone; for the simulated cluster.
+/// Returns a list's merge keys from the built-in table, if every element has a unique key. The simulated cluster uses
+/// this.
 pub(crate) fn list_keys(list: &str, items: &[Value]) -> Option<Vec<String>> {
     let keys = known_keys(list, items)?;
     let mut seen = BTreeSet::new();
@@ -179,14 +183,16 @@ fn known_keys(list: &str, items: &[Value]) -> Option<Vec<String>> {
     Some(entry.2.iter().map(|key| (*key).to_owned()).collect())
 }
 
-/// Container ports, not those of a Service.
+/// Returns whether the elements are container ports, owner references or conditions. This excludes Service ports, which
+/// have different keys.
 fn items_are_ports(items: &[Value]) -> bool {
     items
         .iter()
         .all(|item| item.get("containerPort").is_some() || item.get("uid").is_some() || item.get("type").is_some())
 }
 
-/// The key fields of an element as text; a port without a protocol is a TCP port. `None` without any of them.
+/// Returns the merge keys of an element as a JSON string, or `None` if it has none of them. A missing `protocol`
+/// defaults to TCP.
 fn identity(item: &Value, keys: &[String]) -> Option<String> {
     let map = item.as_object()?;
     let mut identity = Map::new();
@@ -196,7 +202,7 @@ fn identity(item: &Value, keys: &[String]) -> Option<String> {
             identity.insert(key.clone(), value);
         }
     }
-    // Only a defaulted protocol identifies nothing.
+    // The protocol alone does not identify an element.
     identity.keys().any(|key| key != "protocol").then(|| Value::Object(identity).to_string())
 }
 
@@ -205,7 +211,7 @@ fn is_set(key: &str, owned: Owned<'_>, desired: &[Value]) -> bool {
     scalars && (owned.members().next().is_some() || (!owned.is_known() && key == "finalizers"))
 }
 
-/// List, an ancestor that it must have (or ""), key fields. From the API types of Kubernetes 1.36 (`+listMapKey`).
+/// The keyed lists of Kubernetes 1.36 (`+listMapKey`), as (list name, required ancestor or "", merge keys).
 const KEYED: [(&str, &str, &[&str]); 21] = [
     ("containers", "", &["name"]),
     ("initContainers", "", &["name"]),

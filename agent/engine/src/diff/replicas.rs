@@ -1,4 +1,5 @@
-//! The number of replicas: what an autoscaler targets keeps its live value, wherever the autoscaler comes from.
+//! Preserves the live `spec.replicas` of a workload that an autoscaler targets, whether or not the autoscaler is in the
+//! same Application.
 
 use serde_json::Value;
 use windlass_protocol::json;
@@ -6,19 +7,19 @@ use windlass_protocol::json;
 use super::respect::{Writing, is_lost};
 use crate::diff::fields;
 
-/// Where the number of replicas stands.
+/// The JSON pointer to a workload's replica count.
 pub const REPLICAS: &str = "/spec/replicas";
 
-/// Leaves the number of replicas to the autoscaler that sets it. The live number is sent, because there are writes that would reset what
-/// they leave out.
+/// Copies the live replica count into the manifest. Omitting the field is not enough, because some write methods reset
+/// omitted fields.
 pub fn keep_replicas(manifest: &mut Value, live: &Value) {
     if let Some(replicas) = live.pointer(REPLICAS) {
         json::set(manifest, &["spec", "replicas"], replicas.clone());
     }
 }
 
-/// The same for a write whose kind is known: what the autoscaler owns is left out where that leaves it alone, so that a change at the
-/// same moment is not taken back.
+/// Edits the manifest so that the write does not change the autoscaler's replica count. If possible the field is
+/// omitted, so that a concurrent scaling is not reverted. Otherwise the live count is copied.
 pub(crate) fn leave_replicas(manifest: &mut Value, live: &Value, writing: Writing) {
     if writing == Writing::Apply && fields::is_foreign(live, REPLICAS) {
         json::remove(manifest, &["spec", "replicas"]);
@@ -27,7 +28,7 @@ pub(crate) fn leave_replicas(manifest: &mut Value, live: &Value, writing: Writin
     }
 }
 
-/// Whether a write would change the number of replicas, be it by leaving it out.
+/// Returns whether a write would change the replica count, either explicitly or by omitting the field.
 pub(crate) fn changes_replicas(manifest: &Value, live: &Value, writing: Writing) -> bool {
     let Some(replicas) = live.pointer(REPLICAS) else { return false };
     match manifest.pointer(REPLICAS) {
@@ -36,5 +37,5 @@ pub(crate) fn changes_replicas(manifest: &Value, live: &Value, writing: Writing)
     }
 }
 
-/// What every workload has of which nobody says how many.
+/// The replica count that Kubernetes uses if `spec.replicas` is not set.
 const DEFAULT: u64 = 1;

@@ -1,5 +1,5 @@
-//! `RespectIgnoreDifferences=true`: a write leaves ignored fields as they are. What a write does to a field that it leaves out depends on
-//! its kind.
+//! Implements `RespectIgnoreDifferences=true`: a sync must not change ignored fields. How to achieve that depends on
+//! the write method.
 
 use serde_json::{Map, Value};
 use windlass_protocol::manifest;
@@ -13,22 +13,24 @@ use crate::{
     normalize::{DEPTH_MAX, LAST_APPLIED_ANNOTATION},
 };
 
-/// How an object is written, as far as it matters to what is left out.
+/// The write method, which determines what happens to fields that the manifest omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writing {
-    /// Server-side apply: what we alone have applied before goes.
+    /// Server-side apply. An omitted field is removed if Windlass applied it before and is its only owner.
     Apply,
-    /// Merged by the client: what was applied before goes, whoever has written it since.
+    /// Client-side merge. An omitted field is removed if it was applied before, even if another client has changed it
+    /// since.
     Merge,
-    /// The whole object: everything goes.
+    /// Create or replace. Every omitted field is removed.
     Whole,
 }
 
 impl Ignored {
-    /// The manifest to send with `RespectIgnoreDifferences=true` over a live object: an ignored field that another manager owns is
-    /// left out; one that would be reset by that keeps its live value, also when Git has it no more.
+    /// Edits the manifest so that writing it does not change any ignored field (`RespectIgnoreDifferences=true`). A
+    /// field that another manager owns is omitted. If omitting a field would reset it, the live value is sent, even if
+    /// the field is no longer in Git.
     pub fn respect(&self, manifest: &mut Value, live: &Value, writing: Writing, extension: &dyn Extension) {
-        // The comparison has reported an expression that fails.
+        // Errors are ignored here because the comparison has already reported them.
         let select = |object: &Value| -> Vec<String> {
             self.expressions.iter().flat_map(|it| selected(it, object, extension).unwrap_or_default()).collect()
         };
@@ -58,7 +60,7 @@ impl Ignored {
     }
 }
 
-/// Whether a write that leaves a field out takes it from the object, or resets it.
+/// Returns whether a write that omits the field at `pointer` would remove or reset it.
 pub(super) fn is_lost(live: &Value, pointer: &str, writing: Writing) -> bool {
     match writing {
         Writing::Apply => fields::is_applied(live, pointer) && !fields::is_foreign(live, pointer),
@@ -71,7 +73,8 @@ pub(super) fn is_lost(live: &Value, pointer: &str, writing: Writing) -> bool {
     }
 }
 
-/// Sets what a pointer names to its live value, in maps that may have to be made; an element of a list is not made.
+/// Copies the live value at `pointer` into the manifest. Missing parent maps are created, but missing list elements are
+/// not.
 fn put(manifest: &mut Value, live: &Value, pointer: &str) {
     let Some(value) = live.pointer(pointer) else { return };
     let Some((parents, last)) = pointer.rsplit_once('/') else { return };
@@ -100,7 +103,7 @@ fn put(manifest: &mut Value, live: &Value, pointer: &str) {
     }
 }
 
-/// Gives the leaves of a field set their live values.
+/// Copies the live value of every leaf field in `owned` into `value`.
 fn keep_owned(value: &mut Value, live: &Value, owned: Owned<'_>, depth: usize) {
     if depth > DEPTH_MAX {
         return;

@@ -1,4 +1,4 @@
-//! Cases of the comparison: each no-drift case beside a drift case.
+//! Tests of the comparison. Each case without drift is paired with a case that has drift.
 
 use serde_json::json;
 
@@ -52,7 +52,7 @@ fn quantities_are_compared_by_value() {
 fn empty_null_and_absent_are_the_same() {
     let desired = json!({"spec": {"labels": {}, "b": [], "c": null, "hostNetwork": false, "d": {"limits": {}}}});
     check(desired, json!({"spec": {}}), &[]);
-    // A kind of volume, and a selector of all: they say something by being there.
+    // An empty `emptyDir` or `podSelector` is significant by its presence.
     let chosen = json!({"spec": {"emptyDir": {}, "from": {"podSelector": {}}}});
     check(chosen, json!({"spec": {"hostPath": {"path": "/"}}}), &["/spec/emptyDir", "/spec/from"]);
     check(json!({"spec": {"suspend": false}}), json!({"spec": {"suspend": true}}), &["/spec/suspend"]);
@@ -62,7 +62,7 @@ fn empty_null_and_absent_are_the_same() {
 }
 
 #[test]
-fn keyed_lists_are_matched_by_key_not_by_place() {
+fn keyed_lists_are_matched_by_key_not_by_position() {
     let ports = |list: Value| container(json!({"ports": list}));
     let tcp_udp = json!([{"containerPort": 53, "protocol": "UDP"}, {"containerPort": 53, "protocol": "TCP"}]);
     check(ports(json!([{"containerPort": 53}, {"containerPort": 53, "protocol": "UDP"}])), ports(tcp_udp.clone()), &[]);
@@ -99,7 +99,7 @@ fn with_owned(mut live: Value, fields: Value) -> Value {
 }
 
 #[test]
-fn what_we_own_but_no_longer_set_is_drift() {
+fn owned_fields_removed_from_the_manifest_are_drift() {
     let live = json!({"kind": "ConfigMap", "data": {"a": "1", "b": "2", "c": "3"}, "metadata": {"labels": {"x": "y"}}});
     let owned = json!({"f:data": {"f:a": {}, "f:b": {}}, "f:metadata": {"f:labels": {"f:x": {}}}});
     let live = with_owned(live, owned);
@@ -109,7 +109,7 @@ fn what_we_own_but_no_longer_set_is_drift() {
 }
 
 #[test]
-fn lost_elements_of_owned_lists_are_drift() {
+fn owned_list_elements_removed_from_the_manifest_are_drift() {
     let env = json!([{"name": "A", "value": "1"}, {"name": "B", "value": "2"}, {"name": "INJECTED"}]);
     let key = |name: &str| format!("k:{}", json!({"name": name}));
     let element = json!({".": {}, "f:name": {}, "f:value": {}});
@@ -200,7 +200,7 @@ fn key(group: &str, kind: &str, name: &str) -> manifest::ResourceKey {
 }
 
 #[test]
-fn empty_texts_of_labels_are_values() {
+fn empty_label_values_are_compared() {
     let with = |labels: Value| json!({"metadata": {"labels": labels}});
     check(with(json!({"role": ""})), with(json!({"role": ""})), &[]);
     check(with(json!({"role": ""})), with(json!({"other": ""})), &["/metadata/labels/role"]);
@@ -208,7 +208,7 @@ fn empty_texts_of_labels_are_values() {
 }
 
 #[test]
-fn respected_fields_never_go_back() {
+fn respected_fields_are_never_reverted() {
     let rules = IgnoreRules::new(&[json!({"group": "apps", "kind": "Deployment", "jsonPointers": ["/spec/replicas"]})]);
     let ignored = rules.of(&key("apps", "Deployment", "web"));
     let ours = json!({"manager": "windlass", "operation": "Apply", "fieldsV1": {"f:spec": {"f:replicas": {}}}});
@@ -219,7 +219,7 @@ fn respected_fields_never_go_back() {
     assert_eq!(manifest, json!({"spec": {"replicas": 9}}));
     ignored.respect(&mut manifest, &live(json!([ours, theirs])), Writing::Apply, &NoExtension);
     assert_eq!(manifest, json!({"spec": {}}));
-    // Git has it no more: it stays where leaving it out would reset it.
+    // The field was removed from Git. Its live value is sent if omitting it would reset it.
     for (managers, writing, expected) in [
         (json!([ours]), Writing::Apply, json!({"spec": {"replicas": 9}})),
         (json!([ours, theirs]), Writing::Apply, json!({})),
@@ -231,7 +231,7 @@ fn respected_fields_never_go_back() {
         ignored.respect(&mut manifest, &live(managers.clone()), writing, &NoExtension);
         assert_eq!(manifest, expected, "{managers} {writing:?}");
     }
-    // What a manager owns is written as it is where everything is written.
+    // A replace must send the live values of an ignored manager's fields.
     let by_manager = Ignored { managers: vec!["hpa".to_owned()], ..Ignored::default() };
     for (writing, expected) in
         [(Writing::Apply, json!({"spec": {}})), (Writing::Whole, json!({"spec": {"replicas": 9}}))]

@@ -1,4 +1,5 @@
-//! Generic conditions of kinds without a rule: `Stalled` and `Failed` are bad, `Ready` says the rest.
+//! Health from generic conditions, for kinds without a health check. `Stalled` or `Failed` means Degraded; otherwise
+//! `Ready` decides.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -8,7 +9,7 @@ use windlass_protocol::{
 
 use super::{condition, degraded, healthy, is_newest, progressing};
 
-/// The verdict of the conditions; `None` where they say nothing.
+/// Returns the health that the generic conditions indicate, or `None` if the object has none of them.
 pub(super) fn generic(object: &Value) -> Option<Health> {
     for kind in ["Stalled", "Failed"] {
         if let Some(bad) = condition(object, kind).filter(|it| text(it, &["status"]) == "True") {

@@ -1,4 +1,4 @@
-//! The built-in rules for kinds of objects: a table in text files, read once, and the small engine that applies it.
+//! The table-driven health checks. The rules are in text files, which are parsed once.
 //!
 //! ```text
 //! cert-manager.io Certificate          the kinds, with * in groups and names; several such lines may share a block
@@ -54,13 +54,14 @@ use windlass_protocol::{
 
 use self::{line::Line, step::Step};
 
-/// Health by the table; `None` for kinds that are not in it.
+/// Returns the object's health according to the rule table, or `None` if the table has no rule for its kind.
 pub(super) fn assess(object: &Value) -> Option<Health> {
     let (group, _) = manifest::group_version(object);
     Some(TABLE.0.find(group, manifest::kind(object))?.assess(object))
 }
 
-/// What is wrong in the files is left out, and fails a test.
+/// The parsed rule table and its syntax errors. Invalid lines are skipped at run time, and a test fails if there are
+/// any.
 static TABLE: LazyLock<(Table, Vec<Mistake>)> = LazyLock::new(|| Table::read(&FILES));
 
 const FILES: [&str; 4] = [
@@ -70,22 +71,22 @@ const FILES: [&str; 4] = [
     include_str!("rules/platform.txt"),
 ];
 
-/// Rules by group and kind.
+/// The health rules, indexed by group and kind.
 #[derive(Debug, Default)]
 struct Table {
     rules: Vec<Rule>,
     exact: BTreeMap<(&'static str, &'static str), usize>,
-    /// Patterns, tried in the order of the files.
+    /// The group and kind patterns with the index of their rule, tried in file order.
     patterns: Vec<(Glob, Glob, usize)>,
 }
 
-/// The lines of one block.
+/// One health rule: the steps of one block in a rule file.
 #[derive(Debug, Default)]
 struct Rule {
     steps: Vec<Step>,
 }
 
-/// A line that cannot be read.
+/// A syntax error in a rule file.
 #[derive(Debug, PartialEq, Eq)]
 struct Mistake {
     line: &'static str,
@@ -114,19 +115,19 @@ impl Table {
     fn take(&mut self, line: &'static str, is_name: bool) -> Result<(), &'static str> {
         let index = self.rules.len().saturating_sub(1);
         if is_name {
-            let (group, kinds) = line.split_once(' ').ok_or("there is no kind")?;
+            let (group, kinds) = line.split_once(' ').ok_or("expected a group followed by at least one kind")?;
             let group = if group == CORE { "" } else { group };
             for kind in kinds.split(' ') {
                 if group.contains('*') || kind.contains('*') {
                     let read = |pattern| Glob::new(pattern, Dialect::Text).map_err(|error| error.problem);
                     self.patterns.push((read(group)?, read(kind)?, index));
                 } else if self.exact.insert((group, kind), index).is_some() {
-                    return Err("the kind has a rule already");
+                    return Err("the kind already has a rule");
                 }
             }
             return Ok(());
         }
-        let rule = self.rules.last_mut().ok_or("the kinds are missing")?;
+        let rule = self.rules.last_mut().ok_or("a rule must begin with a line that names its group and kinds")?;
         if line.starts_with(NESTED) {
             let Some(Step::Each(_, lines)) = rule.steps.last_mut() else {
                 return Err("an indented line must follow `each`");
@@ -163,7 +164,7 @@ impl Rule {
 
 /// The indentation of the lines below `each`.
 const NESTED: &str = "    ";
-/// Where controllers write how far they are.
+/// The status fields in which controllers commonly report their phase.
 const PHASES: [&str; 3] = ["phase", "state", "status"];
-/// The group of Pods and Services, which has no name.
+/// The name that rule files use for the core API group.
 const CORE: &str = "core";

@@ -1,4 +1,5 @@
-//! Health of workloads whose rules are code: they compare several numbers of a status, or read annotations. As Argo CD judges them.
+//! Argo CD's health checks for workloads. They are written in Rust instead of the rule table because they compare
+//! several counts or read annotations.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -29,7 +30,7 @@ pub(super) fn deployment(object: &Value) -> Health {
     let (replicas, updated, available) = (status("replicas"), status("updatedReplicas"), status("availableReplicas"));
     match optional_number(object, &["spec", "replicas"]) {
         Some(wanted) if updated < wanted => {
-            // As a quota that is full: nothing else tells why no Pod comes.
+            // Only this condition explains why Pods are not created, for example because a quota is exhausted.
             let failure = condition(object, "ReplicaFailure").map(|it| format!(" {}", text(it, &["message"])));
             progressing(format!(
                 "Waiting for rollout to finish: {updated} out of {wanted} new replicas have been updated...{}",
@@ -142,7 +143,8 @@ pub(super) fn job(object: &Value) -> Health {
     }
 }
 
-/// Healthy unless the newest run is over and was no success: a run under way, or none yet, says nothing.
+/// Returns a CronJob's health. It is Degraded only if the latest run failed after an earlier success, and no run is
+/// active.
 pub(super) fn cron_job(object: &Value) -> Health {
     let status = |field: &str| text(object, &["status", field]);
     let (scheduled, succeeded) = (status("lastScheduleTime"), status("lastSuccessfulTime"));
@@ -158,14 +160,15 @@ pub(super) fn cron_job(object: &Value) -> Health {
     } else if is_active {
         healthy("CronJob is running")
     } else if succeeded < scheduled {
-        // Times of Kubernetes sort as texts.
+        // RFC 3339 timestamps in UTC sort correctly as strings.
         degraded("The last run of the CronJob did not succeed")
     } else {
         healthy("The last run of the CronJob succeeded")
     }
 }
 
-/// `autoscaling/v1` has no place for conditions: the API server puts them into an annotation.
+/// Returns a HorizontalPodAutoscaler's health. In `autoscaling/v1` the conditions are in an annotation, because the
+/// status has no field for them.
 pub(super) fn autoscaler(object: &Value) -> Health {
     let annotated = manifest::annotation(object, "autoscaling.alpha.kubernetes.io/conditions");
     let annotated = annotated.filter(|_| manifest::group_version(object).1 == "v1");
@@ -206,13 +209,13 @@ pub(super) fn pod(object: &Value) -> Health {
         "Running" if always && containers().any(|it| json::at(it, &["lastState", "terminated"]).is_some()) => {
             degraded(message)
         }
-        // Pods that end by themselves are hooks: running is not yet done.
+        // A Pod that is not restarted, such as a hook, is Progressing until it completes.
         "Running" => progressing(message),
         _ => unknown(message),
     }
 }
 
-/// Why a container ended, or "".
+/// Returns Argo CD's message for a terminated container, or "" if the container has not failed.
 fn termination(container: &Value) -> String {
     let Some(terminated) = json::at(container, &["state", "terminated"]) else { return String::new() };
     let message = text(terminated, &["message"]);
@@ -228,5 +231,5 @@ fn termination(container: &Value) -> String {
     }
 }
 
-/// Has a Pod that ends by itself judged like one that is restarted.
+/// The annotation that makes the health check treat a Pod as if it had `restartPolicy: Always`.
 const IGNORE_RESTART_POLICY_ANNOTATION: &str = "argocd.argoproj.io/ignore-restart-policy";

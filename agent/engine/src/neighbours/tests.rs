@@ -1,4 +1,4 @@
-//! What moves keeps its life, and who has to wait for whom.
+//! Tests of when a deletion waits because the resource may have moved to another Application.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn judged(object: &ResourceKey, leaver: Leaver, wants: Option<bool>, ignorance: 
 }
 
 #[test]
-fn what_a_neighbour_wants_is_left_to_it() {
+fn a_resource_in_another_application_is_not_deleted() {
     let claim = object("", "PersistentVolumeClaim");
     for leaver in [ASKED, UNASKED, ending(60)] {
         assert_eq!(judged(&claim, leaver, Some(true), Some(Ignorance::LeftAlone)), Wanted::Yes);
@@ -33,7 +33,7 @@ fn what_a_neighbour_wants_is_left_to_it() {
 }
 
 #[test]
-fn a_person_decides_where_nobody_knows() {
+fn unknown_manifests_block_deletion_depending_on_its_cause() {
     let reason = |object: &ResourceKey, leaver: Leaver| {
         judged(object, leaver, Some(false), Some(Ignorance::LeftAlone)).failure(leaver).map(|failure| failure.reason)
     };
@@ -48,25 +48,28 @@ fn a_person_decides_where_nobody_knows() {
     }
     assert_eq!((reason(&map, ASKED), reason(&lease, ASKED)), (None, None));
     let broken = |object: &ResourceKey| judged(object, ending(60), Some(false), Some(Ignorance::Unreadable));
-    assert!(matches!(broken(&claim), Wanted::Perhaps(_)), "its folder may have been renamed");
+    assert!(matches!(broken(&claim), Wanted::Perhaps(_)), "the Application's directory may have been renamed");
     assert_eq!(broken(&map), Wanted::No);
     let never = judged(&map, ending(60), Some(false), Some(Ignorance::NeverRead));
-    assert_eq!(never.failure(ending(60)).unwrap().reason, FailureReason::NotYet, "looked at again soon");
+    assert_eq!(never.failure(ending(60)).unwrap().reason, FailureReason::NotYet, "the deletion is retried");
 }
 
 #[test]
-fn an_approval_prunes_beside_an_application_that_was_never_read() {
+fn approve_prune_overrides_an_application_that_was_never_rendered() {
     let approved = Leaver { is_approved: true, ..ASKED };
     let judged =
         |kind: &str, leaver: Leaver| judged(&object("", kind), leaver, Some(false), Some(Ignorance::NeverRead));
-    let Wanted::Perhaps(message) = judged("ConfigMap", ASKED) else { panic!("nobody knows") };
-    assert!(message.ends_with("A sync with --approve-prune prunes it all the same"), "{message}");
+    let Wanted::Perhaps(message) = judged("ConfigMap", ASKED) else { panic!("the deletion must be blocked") };
+    assert!(message.contains("argocd/other") && message.contains("--approve-prune"), "{message}");
     assert_eq!(judged("ConfigMap", approved), Wanted::No);
-    assert!(matches!(judged("PersistentVolumeClaim", approved), Wanted::Perhaps(_)), "data waits");
+    assert!(
+        matches!(judged("PersistentVolumeClaim", approved), Wanted::Perhaps(_)),
+        "the approval does not apply to data"
+    );
 }
 
 #[test]
-fn a_broken_file_of_another_repository_holds_nobody_elsewhere() {
+fn a_broken_application_in_another_repository_and_namespace_blocks_nothing() {
     let name = NamespacedName::new("argocd", "other");
     for (is_sibling, why) in
         [(false, Ignorance::NeverRead), (false, Ignorance::Unreadable), (true, Ignorance::Unreadable)]
@@ -78,7 +81,7 @@ fn a_broken_file_of_another_repository_holds_nobody_elsewhere() {
 }
 
 #[test]
-fn what_leaves_may_have_moved_to_a_broken_sibling() {
+fn a_broken_application_in_the_same_repository_blocks_pruning() {
     let name = NamespacedName::new("argocd", "other");
     let judge = |group: &str, kind: &str, leaver: Leaver, why: Ignorance| {
         let sibling =
@@ -97,39 +100,47 @@ fn what_leaves_may_have_moved_to_a_broken_sibling() {
     }
     let (group, kind) = role;
     assert!(matches!(judge(group, kind, UNASKED, Ignorance::Unreadable), Wanted::Perhaps(_)));
-    assert_eq!(judge(group, kind, ASKED, Ignorance::Unreadable), Wanted::No, "Git gives it back");
-    assert_eq!(judge(group, kind, UNASKED, Ignorance::LeftAlone), Wanted::No, "that may last");
+    assert_eq!(judge(group, kind, ASKED, Ignorance::Unreadable), Wanted::No, "a ClusterRole can be restored from Git");
+    assert_eq!(
+        judge(group, kind, UNASKED, Ignorance::LeftAlone),
+        Wanted::No,
+        "an Application may stay skipped indefinitely"
+    );
 }
 
 #[test]
-fn an_end_waits_for_newcomers() {
+fn deletion_waits_for_new_applications() {
     let claim = object("", "PersistentVolumeClaim");
     let judge = |leaver: Leaver, newcomers: &[(&str, &str)]| {
         wanted(&claim, leaver, std::iter::empty(), newcomers.iter().copied())
     };
-    assert!(matches!(judge(ending(1), &[]), Wanted::Unknown(_)), "one may be made yet");
+    assert!(matches!(judge(ending(1), &[]), Wanted::Unknown(_)), "a new Application may still be created");
     assert_eq!(judge(ending(3), &[]), Wanted::No);
-    assert_eq!(judge(ending(3), &[("argocd/web", "web")]), Wanted::No, "it goes elsewhere");
+    assert_eq!(
+        judge(ending(3), &[("argocd/web", "web")]),
+        Wanted::No,
+        "the new Application deploys to another namespace"
+    );
     let named = judge(ending(300), &[("argocd/web", "web"), ("argocd/renamed", "shop")]);
     assert!(matches!(named, Wanted::Unknown(why) if why.contains("argocd/renamed")));
-    assert!(matches!(judge(ASKED, &[("argocd/renamed", "shop")]), Wanted::Unknown(_)), "it may hold data");
+    assert!(matches!(judge(ASKED, &[("argocd/renamed", "shop")]), Wanted::Unknown(_)), "a claim may contain data");
 }
 
 #[test]
-fn data_that_a_commit_moves_waits_for_an_application_that_it_makes() {
+fn pruning_data_waits_for_applications_from_the_same_commit() {
     let early = |leaver: Leaver| Leaver { unchanged_for: Millis::from_secs(4), ..leaver };
     let judge = |kind: &str, leaver: Leaver| wanted(&object("", kind), leaver, std::iter::empty(), std::iter::empty());
     for leaver in [ASKED, UNASKED] {
         assert!(matches!(judge("PersistentVolumeClaim", early(leaver)), Wanted::Unknown(_)));
         assert_eq!(judge("PersistentVolumeClaim", leaver), Wanted::No);
-        assert_eq!(judge("ConfigMap", early(leaver)), Wanted::No, "Git gives it back");
+        assert_eq!(judge("ConfigMap", early(leaver)), Wanted::No, "a ConfigMap can be restored from Git");
     }
 }
 
 #[test]
-fn several_that_are_broken_are_all_siblings() {
+fn several_broken_applications_of_one_repository_are_siblings() {
     let (first, second, alone) = ("argocd/first", "argocd/second", "argocd/alone");
-    // The hub names `first` to everybody of the repository, and `second` to that one.
+    // The hub sends `first` to every other Application of the repository, and `second` to `first`.
     assert!(are_siblings(first, first, second) && are_siblings(first, second, first));
     assert!(!are_siblings(first, alone, "") && !are_siblings("", second, ""));
 }

@@ -1,12 +1,12 @@
-//! Server-side apply and updates with field ownership, in the format of managedFields. Lists are merged by the same keys that the
-//! comparison knows; everything else is atomic.
+//! Simulates server-side apply and updates, with field ownership in `managedFields`. Lists are merged by the keys that
+//! the diff module knows; all other lists are atomic.
 
 use serde_json::{Map, Value, json};
 use windlass_protocol::{json, manifest};
 
 use crate::diff::list_keys;
 
-/// The object after a forced server-side apply.
+/// Returns the object that results from a forced server-side apply.
 pub(super) fn server_side(live: Option<&Value>, applied: &Value, manager: &str) -> Value {
     let mut applied = applied.clone();
     json::remove(&mut applied, &["metadata", "managedFields"]);
@@ -22,7 +22,7 @@ pub(super) fn server_side(live: Option<&Value>, applied: &Value, manager: &str) 
     let is_ours = |entry: &Value| is_entry(entry, manager, "Apply");
     let before = entries.iter().find(|entry| is_ours(entry)).map(fields).unwrap_or_default();
     entries.retain(|entry| !is_ours(entry));
-    // Forced: whoever set a field that now becomes another value loses it.
+    // The apply is forced, so other managers lose the fields whose values it changes.
     for other in &mut entries {
         if let Some(Value::Object(owned)) = other.get_mut("fieldsV1") {
             lose_changed(owned, &set, live, &applied);
@@ -38,7 +38,7 @@ pub(super) fn server_side(live: Option<&Value>, applied: &Value, manager: &str) 
     object
 }
 
-/// The object after an update by a manager: it owns what it changed, and nobody else does.
+/// Returns the object that results from an update. `manager` becomes the only owner of the fields that it changed.
 pub(super) fn update(live: Option<&Value>, mut object: Value, manager: &str) -> Value {
     let Some(live) = live else {
         let set = own_fields(&object);
@@ -95,7 +95,7 @@ fn fields(entry: &Value) -> Map<String, Value> {
     entry.get("fieldsV1").and_then(Value::as_object).cloned().unwrap_or_default()
 }
 
-/// The set of all fields of an object that a manager can own.
+/// Returns the `fieldsV1` set of all fields in the object that a manager can own.
 fn own_fields(object: &Value) -> Map<String, Value> {
     let mut set = set_of(object, "");
     set.remove("f:apiVersion");
@@ -142,7 +142,7 @@ fn element_name(item: &Value, keys: &[String]) -> String {
     format!("k:{}", Value::Object(name))
 }
 
-/// The fields in which two objects differ.
+/// Returns the `fieldsV1` set of the fields in which two objects differ.
 fn changed_fields(old: &Value, new: &Value) -> Map<String, Value> {
     let (before, after) = (own_fields(old), own_fields(new));
     let mut changed = after;
@@ -153,7 +153,7 @@ fn changed_fields(old: &Value, new: &Value) -> Map<String, Value> {
     changed
 }
 
-/// Removes from a set the leaves whose values are the same in both objects.
+/// Removes from `set` the leaf fields that have the same value in both objects.
 fn drop_equal(set: &mut Map<String, Value>, old: &Value, new: &Value) {
     set.retain(|step, below| {
         if step == "." {
@@ -172,7 +172,7 @@ fn drop_equal(set: &mut Map<String, Value>, old: &Value, new: &Value) {
     });
 }
 
-/// The value at a step of a field set.
+/// Returns the child of `value` that a `fieldsV1` key (`f:` or `k:`) refers to.
 fn follow<'a>(value: &'a Value, step: &str) -> Option<&'a Value> {
     if let Some(field) = step.strip_prefix("f:") {
         return value.get(field);
@@ -182,7 +182,7 @@ fn follow<'a>(value: &'a Value, step: &str) -> Option<&'a Value> {
     value.as_array()?.iter().find(|item| element_name(item, &keys) == step)
 }
 
-/// `set` without `other`.
+/// Removes the fields of `other` from `set`.
 fn subtract(set: &mut Map<String, Value>, other: &Map<String, Value>) {
     set.retain(|step, below| {
         let Some(Value::Object(other)) = other.get(step) else { return true };
@@ -206,7 +206,7 @@ fn unite(set: &mut Map<String, Value>, other: &Map<String, Value>) {
     }
 }
 
-/// Drops what the object does not have.
+/// Removes from `set` the fields that the object does not have.
 fn keep_present(set: &mut Map<String, Value>, object: &Value) {
     set.retain(|step, below| {
         if step == "." {
@@ -222,7 +222,7 @@ fn keep_present(set: &mut Map<String, Value>, object: &Value) {
     });
 }
 
-/// Takes from another manager what it owns, we set, and becomes another value.
+/// Removes from another manager's set, `owned`, the fields whose values the apply changes.
 fn lose_changed(owned: &mut Map<String, Value>, set: &Map<String, Value>, live: &Value, applied: &Value) {
     owned.retain(|step, below| {
         let Some(Value::Object(ours)) = set.get(step) else { return true };
@@ -236,7 +236,7 @@ fn lose_changed(owned: &mut Map<String, Value>, set: &Map<String, Value>, live: 
     });
 }
 
-/// Removes from the object what we owned, do not set any more, and nobody else owns.
+/// Removes the fields that the manager applied before and no longer sets, unless another manager also owns them.
 fn remove_lost(
     value: &mut Value,
     before: &Map<String, Value>,

@@ -1,5 +1,6 @@
-//! The controllers of a simulated cluster, level-triggered: each pass looks at everything and writes what is not yet as it should be.
-//! Time moves from one due moment to the next, so that the result does not depend on how often it is advanced.
+//! The controllers of the simulated cluster. Each pass reconciles every object.
+//!
+//! Time jumps from one scheduled event to the next, so the result does not depend on how often the caller advances it.
 
 mod workloads;
 
@@ -19,7 +20,7 @@ use crate::{
     pair,
 };
 
-/// Nothing changes from here on before something is written or due.
+/// A record that the controllers are idle until the store or the delays change, or until the time `next`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Rest {
     version: u64,
@@ -27,7 +28,7 @@ pub(super) struct Rest {
     next: Option<Millis>,
 }
 
-/// Lets time pass.
+/// Advances the virtual time to `now`, running the controllers at each scheduled event.
 pub(super) fn advance(cluster: &mut SimulatedCluster, now: Millis) {
     let is_unchanged = |rest: &Rest| rest.version == cluster.store.version && rest.delays == cluster.delays;
     if let Some(rest) = cluster.rest.filter(is_unchanged)
@@ -55,12 +56,12 @@ fn work(cluster: &mut SimulatedCluster, now: Millis) {
     }
 }
 
-/// Moments of one advance; more are left to the next.
+/// The maximum number of scheduled events that one call to [`advance`] steps through individually.
 const MOMENTS_MAX: usize = 10_000;
-/// Passes until everything is settled: owner, dependent and status depend on each other only a few levels deep.
+/// The maximum number of controller passes at one point in time. Ownership chains are only a few levels deep.
 const PASSES_MAX: usize = 32;
 
-/// When something is due.
+/// Returns the time of the next scheduled event, such as a Pod becoming ready.
 pub(super) fn next_event_at(cluster: &SimulatedCluster) -> Option<Millis> {
     let now = cluster.store.now;
     let is_unchanged = |rest: &Rest| rest.version == cluster.store.version && rest.delays == cluster.delays;
@@ -110,7 +111,8 @@ pub(super) fn settle(cluster: &mut SimulatedCluster) {
     }
 }
 
-/// Lets the controllers see what was written since `before`; most kinds concern nothing else, and a pass looks at everything.
+/// Runs the controllers after a write. `before` is the store version before it. A full pass is skipped if the written
+/// object cannot affect others.
 pub(super) fn notice(cluster: &mut SimulatedCluster, key: &ResourceKey, written: &Arc<Value>, before: u64) {
     if moves_others(key, written) {
         settle(cluster);
@@ -131,7 +133,7 @@ fn moves_others(key: &ResourceKey, object: &Value) -> bool {
     !is_data || pair::is_terminating(object) || !store::owner_uids(object).is_empty()
 }
 
-/// The Pods that an object controls. Those of a job are made up: nobody else looks at them.
+/// Returns the Pods that an object controls. A Job's Pod is synthesized here, because it is not stored.
 pub(super) fn pods_of(cluster: &SimulatedCluster, owner: &ResourceKey, uid: &str) -> Vec<Arc<Value>> {
     let owned = cluster.store.of_kind("", "Pod").filter(|(_, pod)| store::owner_uids(pod).contains(&uid));
     let job = cluster.store.get(owner).filter(|owner| manifest::kind(owner) == "Job");
@@ -165,7 +167,7 @@ fn provision(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value, 
     ready && cluster.store.put_status(key, status)
 }
 
-/// A definition is accepted at once and served after a while.
+/// Reconciles a CRD. Its names are accepted immediately, and its kind is served after a delay.
 fn definition(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
     let Some((kind, scope)) = discovery::defined_by(object) else { return false };
     let served = cluster.store.now >= cluster.store.born(object).plus(cluster.delays.crd);
@@ -190,7 +192,7 @@ fn serve(cluster: &mut SimulatedCluster, definition: &Value, kind: &GroupKind, s
     }
 }
 
-/// Owners, namespaces and definitions take what hangs on them along.
+/// Deletes the objects whose owner, namespace or CRD was deleted. Returns whether anything changed.
 fn collect_garbage(cluster: &mut SimulatedCluster) -> bool {
     let mut changed = false;
     for key in cluster.store.abandoned() {
@@ -218,7 +220,7 @@ fn collect_garbage(cluster: &mut SimulatedCluster) -> bool {
     changed
 }
 
-/// Deletes what has to go before, and releases the finalizer when nothing is left.
+/// Deletes the dependents in `before`, and removes `finalizer` from the object once none are left.
 fn finish(cluster: &mut SimulatedCluster, key: &ResourceKey, before: Vec<ResourceKey>, finalizer: &str) -> bool {
     if before.is_empty() {
         cluster.store.release(key, finalizer);
@@ -235,7 +237,7 @@ fn finish(cluster: &mut SimulatedCluster, key: &ResourceKey, before: Vec<Resourc
     changed
 }
 
-/// Without its definition a custom kind is not served, and its objects are gone.
+/// Stops serving the kinds whose CRD was deleted, and deletes their objects.
 fn drop_undefined(cluster: &mut SimulatedCluster) -> bool {
     let defined: BTreeSet<GroupKind> = cluster
         .store

@@ -1,4 +1,4 @@
-//! What goes wrong in a simulated cluster, and how long things take in it.
+//! Fault injection and configurable delays for the simulated cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,31 +6,31 @@ use windlass_protocol::{manifest::ResourceKey, time::Millis};
 
 use crate::action::{Failure, FailureReason};
 
-/// What goes wrong. All fields may be changed at any time.
+/// The faults injected into a simulated cluster. All fields may be changed at any time.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// The API server does not answer; with this message.
+    /// If set, every request fails as unavailable with this message.
     pub down: Option<String>,
-    /// How long the shell should take for each request.
+    /// The latency that the caller should add to each request.
     pub latency: Millis,
-    /// Writes of (kind, name) are refused with a message.
+    /// The error message with which writes are rejected, by (kind, name).
     pub rejections: BTreeMap<(String, String), String>,
-    /// Writes of (kind, name) have to wait for something that comes by itself.
+    /// The (kind, name) pairs whose writes fail with a temporary error.
     pub waits: BTreeSet<(String, String)>,
 }
 
 impl Faults {
-    /// Refuses every write of the objects with this kind and name.
+    /// Rejects every write to objects with this kind and name.
     pub fn reject(&mut self, kind: &str, name: &str, message: &str) {
         self.rejections.insert((kind.to_owned(), name.to_owned()), message.to_owned());
     }
 
-    /// Puts every write of the objects with this kind and name off.
+    /// Makes every write to objects with this kind and name fail with a temporary error.
     pub fn put_off(&mut self, kind: &str, name: &str) {
         self.waits.insert((kind.to_owned(), name.to_owned()));
     }
 
-    /// Accepts them again.
+    /// Removes the faults for objects with this kind and name.
     pub fn accept(&mut self, kind: &str, name: &str) {
         let object = (kind.to_owned(), name.to_owned());
         self.rejections.remove(&object);
@@ -40,7 +40,7 @@ impl Faults {
     pub(super) fn check(&self, key: &ResourceKey) -> Result<(), Failure> {
         let object = (key.kind.clone(), key.name.clone());
         if self.waits.contains(&object) {
-            return Err(Failure::new(FailureReason::NotYet, "not yet"));
+            return Err(Failure::new(FailureReason::NotYet, "temporary failure injected by the simulated cluster"));
         }
         match self.rejections.get(&object) {
             Some(message) => Err(Failure::new(FailureReason::Rejected, message)),
@@ -49,20 +49,20 @@ impl Faults {
     }
 }
 
-/// How long things take.
+/// The durations of simulated processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delays {
-    /// From a pod's creation to its readiness.
+    /// The time from a Pod's creation until it is ready.
     pub ready: Millis,
-    /// From a job's creation to its end.
+    /// The time from a Job's creation until it finishes.
     pub job: Millis,
-    /// From a definition's creation until its kind is served.
+    /// The time from a CRD's creation until its kind is served.
     pub crd: Millis,
-    /// Until a load balancer, an ingress or a volume is there.
+    /// The time to provision a load balancer, an Ingress address or a volume.
     pub provision: Millis,
-    /// `progressDeadlineSeconds` of Deployments that do not say.
+    /// The default `progressDeadlineSeconds` of Deployments.
     pub progress_deadline: Millis,
-    /// Between two lines of a pod's log; zero for as fast as they are read.
+    /// The interval between two lines of a Pod's log. With zero, lines are produced as fast as they are read.
     pub log_line: Millis,
 }
 
@@ -79,7 +79,7 @@ impl Default for Delays {
     }
 }
 
-/// An image with this word in its name never becomes ready, and a job with it fails.
+/// A Pod whose image name contains this string never becomes ready, and a Job with such an image fails.
 pub(super) const BAD_IMAGE: &str = "bad";
-/// An image with this word in its name cannot be pulled: a job with it never begins.
+/// An image whose name contains this string cannot be pulled, so a Job that uses it never starts.
 pub(super) const MISSING_IMAGE: &str = "missing";

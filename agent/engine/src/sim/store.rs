@@ -1,4 +1,5 @@
-//! Objects with uid, resourceVersion and generation; deletion with finalizers; changes to tell.
+//! The object store of the simulated cluster. It assigns UIDs, resource versions and generations, handles finalizers,
+//! and queues watch events.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,20 +16,21 @@ use windlass_protocol::{
 
 use crate::action::{LiveChange, Propagation};
 
-/// The objects of a cluster.
+/// The objects of a simulated cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     pub(super) now: Millis,
     objects: BTreeMap<ResourceKey, Arc<Value>>,
-    /// When an object was created, by uid: controllers need milliseconds.
+    /// The creation time of each object by UID. `creationTimestamp` lacks the millisecond precision that the
+    /// controllers need.
     born: BTreeMap<String, Millis>,
     seed: u64,
     pub(super) version: u64,
     uids: u64,
-    /// Keys with changes to tell, each once, oldest first.
+    /// The keys with an undelivered watch event, oldest first and without duplicates.
     changed: VecDeque<ResourceKey>,
     queued: BTreeSet<ResourceKey>,
-    /// Last uid of objects that are gone and not told yet.
+    /// The UIDs of deleted objects whose watch event has not been delivered yet.
     buried: BTreeMap<ResourceKey, String>,
 }
 
@@ -55,7 +57,7 @@ impl Store {
         self.objects.iter()
     }
 
-    /// Objects of one kind and namespace, sorted by name.
+    /// Returns the objects of one kind, sorted by namespace and name.
     pub(super) fn of_kind<'a>(
         &'a self,
         group: &'a str,
@@ -68,7 +70,7 @@ impl Store {
         self.born.get(text(object, &["metadata", "uid"])).copied().unwrap_or(self.now)
     }
 
-    /// Writes an object; nothing happens when it is as it was.
+    /// Stores an object and returns the stored version. Writing an unchanged object has no effect.
     pub(super) fn put(&mut self, key: &ResourceKey, mut object: Value) -> Arc<Value> {
         let old = self.objects.get(key);
         if old.is_some_and(|old| **old == object) {
@@ -101,7 +103,7 @@ impl Store {
         object
     }
 
-    /// Writes a status, if it is another.
+    /// Sets an object's status. Returns whether it changed.
     pub(super) fn put_status(&mut self, key: &ResourceKey, status: Value) -> bool {
         let Some(old) = self.objects.get(key) else { return false };
         if old.get("status") == Some(&status) {
@@ -124,7 +126,7 @@ impl Store {
             Propagation::Foreground | Propagation::Background => {}
             Propagation::Orphan => self.orphan_dependents(&live),
         }
-        // A namespace goes when its content is gone.
+        // A namespace is removed only after all objects in it.
         if key.kind == "Namespace" && key.group.is_empty() {
             waiting.push(NAMESPACE);
         }
@@ -138,7 +140,7 @@ impl Store {
         self.put(key, object);
     }
 
-    /// Takes a finalizer off; the last one lets the object go.
+    /// Removes a finalizer. A terminating object is deleted when its last finalizer is removed.
     pub(super) fn release(&mut self, key: &ResourceKey, finalizer: &str) {
         let Some(live) = self.objects.get(key) else { return };
         let mut rest = manifest::finalizers(live);
@@ -174,7 +176,7 @@ impl Store {
         }
     }
 
-    /// Objects that name this one as an owner.
+    /// Returns the keys of the objects that have an owner reference to `owner`.
     pub(super) fn dependents(&self, owner: &Value) -> Vec<ResourceKey> {
         let uid = text(owner, &["metadata", "uid"]);
         self.objects
@@ -198,7 +200,7 @@ impl Store {
         }
     }
 
-    /// Objects all of whose owners are gone.
+    /// Returns the keys of the objects whose owners have all been deleted.
     pub(super) fn abandoned(&self) -> Vec<ResourceKey> {
         let alive: BTreeSet<&str> = self.objects.values().map(|object| text(object, &["metadata", "uid"])).collect();
         let abandoned = self.objects.iter().filter(|(_, object)| {
@@ -209,19 +211,19 @@ impl Store {
     }
 }
 
-/// The uids of `metadata.ownerReferences[]`.
+/// Returns the UIDs in `metadata.ownerReferences`.
 pub(super) fn owner_uids(object: &Value) -> Vec<&str> {
     let owners = json::at(object, &["metadata", "ownerReferences"]).and_then(Value::as_array);
     owners.into_iter().flatten().map(|owner| text(owner, &["uid"])).collect()
 }
 
-/// Everything whose change raises the generation.
+/// Returns the top-level fields whose changes increment `metadata.generation`.
 fn spec(object: &Value) -> Vec<(&String, &Value)> {
     let map = object.as_object().into_iter().flatten();
     map.filter(|(key, _)| !matches!(key.as_str(), "metadata" | "status")).collect()
 }
 
-/// Finalizer of a deletion in the foreground.
+/// The finalizer that foreground deletion adds.
 pub(super) const FOREGROUND: &str = "foregroundDeletion";
-/// Finalizer of namespaces with content.
+/// The finalizer that keeps a namespace until it is empty.
 pub(super) const NAMESPACE: &str = "kubernetes";

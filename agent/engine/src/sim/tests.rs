@@ -1,4 +1,4 @@
-//! The simulated cluster behaves as the parts of Kubernetes that the engine relies on.
+//! Tests that the simulated cluster has the Kubernetes behaviour that the engine relies on.
 
 use serde_json::json;
 
@@ -50,12 +50,12 @@ fn bad_images_exceed_the_progress_deadline() {
 }
 
 #[test]
-fn applies_own_fields_and_remove_what_they_drop() {
+fn apply_removes_owned_fields_that_the_manifest_omits() {
     let mut cluster = cluster();
     let key = ResourceKey::of(&config(json!({})));
     let first = cluster.apply(&config(json!({"a": "1", "b": "2"})), "me", DryRun::No).unwrap();
     let same = cluster.apply(&config(json!({"a": "1", "b": "2"})), "me", DryRun::No).unwrap();
-    assert_eq!(first, same, "nothing changes, nothing is written");
+    assert_eq!(first, same, "an unchanged manifest must not be written");
     cluster.patch(&key, &json!({"data": {"c": "3", "b": "9"}}), "edit").unwrap();
     let applied = cluster.apply(&config(json!({"a": "1"})), "me", DryRun::No).unwrap();
     assert_eq!(applied["data"], json!({"a": "1", "b": "9", "c": "3"}), "b was taken over by the other manager");
@@ -97,7 +97,7 @@ fn deletions_cascade_and_namespaces_empty_themselves() {
 }
 
 #[test]
-fn definitions_bring_kinds_and_take_them_away() {
+fn crds_add_and_remove_kinds() {
     let mut cluster = cluster();
     let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "widgets.example.com"},
         "spec": {"group": "example.com", "scope": "Namespaced", "names": {"kind": "Widget"}, "versions": [{"name": "v1"}]}});

@@ -1,4 +1,4 @@
-//! A few of the refusals of a real API server, in its words: enough to try what happens with broken manifests.
+//! A subset of the API server's validation, with its original messages, for testing how invalid manifests are handled.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -11,7 +11,7 @@ use crate::{
     quantity,
 };
 
-/// Refuses a malformed object.
+/// Rejects an object with an invalid name, a wrong field type or a missing required field.
 pub(super) fn object(object: &Value) -> Result<(), Failure> {
     let (kind, name) = (manifest::kind(object), manifest::name(object));
     let (_, version) = manifest::group_version(object);
@@ -71,7 +71,7 @@ fn template(object: &Value) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a change of what cannot be changed.
+/// Rejects an update that changes an immutable field or shrinks a PersistentVolumeClaim.
 pub(super) fn change(live: Option<&Value>, new: &Value) -> Result<(), Failure> {
     let Some(live) = live else { return Ok(()) };
     let (kind, name) = (manifest::kind(new), manifest::name(new));

@@ -1,4 +1,5 @@
-//! The way back of a rollout: what is kept so that there is one, and what it undoes beyond applying the bundle of before.
+//! Rollback support: keeps resources with data while a rollout can still be rolled back, and undoes changes that
+//! applying the previous bundle would not revert.
 
 use std::collections::BTreeSet;
 
@@ -21,15 +22,15 @@ use crate::{
     resume::{Cause, Undo},
 };
 
-/// Between the word that there is no way back and the pruning of what was kept for it: an assignment that wants it again comes after that
-/// word.
+/// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
+/// bundle that needs them again may arrive slightly later.
 const GRACE: Millis = Millis(30_000);
-/// Of a claim.
+/// The path to the requested size of a PersistentVolumeClaim.
 const SIZE: &[&str] = &["spec", "resources", "requests", "storage"];
 
 impl Reconciler {
-    /// Whether an object that is not desired stays unless somebody says otherwise, because data may go with it: a rollout can still go
-    /// back, or the newest commit has it.
+    /// Returns whether a resource with data is protected from automatic pruning, because the rollout can still be
+    /// rolled back or the latest commit contains the resource.
     pub(super) fn is_spared(&self, key: &ResourceKey) -> bool {
         let target = digest(self.assignment.target.as_ref());
         let newest = target.and_then(|target| self.comparisons.get(&target));
@@ -44,7 +45,8 @@ impl Reconciler {
         self.spared_until.is_some_and(|until| until <= self.seen_at)
     }
 
-    /// Whether a rollout can go back, or went back from something that Git has not taken back.
+    /// Returns whether the rollout can still be rolled back, or was rolled back from a revision that is still the
+    /// latest in Git.
     fn is_undecided(&self) -> bool {
         let newest = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
         self.rules.way_back.is_some() && newest.into_iter().any(|bundle| digest(bundle) != self.rules.way_back)
@@ -54,7 +56,8 @@ impl Reconciler {
         may_hold_data(key) || self.world.get(key).is_some_and(|live| live.facts.deletes_claims)
     }
 
-    /// Remembers what is kept for the way back, so that it goes later also without `selfHeal`.
+    /// Records the resources that are kept for a possible rollback, so that they are pruned later even without
+    /// `selfHeal`.
     pub(super) fn note_way_back(&mut self, now: Millis) {
         let way_back = self.rules.way_back;
         self.record_changed |= self.record.undo.take_if(|undo| Some(undo.to) != way_back).is_some();
@@ -77,7 +80,8 @@ impl Reconciler {
         }
     }
 
-    /// With the next proven bundle it is ours for good, and what was given back needs no note.
+    /// Clears the record of a taken-over resource once a newer bundle is verified, or once the resource has been
+    /// untracked.
     fn note_adopted(&mut self) {
         let good = digest(self.assignment.last_good.as_ref());
         let is_proven =
@@ -90,7 +94,7 @@ impl Reconciler {
         }
     }
 
-    /// Prunes what was kept for a way back that there is no more.
+    /// Prunes the resources that were kept for a rollback that is no longer possible.
     pub(super) fn prune_spared(&mut self, prunable: &BTreeSet<ResourceKey>, released: &BundleRef, now: Millis) {
         let keys: Vec<ResourceKey> = std::mem::take(&mut self.record.spared).intersection(prunable).cloned().collect();
         (self.spared_until, self.record_changed) = (None, true);
@@ -99,7 +103,8 @@ impl Reconciler {
         }
     }
 
-    /// Notes what an attempt on an unproven bundle is about to bring.
+    /// Records the resources that a sync of an unverified bundle will create or take over, so that a rollback can undo
+    /// this.
     pub(super) fn note_undo(&mut self, bundle: Digest, tasks: &[Task]) {
         let Some(to) = self.rules.way_back.filter(|to| *to != bundle) else { return };
         let undo = self.record.undo.get_or_insert_with(|| Undo { to, created: BTreeSet::new(), has_hooks: false });
@@ -120,7 +125,8 @@ impl Reconciler {
         }
     }
 
-    /// Whether the way back to a bundle deletes an object that it does not have, also without `prune`.
+    /// Returns whether a rollback to `bundle` deletes this resource even without `prune`, because the failed revision
+    /// created it.
     pub(super) fn undoes(&self, bundle: Digest, key: &ResourceKey) -> bool {
         let is_free = |live: &Packed| prune::verdict(live, &self.sync_options()) == prune::Verdict::Allowed;
         self.record.undo.as_ref().is_some_and(|undo| undo.to == bundle && undo.created.contains(key))
@@ -128,7 +134,7 @@ impl Reconciler {
             && self.world.object(key).is_some_and(is_free)
     }
 
-    /// Whether the way back to a bundle has something to do that no comparison shows.
+    /// Returns whether a rollback to `bundle` has changes to undo that the diff does not show.
     pub(super) fn has_to_undo(&self, bundle: Digest) -> bool {
         let undo = self.record.undo.as_ref().filter(|undo| undo.to == bundle);
         let is_left = |key: &ResourceKey| self.comparisons.get(&bundle).is_some_and(|bundle| !bundle.desires(key));
@@ -136,12 +142,13 @@ impl Reconciler {
             || self.record.adopted.iter().any(is_left)
     }
 
-    /// Whether the running operation brings back what ran before a rollout.
+    /// Returns whether the running operation is the rollback of a rollout.
     pub(super) fn is_on_way_back(&self) -> bool {
         self.record.running.as_ref().is_some_and(|running| Some(running.bundle.digest) == self.rules.way_back)
     }
 
-    /// A claim cannot shrink: on a way back it keeps its size, or its refusal would hold everything else.
+    /// Keeps the live size of a PersistentVolumeClaim during a rollback. A claim cannot shrink, and the API server's
+    /// rejection would block the whole rollback.
     pub(super) fn keep_size(&self, key: &ResourceKey, object: &mut Value, live: &Value) {
         let bundle = digest(self.record.running.as_ref().map(|running| &running.bundle));
         let goes_back = bundle == self.rules.way_back || bundle != digest(self.assignment.target.as_ref());
@@ -155,7 +162,7 @@ impl Reconciler {
     }
 }
 
-/// Whether an operation carries out a release, and no person's wish.
+/// Returns whether an operation was started by automated sync or by a rollout step, as opposed to a user.
 pub(super) fn is_of_release(cause: &Cause) -> bool {
     match cause {
         Cause::Asked(asked) => asked.sync_options.iter().any(|option| option == BY_STEP_OPTION),

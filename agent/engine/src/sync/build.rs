@@ -1,4 +1,4 @@
-//! The beginning of an attempt: its tasks, and what of them has to be on the disk before the first request.
+//! Starts a sync attempt: builds its tasks, and records the state that must be saved before the first write.
 
 use std::collections::BTreeSet;
 
@@ -26,25 +26,26 @@ use crate::{
 };
 
 impl Reconciler {
-    /// Makes the tasks once everything is known; objects to be made are on the disk as ours before the first is written.
+    /// Builds the tasks once the manifests and live objects are loaded. Resources to create are added to the inventory
+    /// before any is written.
     pub(super) fn build(&mut self, operation: &mut Operation, now: Millis) -> Step {
         let Some(running) = self.record.running.clone() else { return Step::Wait };
         let digest = running.bundle.digest;
         if let Some(Err(error)) = self.bundles.get(&digest) {
             let message = format!("cannot load revision {}: {error}", running.bundle.revision);
             if let Cause::End(_) = running.cause {
-                // Nobody knows what has to run before the end: that is for a person to decide.
+                // Without the manifests the delete hooks are unknown, so the deletion waits for a user.
                 operation.message = message;
                 return Step::Wait;
             }
             return self.finish(operation, OperationPhase::Error, message, now);
         }
         if !self.is_ready(&digest) {
-            "waiting for the state of the cluster".clone_into(&mut operation.message);
+            "waiting for the live resources to be read from the cluster".clone_into(&mut operation.message);
             return Step::Wait;
         }
         if let Some(problem) = self.comparisons.get(&digest).and_then(|comparison| comparison.placed.unplaced.clone()) {
-            // As Argo CD: what cannot be compared is not synced.
+            // As in Argo CD, manifests that cannot be compared are not synced.
             return self.finish(operation, OperationPhase::Failed, problem, now);
         }
         let Some(mut tasks) = self.tasks(&running, operation) else { return Step::Wait };
@@ -62,7 +63,7 @@ impl Reconciler {
             self.note_undo(digest, &tasks);
             self.keep(&mut tasks, operation);
         }
-        // What is applied or pruned was looked at before.
+        // Hooks and the namespace may not have been observed yet, unlike resources to apply or prune.
         if tasks.iter().any(|task| matches!(task.work, TaskWork::Hook { .. } | TaskWork::Namespace(_))) {
             self.looked = None;
         }
@@ -70,7 +71,7 @@ impl Reconciler {
         Step::Again
     }
 
-    /// The namespace of `CreateNamespace=true`.
+    /// Returns the destination namespace to create for `CreateNamespace=true`.
     pub(super) fn new_namespace(&self) -> NewNamespace<'_> {
         let policy = &self.assignment.policy;
         NewNamespace {
@@ -92,14 +93,15 @@ impl Reconciler {
         let (only, prune, asked): (BTreeSet<ResourceKey>, bool, Option<&Asked>) = match &running.cause {
             Cause::Asked(asked) => {
                 let only: BTreeSet<ResourceKey> = asked.resources.iter().cloned().collect();
-                // What is pruned without being asked is not left over by a whole sync that somebody asked for: the next
-                // automatic one would take it seconds later.
+                // With automated pruning, a full manual sync prunes too. Otherwise an automatic sync would do so
+                // seconds later.
                 let prune = asked.prune || (automatic_prune && only.is_empty());
                 (only, prune, Some(asked))
             }
             Cause::Automatic => (BTreeSet::new(), automatic_prune, None),
             Cause::Heal(keys) => {
-                // Who deletes a namespace takes all that is in it along, and is seen to do so one by one.
+                // When a namespace is deleted, its resources disappear one by one, so recreate the namespace together
+                // with them.
                 let spaces = keys.iter().map(|key| plan::namespace_key(&key.namespace));
                 let spaces = spaces.filter(|space| comparison.desires(space) && self.world.get(space).is_none());
                 (keys.iter().cloned().chain(spaces).collect(), automatic_prune, None)
@@ -129,8 +131,9 @@ impl Reconciler {
         Some(scheme.tasks())
     }
 
-    /// Which hooks of its bundle an operation has. A way back runs none: they have succeeded for it before, and an old migration
-    /// would meet a newer schema. A commit that takes another one back is newer than that, and runs them.
+    /// Returns which hooks the operation runs. A rollback applies only configuration hooks, because the others have
+    /// already succeeded for that bundle and an old migration could damage a newer schema. A Git revert is a new
+    /// commit, and runs all hooks.
     fn hooks_of(&self, running: &RunningPoint) -> Hooks {
         let is = |known: &Option<BundleRef>| known.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
         let applies_only = matches!(&running.cause, Cause::Asked(asked) if asked.sync_options.iter().any(|it| it == APPLY_ONLY_OPTION));
@@ -144,7 +147,7 @@ impl Reconciler {
         }
     }
 
-    /// Notes what the attempt is going to change, and what has to be tried before.
+    /// Records the resources that the attempt will change, and plans its dry run.
     fn keep(&mut self, tasks: &mut [Task], operation: &mut Operation) {
         let writes = tasks.iter().filter(|task| !task.is_final() && !task.is_prune() && !task.is_settled);
         let writes = writes.filter(|task| !matches!(task.work, TaskWork::Namespace(_))).map(|task| task.key.clone());
@@ -162,7 +165,7 @@ impl Reconciler {
             self.record.farewell = bids_farewell.then(|| running.bundle.clone());
         }
         if let Some(refused) = refused {
-            // As Argo CD: then nothing of the sync happens.
+            // As in Argo CD, one denied resource fails the whole sync before any change.
             running.failure = Some(refused);
             running.tried = false;
             operation.trial = Trial::default();
@@ -175,13 +178,13 @@ impl Reconciler {
         running.tried |= operation.trial.is_over();
     }
 
-    /// Whether the bundle of the operation has hooks for the end of the application.
+    /// Returns whether the running operation's bundle has `PreDelete` or `PostDelete` hooks.
     fn has_end_hooks(&self) -> bool {
         let digest = self.record.running.as_ref().map(|running| running.bundle.digest);
         digest.and_then(|digest| self.comparisons.get(&digest)).is_some_and(Comparison::has_end_hooks)
     }
 
-    /// The options of the application and those of the running operation, which win.
+    /// Returns the Application's sync options, overridden by those of the running operation.
     pub(super) fn sync_options(&self) -> SyncOptions {
         let asked = match self.record.running.as_ref().map(|running| &running.cause) {
             Some(Cause::Asked(asked)) => &*asked.sync_options,
@@ -190,18 +193,19 @@ impl Reconciler {
         SyncOptions::new(self.assignment.policy.sync_options.iter().chain(asked))
     }
 
-    /// Whether everything that has to be tried before the first change was accepted.
+    /// Returns whether the dry run that precedes the first change has passed.
     pub(super) fn is_tried(&self) -> bool {
         self.record.running.as_ref().is_none_or(|running| running.tried)
     }
 
-    /// Lines of the operation's result.
+    /// Stores the per-resource results of the operation for the status report.
     pub(super) fn note_results(&mut self, operation: &Operation) {
         self.results = operation.tasks().iter().map(Task::result).collect::<Vec<SyncResultResource>>();
     }
 }
 
-/// Resources were chosen, and none of them is the application's: a success would say that something was done.
+/// Returns an error message if a partial sync selects no resource of the Application. Reporting success would hide the
+/// mistake.
 fn chose_nothing(cause: &Cause, tasks: &[Task]) -> Option<String> {
     let Cause::Asked(asked) = cause else { return None };
     let first = asked.resources.first()?;
@@ -212,10 +216,10 @@ fn chose_nothing(cause: &Cause, tasks: &[Task]) -> Option<String> {
         1 => String::new(),
         count => format!(" and {} more", count - 1),
     };
-    Some(format!("none of the chosen resources belongs to the application: {first}{others}"))
+    Some(format!("none of the resources selected for the sync belongs to this Application: {first}{others}"))
 }
 
-/// Hooks that ended before this process began keep their end.
+/// Restores the results of hooks that finished before the agent restarted.
 fn take_up_hooks(tasks: &mut [Task], running: &RunningPoint) {
     for task in tasks {
         let TaskWork::Hook { run, .. } = &task.work else { continue };

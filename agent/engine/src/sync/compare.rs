@@ -1,4 +1,4 @@
-//! The standing comparison of one bundle with the cluster: one verdict an object, renewed only where something changed.
+//! The cached comparison of one bundle with the cluster. Only resources that have changed are compared again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,7 @@ use crate::{
     takeover,
 };
 
-/// A bundle in its place, and how the cluster compares with it.
+/// A bundle's resolved manifests, and the result of comparing each with the cluster.
 #[derive(Debug)]
 pub(super) struct Comparison {
     pub(super) placed: Placed,
@@ -33,36 +33,37 @@ pub(super) struct Comparison {
     verdicts: BTreeMap<ResourceKey, Verdict>,
 }
 
-/// How one object compares.
+/// The result of comparing one manifest with the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Live is as desired.
+    /// The live object matches the manifest.
     Synced,
-    /// Desired and not there.
+    /// The resource does not exist in the cluster.
     Missing,
-    /// It differs, or is not tracked by us yet.
+    /// The live object differs from the manifest, or lacks the tracking metadata.
     Different(Difference),
-    /// Another application tracks it.
+    /// The named other Application tracks the live object.
     Shared(String),
-    /// Not observed (yet); why.
+    /// The resource could not be compared, for the given reason.
     Unknown(String),
 }
 
 impl Verdict {
-    /// Whether nothing is missing but the marks by which we know our objects: another tool made it as Git has it.
+    /// Returns whether the live object matches the manifest except for Windlass's tracking metadata, as it does after a
+    /// migration from another tool.
     pub(super) fn only_marks(&self) -> bool {
         let Self::Different(difference) = self else { return false };
         difference.fields.keys().all(|pointer| marks().contains(pointer))
     }
 }
 
-/// Where our marks are.
+/// Returns the JSON pointers of the tracking annotation and the owner label.
 fn marks() -> [String; 2] {
     let pointer = |field: &str, key: &str| format!("/metadata/{field}/{}", key.replace('/', "~1"));
     [pointer("annotations", manifest::TRACKING_ANNOTATION), pointer("labels", manifest::OWNER_LABEL)]
 }
 
-/// What a comparison depends on besides the cluster.
+/// The settings that affect a comparison.
 pub(super) struct Criteria<'a> {
     pub(super) ignore: &'a IgnoreRules,
     pub(super) extension: &'a dyn Extension,
@@ -85,7 +86,7 @@ impl Comparison {
         Self { placed, customizations, verdicts }
     }
 
-    /// Renews the verdicts of these objects.
+    /// Compares the `changed` resources again.
     pub(super) fn update(&mut self, changed: &BTreeSet<ResourceKey>, world: &World, criteria: &Criteria<'_>) {
         for key in changed {
             if let Some(item) = self.placed.items.get(key) {
@@ -99,9 +100,9 @@ impl Comparison {
         self.verdicts.iter()
     }
 
-    /// Each object with how it compares.
+    /// Returns each manifest with its comparison result.
     pub(super) fn items(&self) -> impl Iterator<Item = (&Item, &Verdict)> {
-        // Both have the same keys.
+        // Both maps have the same keys.
         self.placed.items.values().zip(self.verdicts.values())
     }
 
@@ -109,33 +110,35 @@ impl Comparison {
         self.verdicts.get(key)
     }
 
-    /// Whether every object is known.
+    /// Returns whether every resource could be compared.
     pub(super) fn is_known(&self) -> bool {
         !self.verdicts.values().any(|verdict| matches!(verdict, Verdict::Unknown(_)))
     }
 
-    /// Whether the settings leave the kind of an object alone.
+    /// Returns whether `argocd-cm` excludes the resource's kind.
     pub(super) fn excludes(&self, key: &ResourceKey) -> bool {
         self.customizations.excludes(&key.group, &key.kind)
     }
 
-    /// Whether something has to run when the application ends.
+    /// Returns whether the bundle has `PreDelete` or `PostDelete` hooks.
     pub(super) fn has_end_hooks(&self) -> bool {
         self.placed.hooks.iter().any(|(_, phases)| phases.iter().any(|phase| !phase.is_of_sync()))
     }
 
-    /// Whether an object is part of the bundle in any role, or of a kind that is left alone.
+    /// Returns whether the resource must not be pruned, because it is in the bundle (even as a hook or skipped
+    /// manifest) or its kind is excluded.
     pub(super) fn desires(&self, key: &ResourceKey) -> bool {
         self.has(key) || self.placed.skipped.contains(key) || self.excludes(key)
     }
 
-    /// Whether a manifest of the bundle makes an object.
+    /// Returns whether the bundle contains this key as a resource or a hook.
     pub(super) fn has(&self, key: &ResourceKey) -> bool {
         self.placed.items.contains_key(key) || self.placed.hooks.iter().any(|(item, _)| item.key == *key)
     }
 }
 
-/// How an object compares. Ignored fields are taken from both sides; what the API server made of the manifest is no difference.
+/// Compares one manifest with its live object. Ignored fields, and changes that the API server made when it stored the
+/// manifest, are not differences.
 pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria: &Criteria<'_>) -> Verdict {
     if item.is_forbidden {
         return Verdict::Missing;
@@ -145,7 +148,9 @@ pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria:
         Known::Absent => return Verdict::Missing,
         Known::Unknown => {
             let reason = world.error(&GroupKind::of(&item.key));
-            return Verdict::Unknown(reason.unwrap_or("not yet observed").to_owned());
+            return Verdict::Unknown(
+                reason.unwrap_or("the resource has not been read from the cluster yet").to_owned(),
+            );
         }
     };
     if let Owner::Other(other) = &live.owner {
@@ -167,15 +172,15 @@ pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria:
     };
     let mut difference = difference;
     if known.is_some_and(|(_, fields)| fields.contains_key(diff::REPLICAS)) {
-        // An autoscaler from elsewhere kept its number when the manifest was applied, and goes on changing it.
+        // An autoscaler outside this Application controlled the replica count at the last apply, and keeps changing it.
         difference.fields.remove(diff::REPLICAS);
     }
     let [tracking, owner] = marks();
     if pair::tracked_by(&live.object).is_none() {
         difference.fields.insert(tracking, Digest::of(b""));
     }
-    // The label finds an object after the checkpoint is lost, so it is restored. An object that we never wrote is not changed
-    // just to get it.
+    // The label is needed to find an object after the checkpoint is lost, so it is restored. An object that Windlass
+    // never wrote is not changed just to add it.
     if live.object.owner_label().is_none() && is_written_by_us(&live.object.parse_fields(&["metadata"])) {
         difference.fields.insert(owner, Digest::of(b""));
     }
@@ -205,14 +210,14 @@ fn difference(desired: &Value, live: &Value, criteria: &Criteria<'_>) -> Differe
     }
 }
 
-/// Whether our field manager has an entry in managedFields.
+/// Returns whether `managedFields` has an entry for the Windlass field manager.
 fn is_written_by_us(live: &Value) -> bool {
     let entries = windlass_protocol::json::at(live, &["metadata", "managedFields"]).and_then(Value::as_array);
     let ours = |entry: &Value| windlass_protocol::json::text(entry, &["manager"]) == manifest::FIELD_MANAGER;
     entries.is_some_and(|entries| entries.iter().any(ours))
 }
 
-/// Names the manifest of an item in a baseline.
+/// Returns the digest that identifies a manifest in a baseline.
 pub(super) fn sent_digest(manifest: &Packed) -> Digest {
     Digest::of(manifest.text().as_bytes())
 }

@@ -1,4 +1,5 @@
-//! Whether an operation begins, and whether the running one has to stop. Reads everything afresh each time.
+//! Decides whether to start an operation, and whether to stop the running one. Each decision uses only the current
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ use crate::{
 };
 
 impl Reconciler {
-    /// Begins or stops operations.
+    /// Starts a requested, automatic or self-heal operation if one is due, or supersedes the running one.
     pub(super) fn decide(&mut self, now: Millis) {
         self.guard = None;
         self.withheld = None;
@@ -52,17 +53,23 @@ impl Reconciler {
         }
     }
 
-    /// Whether what is released has to wait for its signatures. What ran before is healed, and may come back.
+    /// Returns whether the released bundle is blocked because signature verification failed, and records the reason.
+    /// Previously applied bundles can still be self-healed or rolled back to.
     fn holds_unverified(&mut self) -> bool {
         let mut before = self.record.applied.iter().chain(&self.assignment.last_good);
         let is_new = self.assignment.released.as_ref().is_some_and(|new| before.all(|old| old.digest != new.digest));
         if self.rules.unverified && is_new {
-            self.withheld = Some("nothing new is applied until the signatures are as the project demands".to_owned());
+            self.withheld = Some(
+                "nothing new is applied until the revision passes the signature verification that the project \
+                 requires"
+                    .to_owned(),
+            );
         }
         self.rules.unverified && is_new
     }
 
-    /// Remembers the bundle whose hooks run at the end of the application, where no operation of ours applied it.
+    /// Records the applied bundle for its `PreDelete` and `PostDelete` hooks, in case it was marked as applied without
+    /// a sync.
     fn note_farewell(&mut self) {
         let Some(applied) = self.record.applied.as_ref().filter(|_| self.record.farewell.is_none()) else { return };
         if self.comparisons.get(&applied.digest).is_some_and(Comparison::has_end_hooks) {
@@ -71,7 +78,7 @@ impl Reconciler {
         }
     }
 
-    /// An operation that was asked for and not begun yet.
+    /// Handles a requested operation that has not been started yet.
     fn decide_asked(&mut self, now: Millis) {
         let Some(asked) = self.assignment.operation.clone().filter(|asked| asked.id > self.record.last_asked) else {
             return;
@@ -100,16 +107,16 @@ impl Reconciler {
         let patience = match &running.cause {
             _ if asked.bundle.as_ref().is_some_and(|bundle| self.takes_back(bundle)) => Patience::None,
             _ if asked.dry_run => Patience::All,
-            // A step must not wait for ever behind a way back that hangs.
+            // A rollout step must not wait forever for a rollback that is stuck.
             Cause::Asked(_) if is_by_step && is_of_release(&running.cause) => Patience::Hooks,
-            // As in Argo CD, one asked operation after the other.
+            // As in Argo CD, requested operations run one at a time.
             Cause::Asked(_) => Patience::All,
             Cause::Automatic | Cause::Heal(_) | Cause::End(_) => Patience::Hooks,
         };
         self.succeed_by(Successor { stop: Stop::Asked, patience });
     }
 
-    /// A running operation on a bundle that is not released any more would only delay the new one.
+    /// Supersedes the running operation if a newer bundle has been released, because it would only delay that bundle.
     fn decide_superseded(&mut self) {
         let Some(running) = &self.record.running else { return };
         let follows = match &running.cause {
@@ -124,7 +131,8 @@ impl Reconciler {
         }
     }
 
-    /// A definition goes after the objects of its kind: their repair would wait for it, and it for the end of their repair.
+    /// Cancels a self-heal if a CRD that it does not include has gone missing. Otherwise the self-heal would wait for
+    /// the CRD, which cannot be restored until the self-heal finishes.
     fn drop_short_heal(&mut self) {
         let Some(RunningPoint { cause: Cause::Heal(keys), bundle, stop: None, .. }) = &self.record.running else {
             return;
@@ -140,7 +148,7 @@ impl Reconciler {
         }
     }
 
-    /// Whether a bundle is one of before: a rollback does not wait for what it undoes.
+    /// Returns whether syncing this bundle is a rollback. A rollback does not wait for the operation that it undoes.
     fn takes_back(&self, bundle: &BundleRef) -> bool {
         let before = [self.record.applied.as_ref(), self.assignment.last_good.as_ref()];
         let newest = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
@@ -148,7 +156,8 @@ impl Reconciler {
         before.into_iter().any(is) || !newest.into_iter().any(is)
     }
 
-    /// Notes what waits; the less patient one counts.
+    /// Records that another operation is waiting to replace the running one. If several are waiting, the most urgent
+    /// one applies.
     fn succeed_by(&mut self, successor: Successor) {
         if successor.patience == Patience::None {
             if let Some(running) = self.record.running.as_mut().filter(|running| running.stop.is_none()) {
@@ -163,13 +172,13 @@ impl Reconciler {
         }
     }
 
-    /// Starts an operation; it is on the disk before its first change.
+    /// Starts an operation. It is saved to disk before it makes its first change.
     pub(super) fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
         self.record.sequence = self.record.sequence.saturating_add(1);
         self.began_at = Some(now);
         let started_at = self.time.offset.apply(now);
-        // Whoever has lost its memory counts from the beginning again; what hooks carry must not be taken for older ones, and those of an
-        // operation that somebody asked for, and of an end, are its own also then.
+        // The sequence number restarts if the disk is lost, so it cannot identify hooks. These names never match an
+        // older operation's hooks, and stay the same for a requested operation or a deletion.
         let run = match &cause {
             Cause::Asked(asked) => format!("asked-{}", asked.id.0),
             Cause::End(phase) => phase.as_str().to_owned(),
@@ -208,7 +217,8 @@ impl Reconciler {
         self.operation = Some(Operation::fresh());
     }
 
-    /// One attempt per (digest, parameters); then, with selfHeal, drift only.
+    /// Starts an automated sync, once for each combination of bundle and sync policy. After that, only self-heal
+    /// corrects drift.
     fn decide_automatic(&mut self, now: Millis) {
         let Some(automated) = self.assignment.policy.automated else { return };
         let Some(released) = self.assignment.released.clone() else { return };
@@ -234,7 +244,8 @@ impl Reconciler {
         }
         let attempt = self.record.attempt.as_ref().filter(|attempt| self.is_same(attempt, &released));
         let Some(attempt) = attempt else {
-            // A commit whose pruning has to wait is deployed like any other: with its hooks, and an entry in the history.
+            // A commit whose only change is a postponed prune is still synced, so that its hooks run and it appears in
+            // the history.
             let spares = automated.prune
                 && self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest)
                 && self.world.orphans(comparison).any(|(key, _)| self.record.spared.contains(key));
@@ -279,8 +290,8 @@ impl Reconciler {
         }
     }
 
-    /// Whether the namespace of `CreateNamespace=true` lacks what `managedNamespaceMetadata` says. Where the bundle has the namespace
-    /// itself, that counts.
+    /// Returns whether the namespace created by `CreateNamespace=true` differs from `managedNamespaceMetadata`. A
+    /// Namespace manifest in the bundle takes precedence.
     pub(super) fn namespace_differs(&self, comparison: &Comparison) -> bool {
         let policy = &self.assignment.policy;
         let key = plan::namespace_key(&self.assignment.namespace);
@@ -293,7 +304,7 @@ impl Reconciler {
         })
     }
 
-    /// Orphans that an automatic sync would delete.
+    /// Returns the resources that an automatic sync would prune.
     fn prunable(&self, comparison: &Comparison, bundle: &BundleRef) -> BTreeSet<ResourceKey> {
         if !comparison.placed.complete {
             return BTreeSet::new();
@@ -303,7 +314,7 @@ impl Reconciler {
             return BTreeSet::new();
         }
         let allowed = self.world.orphans(comparison).filter(|(key, live)| {
-            // An operation waits for the consent to what asks for it.
+            // Resources with `Prune=confirm` are included, because the operation waits for the confirmation.
             prune::verdict(&live.object, &options) != PruneVerdict::Kept
                 && !crate::pair::is_terminating(&live.object)
                 && !self.is_spared(key)
@@ -311,7 +322,8 @@ impl Reconciler {
         allowed.map(|(key, _)| key.clone()).collect()
     }
 
-    /// How many of how many objects a bundle would prune beyond the budget without an approval.
+    /// Returns the number of resources to prune and the number of managed resources, if the prune requires an approval
+    /// that is missing.
     fn withheld_prune(&self, comparison: &Comparison, bundle: &BundleRef) -> Option<(usize, usize)> {
         let orphans = self.world.orphans(comparison).count();
         let managed = self.world.ours().count();
@@ -319,19 +331,19 @@ impl Reconciler {
         (over && !self.is_approved(bundle)).then_some((orphans, managed))
     }
 
-    /// Whether a bundle may prune beyond the budget.
+    /// Returns whether a user has approved pruning for this bundle with `--approve-prune`.
     pub(super) fn is_approved(&self, bundle: &BundleRef) -> bool {
         self.assignment.policy.prune_approval.as_deref() == Some(&*bundle.digest.to_string())
     }
 
-    /// Whether somebody has approved what the released bundle prunes.
+    /// Returns whether a user has approved pruning for the released bundle.
     #[must_use]
     pub fn has_prune_approval(&self) -> bool {
         self.assignment.released.as_ref().is_some_and(|released| self.is_approved(released))
     }
 
-    /// Whether the operation before has failed, or made way for this bundle: a hook may be all that it mends, and would never run. So
-    /// with what a way back has to undo.
+    /// Returns whether the released bundle needs a sync even if no resource differs. After a failed or superseded sync,
+    /// the new bundle may only fix a hook. A rollback may also have changes to undo.
     fn is_owed(&self, released: &BundleRef) -> bool {
         if self.has_to_undo(released.digest) {
             return true;
@@ -355,7 +367,7 @@ impl Reconciler {
             && attempt.approval == policy.prune_approval
     }
 
-    /// The attempt that an operation on this bundle makes.
+    /// Returns the record of a sync attempt for this bundle under the current sync policy.
     pub(super) fn attempt(&self, bundle: &BundleRef, succeeded: bool) -> Attempt {
         let policy = &self.assignment.policy;
         Attempt {
@@ -366,7 +378,7 @@ impl Reconciler {
         }
     }
 
-    /// A released bundle that the cluster already equals counts as applied without an operation.
+    /// Marks the released bundle as applied, without an operation, if the cluster already matches it.
     fn adopt(&mut self) {
         let Some(released) = self.assignment.released.clone() else { return };
         if self.record.applied.as_ref().is_some_and(|applied| *applied == released) || !self.is_ready(&released.digest)
@@ -378,7 +390,7 @@ impl Reconciler {
         let synced = comparison.verdicts().all(|(_, verdict)| *verdict == Verdict::Synced);
         let prune = self.assignment.policy.automated.is_some_and(|automated| automated.prune);
         let leftover = match self.assignment.policy.automated {
-            // Without automation only a person says that something is applied, unless nothing is left to do at all.
+            // Without automated sync, any resource left to prune requires a manual sync.
             None => self.world.orphans(comparison).next().is_some(),
             Some(_) if prune => !self.prunable(comparison, &released).is_empty(),
             Some(_) => false,
@@ -395,17 +407,18 @@ impl Reconciler {
     }
 }
 
-/// Names an operation that nobody asked for by what its report says, too.
+/// Returns the run name of an automatic operation. It uses only values from the status report, so it can be recovered
+/// after the disk is lost.
 pub(super) fn run_at(started_at: Millis, bundle: &BundleRef) -> String {
     format!("{}-{}", started_at.0, bundle.digest.short())
 }
 
-/// Whether a verdict asks for a sync.
+/// Returns whether a comparison result makes the resource OutOfSync.
 const fn is_change(verdict: &Verdict) -> bool {
     matches!(verdict, Verdict::Missing | Verdict::Different(_) | Verdict::Shared(_))
 }
 
-/// Whether an asked operation covers the whole bundle, really.
+/// Returns whether an operation syncs the whole bundle and is not a dry run.
 pub(super) fn is_whole(cause: &Cause) -> bool {
     match cause {
         Cause::Asked(asked) => {

@@ -1,5 +1,8 @@
-//! The end of an assignment: `PreDelete` hooks run, everything that is ours goes (high waves first), `PostDelete` hooks run; or
-//! everything stays without tracking. Absence of an assignment is never its end; only a tombstone leads here.
+//! Deletes an Application's resources: runs the `PreDelete` hooks, deletes the resources from the highest wave to the
+//! lowest, and runs the `PostDelete` hooks. A non-cascading deletion only removes the tracking metadata.
+//!
+//! Only an explicit tombstone from the hub starts a deletion. An Application that is merely missing from the desired
+//! state is never deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +22,13 @@ use crate::{
     status::End,
 };
 
-/// How far the end is.
+/// The in-memory state of an Application's deletion.
 #[derive(Debug)]
 pub(super) struct Ending {
     cascade: Cascade,
-    /// Deletion was accepted for these uids.
+    /// The UID of each resource whose deletion the API server has accepted.
     requested: BTreeMap<ResourceKey, String>,
-    /// Stay as they are, on their own request.
+    /// The resources that must not be deleted, for example because of `Delete=false`.
     kept: BTreeSet<ResourceKey>,
     failures: BTreeMap<ResourceKey, (u32, Millis, String)>,
     pub(super) state: End,
@@ -38,22 +41,22 @@ impl Ending {
             requested: BTreeMap::new(),
             kept: BTreeSet::new(),
             failures: BTreeMap::new(),
-            state: End::Pending("waiting for the state of the cluster".to_owned()),
+            state: End::Pending("waiting for the live resources to be read from the cluster".to_owned()),
         }
     }
 }
 
-/// What the end comes to for now.
+/// The next step in deleting an Application.
 pub(super) enum EndStep {
     Act(Action),
-    /// Hooks run, as an operation.
+    /// Advance the operation that runs the delete hooks.
     Operate,
-    /// Nothing to do.
+    /// Nothing can be done until the next event.
     Wait,
 }
 
 impl Reconciler {
-    /// The next step of the end: hooks before, objects, hooks after.
+    /// Returns the next step of the deletion: `PreDelete` hooks, then resources, then `PostDelete` hooks.
     pub(super) fn poll_end(&mut self, now: Millis) -> EndStep {
         let running = self.record.running.as_ref().map(|running| &running.cause);
         let stage = self.record.end_stage;
@@ -63,13 +66,13 @@ impl Reconciler {
             EndStage::Objects | EndStage::Over => None,
         };
         if running.is_some() && running != hooks.map(Cause::End).as_ref() {
-            // What synced before has no meaning any more.
+            // The deletion cancels a running sync.
             self.record.running = None;
             self.operation = None;
             self.record_changed = true;
             return EndStep::Operate;
         }
-        // A request that is still under way would bring its object back.
+        // An apply that is still in flight could recreate a deleted resource.
         if running.is_none() && self.in_flight.values().any(|purpose| matches!(purpose, Purpose::Task { .. })) {
             return EndStep::Wait;
         }
@@ -87,7 +90,7 @@ impl Reconciler {
         }
     }
 
-    /// Runs the hooks of an end as an operation of their own, from the bundle that was applied last. Who keeps the objects needs none.
+    /// Runs the delete hooks of the last applied bundle as a separate operation. A non-cascading deletion skips them.
     fn end_by_hooks(&mut self, phase: Phase, now: Millis) {
         let keeps = self.ending.as_ref().is_some_and(|ending| ending.cascade == Cascade::Orphan);
         let Some(bundle) = self.record.farewell.clone().filter(|_| !keeps) else {
@@ -105,18 +108,18 @@ impl Reconciler {
         let running = self.record.running.as_ref();
         let failure = running.and_then(|running| running.failure.clone()).or_else(|| {
             let lost = running.and_then(|running| self.bundles.get(&running.bundle.digest));
-            lost.and_then(|lost| lost.as_ref().err()).map(|error| format!("they cannot be read: {error}"))
+            lost.and_then(|lost| lost.as_ref().err()).map(|error| format!("cannot load the hook manifests: {error}"))
         });
         ending.state = match failure {
-            Some(failure) => End::Failing(format!("{} holds the deletion: {failure}", phase.as_str())),
+            Some(failure) => End::Failing(format!("deletion is blocked in the {} phase: {failure}", phase.as_str())),
             None if message.ends_with(HOOK_STUCK) => {
-                End::Failing(format!("{} holds the deletion: {message}", phase.as_str()))
+                End::Failing(format!("deletion is blocked in the {} phase: {message}", phase.as_str()))
             }
             None => End::Pending(format!("{}: {message}", phase.as_str())),
         };
     }
 
-    /// A stage of the end is over.
+    /// Advances the deletion to its next stage.
     pub(super) fn leave_end_stage(&mut self) {
         self.record.end_stage = match self.record.end_stage {
             EndStage::PreDelete => EndStage::Objects,
@@ -180,7 +183,7 @@ impl Reconciler {
         None
     }
 
-    /// Objects that ask to stay, and an inventory entry whose object was never made.
+    /// Determines which resources must be kept, and removes inventory entries whose resource does not exist.
     fn sort_out(&mut self, ending: &mut Ending) {
         let missing: Vec<ResourceKey> = self
             .world
@@ -205,7 +208,7 @@ impl Reconciler {
         ending.kept = kept.map(|(key, _)| key.clone()).collect();
     }
 
-    /// What the project has come to forbid is nobody's to delete.
+    /// Returns whether the project currently permits the resource. Resources that it forbids are not deleted.
     fn is_permitted(&self, key: &ResourceKey) -> bool {
         let scope = if key.namespace.is_empty() { Scope::Cluster } else { Scope::Namespaced };
         let permitted = self.rules.permitted.as_ref().unwrap_or(&self.assignment.policy.permitted);
@@ -216,7 +219,7 @@ impl Reconciler {
         let live = &self.world.get(key)?.object;
         let uid = pair::uid(live).to_owned();
         let propagation = match ending.cascade {
-            // Hooks of the end that their policies keep stay without an owner.
+            // Delete hooks that their policy keeps are untracked instead of deleted.
             _ if self.record.end_stage == EndStage::Over => {
                 return Some(Work::Untrack { key: key.clone(), uid: Some(uid) });
             }
@@ -231,8 +234,8 @@ impl Reconciler {
         Some(Work::Delete { key: key.clone(), version: Some(version.to_owned()), uid: Some(uid), propagation })
     }
 
-    /// What may go only with a person's consent, while there is none: on the object, or on the Application since its deletion began.
-    /// As in Argo CD, nothing is deleted before.
+    /// Returns a blocked state if a resource has `Delete=confirm` and neither it nor the Application has a
+    /// confirmation. As in Argo CD, nothing is deleted until then.
     fn unconfirmed(&self, cascade: Cascade) -> Option<End> {
         if cascade == Cascade::Orphan || self.rules.deletion_approved.is_some() {
             return None;
@@ -246,11 +249,13 @@ impl Reconciler {
             count => format!(" and {count} more"),
         };
         let name = &self.assignment.application;
-        Some(End::Failing(format!("{first}{more} needs confirmation: windlass app confirm-deletion {name}")))
+        Some(End::Failing(format!(
+            "deletion of {first}{more} needs confirmation: run `windlass app confirm-deletion {name}`"
+        )))
     }
 
     fn end_state(&self, ending: &Ending, stage: &[ResourceKey]) -> End {
-        // Without a message, it waits for a moment.
+        // A failure without a message is only a short delay.
         if let Some((key, (_, _, message))) = ending.failures.iter().find(|(_, (_, _, message))| !message.is_empty()) {
             return End::Failing(format!("{key}: {message}"));
         }
@@ -263,7 +268,7 @@ impl Reconciler {
         End::Pending(format!("waiting for deletion of {first}{more}{reason}"))
     }
 
-    /// Takes in what became of an object of the end.
+    /// Processes the outcome of deleting or untracking one resource.
     pub(super) fn settle_end(&mut self, key: &ResourceKey, outcome: Outcome<Packed>, now: Millis) {
         let Some(mut ending) = self.ending.take() else { return };
         match outcome {
@@ -285,7 +290,7 @@ impl Reconciler {
             }
             Outcome::Failed(failure) => {
                 let known = ending.failures.get(key).map_or(0, |(attempts, _, _)| *attempts);
-                // What comes by itself needs no patience.
+                // A temporary failure is retried without backoff.
                 let attempts = if failure.reason == FailureReason::NotYet { 0 } else { known };
                 let wait = Millis((1_000_u64 << attempts.min(6)).min(60_000));
                 ending.failures.insert(key.clone(), (attempts.saturating_add(1), now.plus(wait), failure.message));

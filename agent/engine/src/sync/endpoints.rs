@@ -1,5 +1,5 @@
-//! Looks whether anything answers behind a Service: Pods that it selects and of which none is ready make it Progressing in reports.
-//! Operations and waves go by the Service alone.
+//! Checks the Pods that a Service selects. If there are Pods but none is ready, the Service is reported as Progressing.
+//! Sync waves ignore this and use only the Service's own health.
 
 use std::sync::Arc;
 
@@ -18,19 +18,20 @@ use crate::{
     pair,
 };
 
-/// What was seen behind a Service.
+/// The state of the readiness check for one Service's Pods.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Behind {
-    /// Of the Service: a changed one is looked at anew.
+    /// The Service's `resourceVersion`. The check restarts when it changes.
     version: String,
     looks: u32,
-    /// `None` when nothing is left to wait for.
+    /// The time of the next check, or `None` if no further check is needed.
     next: Option<Millis>,
     is_unready: bool,
 }
 
 impl Reconciler {
-    /// Asks for the Pods of a Service whose time has come. One that has a ready Pod is not looked at again before the next resync.
+    /// Returns a request for the Pods of a Service whose check is due. A Service with a ready Pod is not checked again
+    /// until the next resync.
     pub(super) fn poll_endpoints(&mut self, now: Millis) -> Option<Action> {
         let services = self.world.ours().filter(|(_, live)| live.facts.needs_ready_pods);
         let services: Vec<(ResourceKey, String)> =
@@ -61,7 +62,7 @@ impl Reconciler {
         Some(self.act(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::Look(owner)))
     }
 
-    /// Notes what stands behind a Service.
+    /// Records whether any of a Service's Pods is ready.
     pub(super) fn settle_endpoints(&mut self, key: &ResourceKey, pods: &[Arc<Value>]) {
         let Some(behind) = self.behind.get_mut(key) else { return };
         let finished = |pod: &Value| matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed");
@@ -72,7 +73,7 @@ impl Reconciler {
         }
     }
 
-    /// The health of a Service with what stands behind it.
+    /// Changes a Healthy Service to Progressing if none of its Pods is ready.
     pub(super) fn with_endpoints(&self, key: &ResourceKey, health: Health) -> Health {
         let is_unready = self.behind.get(key).is_some_and(|behind| behind.is_unready);
         if is_unready && health.status == HealthStatus::Healthy {
@@ -82,7 +83,7 @@ impl Reconciler {
     }
 }
 
-/// A Service that says what stands behind it, and wants it to be ready.
+/// Returns whether the object is a Service that has a selector and routes only to ready Pods.
 pub(super) fn needs_ready_pods(live: &Value) -> bool {
     let is_service = live.kind() == "Service" && live.group_version().0.is_empty();
     let has_selector =
@@ -99,6 +100,6 @@ fn is_ready(pod: &Value) -> bool {
     !pair::is_terminating(pod) && conditions.is_some_and(|conditions| conditions.iter().any(ready))
 }
 
-/// Before the first look; later ones wait longer.
+/// The delay before a Service's Pods are first checked. Later checks back off exponentially.
 const FIRST_LOOK: Millis = Millis(2_000);
 const LOOK_EVERY_MAX: Millis = Millis(60_000);

@@ -9,7 +9,7 @@ use windlass_protocol::{json, manifest};
 use super::endpoints;
 use crate::{diff, takeover};
 
-/// Images listed in the status of an Application, as in [`manifest::images`].
+/// The maximum number of images in an Application's status, as in [`manifest::images`].
 const IMAGES_MAX: usize = 100;
 
 #[derive(Debug)]

@@ -1,5 +1,5 @@
-//! What became of the objects that an operation wrote: hooks that end, objects that are judged by their health; and how hooks are
-//! cleaned up.
+//! Tracks the objects that an operation has applied until hooks finish and resources become healthy, and cleans up
+//! hooks afterwards.
 
 use serde_json::Value;
 use windlass_protocol::{json, manifest::ResourceKey, status::HealthStatus, time::Millis};
@@ -23,7 +23,8 @@ use crate::{
 };
 
 impl Reconciler {
-    /// Looks at what was written: complete, gone? Health is judged by [`Self::judge_stage`].
+    /// Updates applied tasks from the live state: finished hooks, completed prunes and vanished resources.
+    /// [`Self::judge_stage`] evaluates health.
     pub(super) fn refresh_tasks(&mut self, operation: &mut Operation) {
         for task in operation.tasks.iter_mut().flatten().filter(|task| task.state == TaskState::Applied) {
             let live = self.world.get(&task.key);
@@ -42,7 +43,7 @@ impl Reconciler {
                     }
                     self.record_changed = true;
                 }
-                // Kinds without a rule are done once they are there.
+                // A resource without a health check is done as soon as it exists.
                 TaskWork::Apply { .. } if live.is_some_and(|live| live.health.is_none()) => {
                     task.state = TaskState::Done
                 }
@@ -53,13 +54,13 @@ impl Reconciler {
                 }
                 TaskWork::Apply { .. } => {
                     task.state = TaskState::Failed;
-                    task.message = format!("{} keeps disappearing", task.key);
+                    task.message = format!("{} was applied several times, but was deleted again each time", task.key);
                 }
             }
         }
     }
 
-    /// Lets the objects of a stage go on, wait, or fail the operation.
+    /// Marks the applied resources of a sync wave as done or failed according to their health.
     pub(super) fn judge_stage(&self, operation: &mut Operation, stage: Stage) {
         let ends = ends_but_for_applications(operation, stage);
         let tasks = operation.tasks.iter_mut().flatten();
@@ -75,8 +76,9 @@ impl Reconciler {
         }
     }
 
-    /// Deletes the hooks of an attempt that is over, as their policies say, and those that still run. `None` once that is done: after
-    /// the end of an operation nobody would remember them.
+    /// Deletes the hooks of a finished attempt according to their delete policies, and any that are still running.
+    /// Returns `None` when that is complete. The operation must not finish earlier, because it has the only record of
+    /// its hooks.
     pub(super) fn tidy(&mut self, operation: &mut Operation, now: Millis) -> Option<Step> {
         let sequence = self.record.sequence;
         let mut waits = false;
@@ -114,20 +116,22 @@ impl Reconciler {
         waits.then_some(Step::Wait)
     }
 
-    /// A failed hook that a person has deleted is not waited for: its cause is mended.
+    /// Returns whether a user has deleted a failed `PreDelete` or `PostDelete` hook, which triggers a retry without
+    /// waiting for the backoff.
     pub(super) fn may_retry_at_once(&self, operation: &Operation) -> bool {
         let ends = matches!(self.record.running.as_ref().map(|running| &running.cause), Some(Cause::End(_)));
         let mut failed = operation.tasks().iter().filter(|task| task.state == TaskState::Failed && task.was_written);
         ends && failed.any(|task| !task.is_tidy && self.world.get(&task.key).is_none())
     }
 
-    /// Takes the finalizer from a hook whose end is written down, or that no operation knows (any more).
+    /// Returns an action that removes the finalizer from a hook whose result is saved, or that belongs to no current
+    /// operation.
     pub(super) fn poll_letting_go(&mut self, now: Millis) -> Option<Action> {
         let is_free = |key: &ResourceKey| match &self.operation {
             None => true,
             Some(operation) if operation.tasks.is_none() => false,
             Some(operation) if operation.is_decided() || self.is_stopping() => true,
-            // A task that waits for an earlier hook of its name to go must not be what holds it.
+            // A task that waits for an older hook with the same name must not keep that hook's finalizer in place.
             Some(operation) => !operation.tasks().iter().any(|task| !task.is_final() && self.holds(task, key)),
         };
         let free: Vec<ResourceKey> = self.world.held().iter().filter(|key| is_free(key)).cloned().collect();
@@ -146,7 +150,7 @@ impl Reconciler {
         None
     }
 
-    /// Whether a task's own object is the live one of this key.
+    /// Returns whether the live object with this key belongs to the task, and not to an earlier run of the same hook.
     fn holds(&self, task: &Task, key: &ResourceKey) -> bool {
         let is_own = |live: &Packed| !matches!(&task.work, TaskWork::Hook { run, .. } if !is_of(live, run));
         task.key == *key && self.world.object(key).is_some_and(is_own)
@@ -157,12 +161,12 @@ impl Reconciler {
     }
 }
 
-/// Whether a live hook was made by this run.
+/// Returns whether a live hook was created by this run.
 pub(super) fn is_of(live: &Packed, run: &str) -> bool {
     live.control_annotation(hook::RUN_ANNOTATION) == Some(run)
 }
 
-/// What became of a hook.
+/// Updates a hook's task from the health of its live object.
 fn judge_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Extension) {
     let Some(live) = live else {
         task.state = TaskState::Failed;
@@ -171,7 +175,7 @@ fn judge_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Exten
     };
     let leaves = pair::is_terminating(&live.object);
     let health = if leaves {
-        // Held by our finalizer: what counts is how it ended before it was told to go.
+        // Only the hook finalizer keeps the object, so assess it as if it were not being deleted.
         let mut before = live.object.parse();
         json::remove(&mut before, &["metadata", "deletionTimestamp"]);
         health::assess(&before, extension)
@@ -198,7 +202,8 @@ fn judge_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Exten
     }
 }
 
-/// Whether nothing comes after a stage but Applications that go: like the last one, it does not wait for anybody's health.
+/// Returns whether the only tasks after this wave prune child Applications. Like the last wave, it then does not wait
+/// for health.
 fn ends_but_for_applications(operation: &Operation, stage: Stage) -> bool {
     let tasks = || operation.tasks().iter().filter(|task| task.phase != Phase::SyncFail && !task.is_final());
     let mut later = tasks().filter(|task| task.stage() > stage).peekable();
@@ -206,8 +211,8 @@ fn ends_but_for_applications(operation: &Operation, stage: Stage) -> bool {
     later.peek().is_some() && !has_hooks && later.all(|task| task.is_prune() && is_application(&task.key))
 }
 
-/// Whether an Application, or all that an ApplicationSet makes, has come to what its spec asks for: before, it may have taken nothing over
-/// from those that go. The hub shows no comparison until then.
+/// Returns whether a child Application or ApplicationSet has been reconciled with its current spec. Until then, it may
+/// not have taken over the resources of the Applications to prune. The hub reports no sync status before that.
 fn is_settled(live: &Live) -> bool {
     let object = live.object.parse_fields(&["status"]);
     if live.object.kind() == "ApplicationSet" {
@@ -219,8 +224,8 @@ fn is_settled(live: &Live) -> bool {
     matches!(json::text(&object, &["status", "sync", "status"]), "Synced" | "OutOfSync")
 }
 
-/// Whether an applied object lets its wave go on. Kinds without a rule are done at once, and what this operation did not change is
-/// Degraded for another reason.
+/// Marks an applied resource as done or failed according to its health. A resource without a health check is done
+/// immediately. A Degraded resource fails only if this operation changed it.
 fn judge(task: &mut Task, live: &Live) {
     let Some((health, basis)) = &live.health else {
         task.state = TaskState::Done;

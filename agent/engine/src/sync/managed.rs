@@ -1,4 +1,4 @@
-//! What a person may look at: each object of the assignment as desired and as it is, and whether they differ.
+//! The desired and live state of each resource of an Application, for diffs in the CLI and the web UI.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -35,20 +35,20 @@ impl DesiredManifest {
     }
 }
 
-/// One object of an assignment.
+/// The desired and live state of one resource of an Application.
 #[derive(Clone)]
 pub struct Managed {
     pub key: ResourceKey,
-    /// Version of the manifest, or of the live object; without the group.
+    /// The API version of the manifest or the live object, without the group.
     pub version: String,
-    /// As it is sent when it is applied; `None` when it is not desired any more.
+    /// The manifest as it would be applied, or `None` if the resource is no longer in Git.
     pub target: Option<DesiredManifest>,
-    /// As it is; `None` when it is not there, or not known.
+    /// The live object, or `None` if it does not exist or has not been read.
     pub live: Option<Packed>,
-    /// The live object is this assignment's.
+    /// Whether this Application manages the live object.
     pub ours: bool,
     pub hook: bool,
-    /// The comparison finds a difference.
+    /// Whether the resource is out of sync.
     pub modified: bool,
     /// The reason why the live object is not shown; empty if it is shown.
     pub withheld: String,
@@ -56,7 +56,7 @@ pub struct Managed {
 }
 
 impl fmt::Debug for Managed {
-    /// Without the objects: they may be Secrets.
+    /// Omits the objects, which may be Secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Managed").field("key", &self.key).field("modified", &self.modified).finish_non_exhaustive()
     }
@@ -69,21 +69,21 @@ impl Managed {
         self.target.is_some()
     }
 
-    /// An object of this cluster without what changes by itself and what is ignored: as it is compared. An expression that
-    /// cannot be run is left out.
+    /// Returns the object as it is compared: without `status`, server-managed metadata and ignored fields. A jq
+    /// expression that fails is skipped.
     #[must_use]
     pub fn normalized(&self, object: &Value, extension: &dyn Extension) -> Value {
         let mut normalized = normalize::stable(object);
         let mut desired = Value::Null;
-        // The comparison has reported an expression that fails.
+        // The comparison has already reported any jq error.
         let _ = self.ignored.strip(&mut desired, &mut normalized, extension);
         normalized
     }
 }
 
 impl Reconciler {
-    /// Every object that is desired by the target or managed, sorted by key. Cheap: objects are shared. Live objects that the
-    /// project does not permit are withheld.
+    /// Returns every resource that is in the target bundle or managed by the Application. Objects are shared, not
+    /// copied. Live objects that the project does not permit are omitted.
     #[must_use]
     pub fn managed(&self) -> BTreeMap<ResourceKey, Managed> {
         let mut all = BTreeMap::new();

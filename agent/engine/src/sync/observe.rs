@@ -1,4 +1,4 @@
-//! What the machine has to know before it decides: which bundles, which kinds, which objects. Keeps comparisons up to date.
+//! Determines which bundles and live objects the reconciler needs, requests them, and keeps the comparisons up to date.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ use crate::{
 };
 
 impl Reconciler {
-    /// Bundles whose content the machine needs.
+    /// Returns the digests of the bundles whose manifests the reconciler needs.
     pub(super) fn needed_bundles(&self) -> BTreeSet<Digest> {
         let assignment = &self.assignment;
         let asked = assignment.operation.as_ref().filter(|operation| operation.id > self.record.last_asked);
@@ -35,11 +35,11 @@ impl Reconciler {
         all.into_iter().flatten().map(|bundle: &BundleRef| bundle.digest).collect()
     }
 
-    /// Places new bundles and renews the verdicts of changed objects.
+    /// Compares newly loaded bundles with the cluster, and updates existing comparisons for changed objects.
     pub(super) fn bring_up_to_date(&mut self) {
         let Some(kinds) = self.kinds.clone() else { return };
         if self.world.take_inventory_changed() {
-            // During an operation the intents are on the disk already, and its end writes the rest.
+            // During an operation, the planned resources are already saved, and the rest is saved when it finishes.
             self.record_changed |= self.operation.is_none();
         }
         let changed = self.world.take_changed();
@@ -89,7 +89,8 @@ impl Reconciler {
         self.note_settled(&changed, placed_new);
     }
 
-    /// Remembers which objects are in sync with the released bundle; looks only at what changed, where it can.
+    /// Records which resources are in sync with the released bundle. Only `changed` resources are checked, unless the
+    /// bundle is new.
     fn note_settled(&mut self, changed: &BTreeSet<ResourceKey>, placed_new: bool) {
         let Some(released) = &self.assignment.released else { return };
         let Some(comparison) = self.comparisons.get(&released.digest) else { return };
@@ -103,7 +104,7 @@ impl Reconciler {
         self.settled.extend(synced.cloned());
     }
 
-    /// Kinds and objects that must be known.
+    /// Returns the API version and the keys of the objects to observe, by kind.
     fn needs(&self) -> BTreeMap<GroupKind, (Option<String>, BTreeSet<ResourceKey>)> {
         let mut needs = BTreeMap::new();
         plan::needs(self.world.inventory().keys().map(|key| (key, "")), &mut needs);
@@ -123,19 +124,20 @@ impl Reconciler {
         needs
     }
 
-    /// Whether the state of a hook matters now. Hooks without a name get a new one for each run.
+    /// Returns whether a hook's live object must be observed now. Hooks with `generateName` are excluded, because each
+    /// run uses a new name.
     fn is_due(&self, item: &Item, phases: &[Phase]) -> bool {
         !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync() != self.ending.is_some())
     }
 
-    /// Whether `CreateNamespace=true` applies.
+    /// Returns whether `CreateNamespace=true` applies.
     pub(super) fn creates_namespace(&self) -> bool {
         let has = |options: &[String]| options.iter().any(|option| option.trim() == "CreateNamespace=true");
         let asked = self.assignment.operation.as_ref().is_some_and(|operation| has(&operation.sync_options));
         (has(&self.assignment.policy.sync_options) || asked) && !self.assignment.namespace.is_empty()
     }
 
-    /// Asks for what is not known yet.
+    /// Returns the next request for API discovery or for live objects that have not been read yet.
     pub(super) fn poll_observe(&mut self, now: Millis) -> Option<Action> {
         let kinds = self.kinds.clone().filter(|_| !self.is_observation_deferred)?;
         if self.refresh.wanted {
@@ -157,7 +159,8 @@ impl Reconciler {
         self.look(&kinds, now)
     }
 
-    /// Goes through everything that is needed; remembers when nothing is left to ask for.
+    /// Returns a request for the first kind with unread objects. If there is none, records that, so that later polls
+    /// can skip the scan.
     fn look(&mut self, kinds: &Kinds, now: Millis) -> Option<Action> {
         let mut absent = false;
         self.look_at = None;
@@ -190,16 +193,16 @@ impl Reconciler {
         None
     }
 
-    /// Returns whether an object of this assignment has a kind that the cluster did not serve at the last discovery. No watch
-    /// reports that another tool has installed it, so the shell repeats the discovery.
+    /// Returns whether a resource of this Application has a kind that the cluster did not serve at the last discovery.
+    /// No watch reports that another tool has installed the kind, so the caller must repeat discovery.
     #[must_use]
     pub fn awaits_kind(&self) -> bool {
         let is_absent = |kind: &GroupKind| self.kinds.as_ref().is_some_and(|kinds| kinds.is_absent(kind));
         self.world.has_absent_kind() && self.needs().keys().any(is_absent)
     }
 
-    /// Observes a kind again unless every needed object of it exists with the owner label. The shell calls this when it may have
-    /// missed changes to objects without the label; an object that was missing may have been created without it.
+    /// Lists a kind again unless every needed object of it exists with the owner label. Call this after changes to
+    /// unlabelled objects may have been missed: a missing object may have been created without the label.
     pub fn refresh_unlabelled(&mut self, kind: &GroupKind) {
         let Some((_, keys)) = self.needs().remove(kind) else { return };
         let is_labelled = |key| self.world.object(key).is_some_and(|live| live.owner_label().is_some());
@@ -208,13 +211,14 @@ impl Reconciler {
         }
     }
 
-    /// Whether everything that is needed is known, or cannot be.
+    /// Returns whether every required object has been read, or has failed to be read.
     pub(super) fn knows_all(&self) -> bool {
         let known = |key: &ResourceKey| self.world.knows(key) || self.world.error(&GroupKind::of(key)).is_some();
         self.kinds.is_some() && self.needs().values().all(|(_, keys)| keys.iter().all(known))
     }
 
-    /// Whether everything is known that an operation on this bundle depends on. What cannot be observed does not hold it.
+    /// Returns whether all live objects needed to sync this bundle have been read. Kinds that cannot be read do not
+    /// block the sync.
     pub(super) fn is_ready(&self, digest: &Digest) -> bool {
         let Some(comparison) = self.comparisons.get(digest) else { return false };
         let known = |key: &ResourceKey| self.world.knows(key) || self.world.error(&GroupKind::of(key)).is_some();
@@ -226,13 +230,13 @@ impl Reconciler {
             && namespace.as_ref().is_none_or(known)
     }
 
-    /// Whether these objects, whose keys are sorted, are known or cannot be.
+    /// Returns whether each of these objects has been read, or has failed to be read. The keys must be sorted.
     fn knows_each<'a>(&'a self, keys: impl Iterator<Item = &'a ResourceKey> + Clone) -> bool {
         let mut known = keys.clone().zip(self.world.find_all(keys));
         known.all(|(key, known)| !matches!(known, Known::Unknown) || self.world.error(&GroupKind::of(key)).is_some())
     }
 
-    /// Works on the world with what is needed to judge objects.
+    /// Calls `work` with the live object cache and the context needed to assess ownership and health.
     pub(super) fn with_world<T>(&mut self, work: impl FnOnce(&mut World, &Lens<'_>) -> T) -> T {
         let operation = &self.operation;
         let is_intended = |key: &ResourceKey| operation.as_ref().is_some_and(|operation| operation.intends(key));

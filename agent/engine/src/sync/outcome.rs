@@ -1,4 +1,4 @@
-//! From task to action, and from outcome back to task and world.
+//! Converts tasks into actions, and applies the outcomes of actions to the tasks and the live object cache.
 
 use std::sync::Arc;
 
@@ -25,33 +25,33 @@ use crate::{
     takeover,
 };
 
-/// What an action under way belongs to.
+/// The purpose of an in-flight action, which determines how its outcome is handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The resume point is being written.
+    /// Saving the resume point.
     Persist,
-    /// A kind is being observed.
+    /// Listing the objects of a kind.
     Observe(GroupKind),
-    /// Discovery is being read.
+    /// Repeating API discovery.
     Refresh,
-    /// A task of the operation with this sequence.
+    /// Running the task at `index` of the operation with this sequence number.
     Task { sequence: u64, index: usize, dry_run: bool },
-    /// A dry run before the first change.
+    /// A dry run of a task before the operation's first change.
     Trial { sequence: u64, index: usize },
-    /// The Pods of a running hook.
+    /// Listing the Pods of a running hook.
     Pods { sequence: u64, index: usize },
-    /// The deletion of a hook that is over.
+    /// Deleting a finished hook.
     Tidy { sequence: u64, index: usize },
-    /// The finalizer of a hook.
+    /// Removing a hook's finalizer.
     LetGo(ResourceKey),
-    /// An object of an assignment that ends.
+    /// Deleting or untracking a resource of an Application that is being deleted.
     End(ResourceKey),
-    /// The Pods of a workload that does not become ready.
+    /// Listing the Pods of an unhealthy workload or of a Service.
     Look(ResourceKey),
 }
 
 impl Reconciler {
-    /// What a task has to do now; `None` when it waits or became final.
+    /// Returns the request that a task needs now, or `None` if the task must wait or needs no request.
     pub(super) fn issue(&mut self, task: &mut Task, now: Millis) -> Option<Work> {
         if self.is_dry_run() {
             return self.issue_dry(task);
@@ -67,14 +67,15 @@ impl Reconciler {
         };
         let is_there = live.is_some();
         if self.record_ahead && !matches!(task.work, TaskWork::Apply { in_sync: true, .. } if is_there) {
-            // It was as it should be when the operation began, and has vanished since: there is something to change after all.
+            // The resource was in sync when the operation started but has been deleted since, so the operation must be
+            // saved first.
             self.record_changed = true;
             return None;
         }
         if task.key.kind == "Namespace" && live.is_some_and(|live| pair::is_terminating(&live.object)) {
-            // What is written into it now goes with it.
+            // Anything created in a terminating namespace would be deleted with it.
             self.world.forget(Some(&kind));
-            self.wait(task, "it is being terminated", now);
+            self.wait(task, "the namespace is being terminated", now);
             return None;
         }
         match task.work.clone() {
@@ -85,7 +86,7 @@ impl Reconciler {
                 Validation::Strict,
             ))),
             TaskWork::Apply { in_sync: true, .. } if let Some(live) = live => {
-                // Kinds without a rule have no health to wait for.
+                // A resource without a health check has nothing to wait for.
                 task.state = if live.health.is_none() { TaskState::Done } else { TaskState::Applied };
                 task.message = format!("{} unchanged", resource_name(&task.key));
                 None
@@ -96,7 +97,7 @@ impl Reconciler {
         }
     }
 
-    /// Leaves a task for later, because what it needs comes by itself; not for ever.
+    /// Schedules a retry of a task after a temporary failure, or fails the task once `crd_timeout` has passed.
     fn wait(&mut self, task: &mut Task, message: &str, now: Millis) {
         let since = *task.waiting_since.get_or_insert(now);
         let timeout = self.environment.settings.crd_timeout;
@@ -115,7 +116,7 @@ impl Reconciler {
         let kind = GroupKind::of(&task.key);
         let is_served = self.kinds.as_ref().is_some_and(|kinds| kinds.serves(&kind, &task.version));
         if !is_served && !task.is_hook() && self.is_being_defined(&kind) {
-            // As Argo CD: nobody can try it before its definition is there.
+            // As in Argo CD, a custom resource cannot be validated before its CRD exists.
             task.state = TaskState::Done;
             task.message = format!("{} created (dry run)", resource_name(&task.key));
             return None;
@@ -136,8 +137,9 @@ impl Reconciler {
         }
     }
 
-    /// Whether the API server serves the kind of a task. One that the bundle defines is waited for, and one that is said to come from
-    /// elsewhere; another is looked up once more before the task fails.
+    /// Returns whether the API server serves the task's kind. If it does not, discovery is repeated until a timeout
+    /// fails the task. The timeout is longer if the bundle contains the CRD or the resource has
+    /// `SkipDryRunOnMissingResource=true`.
     pub(super) fn is_served(&mut self, task: &mut Task, kind: &GroupKind, now: Millis) -> bool {
         let served = self.kinds.as_ref().is_some_and(|kinds| kinds.serves(kind, &task.version));
         if served {
@@ -173,10 +175,10 @@ impl Reconciler {
         false
     }
 
-    /// What is written of an object, by its own options and those of the sync.
+    /// Builds the write request for a task from the resource's and the operation's sync options.
     pub(super) fn issue_apply(&self, task: &Task, manifest: &Packed) -> Apply {
         let options = self.sync_options();
-        // A hook is made anew: it takes nothing over from the one before.
+        // A hook is always recreated, so it inherits nothing from the previous object.
         let known = self.world.get(&task.key).filter(|_| !task.is_hook());
         let mode = self.mode(task, manifest, &options);
         let validation =
@@ -184,7 +186,7 @@ impl Reconciler {
         let parsed = manifest.parse();
         let is_doubled = !diff::doubled_keys(&parsed).is_empty();
         let writing = match mode {
-            // The shell merges what the API server cannot apply.
+            // The caller falls back to a client-side merge if server-side apply fails.
             ApplyMode::ServerSide if is_doubled || validation == Validation::Ignore => Writing::Merge,
             ApplyMode::ServerSide => Writing::Apply,
             ApplyMode::ClientSide => Writing::Merge,
@@ -224,7 +226,7 @@ impl Reconciler {
     fn mode(&self, task: &Task, manifest: &Packed, options: &SyncOptions) -> ApplyMode {
         let replace = options.is(manifest, "Replace", "true");
         let force = options.is(manifest, "Force", "true") || self.is_forced();
-        // Deleting one of these would delete everything that it holds.
+        // Deleting a Namespace or CRD would delete all the resources that depend on it.
         let holds_others = matches!(&*task.key.kind, "Namespace" | "CustomResourceDefinition");
         if task.replacing.as_deref() == Some(RECREATE) || (replace && force && !holds_others) {
             ApplyMode::Recreate
@@ -237,19 +239,20 @@ impl Reconciler {
         }
     }
 
-    /// Whether a HorizontalPodAutoscaler of the same bundle sets the number of replicas.
+    /// Returns whether a HorizontalPodAutoscaler in the same bundle targets the resource.
     fn is_autoscaled(&self, key: &ResourceKey) -> bool {
         let digest = self.record.running.as_ref().map(|running| running.bundle.digest);
         let comparison = digest.and_then(|digest| self.comparisons.get(&digest));
         comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(key))
     }
 
-    /// `app sync --force`.
+    /// Returns whether the operation was requested with `--force`.
     fn is_forced(&self) -> bool {
         matches!(self.record.running.as_ref().map(|it| &it.cause), Some(Cause::Asked(asked)) if asked.force)
     }
 
-    /// A hook runs once per attempt: the object of this very run is adopted, an earlier one goes first.
+    /// Returns the request that starts a hook, at most once per attempt. An object from this run is reused, and one
+    /// from an earlier run is deleted first if the policy requires it.
     fn issue_hook(&mut self, task: &mut Task, manifest: &Packed, run: &str, now: Millis) -> Option<Work> {
         let Apply { manifest: prepared, validation, .. } = self.issue_apply(task, manifest);
         let write = |mode| Some(Work::Apply(apply(&task.key, prepared.clone(), mode, validation)));
@@ -259,7 +262,7 @@ impl Reconciler {
             task.was_written = true;
             return None;
         }
-        // The hooks of an end have nobody who would remove what failed.
+        // A failed delete hook is always replaced, because no later sync would remove it.
         if !hook::delete_policy(manifest).before_creation && task.phase.is_of_sync() {
             return write(ApplyMode::ServerSide);
         }
@@ -268,7 +271,7 @@ impl Reconciler {
             if live.owner_label().is_none() {
                 // Created by another tool: the wait for its deletion has a deadline.
                 self.world.doubt(&task.key);
-                self.wait(task, "an earlier object of this name is being deleted", now);
+                self.wait(task, "the previous hook with this name is still being deleted", now);
             }
             return None;
         }
@@ -277,7 +280,8 @@ impl Reconciler {
         Some(Work::Delete { key: task.key.clone(), version, uid: Some(uid), propagation: Propagation::Background })
     }
 
-    /// Deletes only what is ours at this moment and in the inventory.
+    /// Returns the request that prunes a resource, provided that this Application still owns it and it is in the
+    /// inventory.
     fn issue_prune(&mut self, task: &mut Task, now: Millis) -> Option<Work> {
         let delay = self.environment.settings.prune_delay;
         let from = self.operation_start(now).map_or(now, |start| start.plus(delay));
@@ -309,14 +313,15 @@ impl Reconciler {
         Some(Work::Delete { key: task.key.clone(), version: Some(task.version.clone()), uid, propagation })
     }
 
-    /// Whether everybody agrees who has to: an object may ask for a person's consent, given after the operation began.
+    /// Returns whether the resource needs no confirmation to be pruned, or a user has confirmed since the operation
+    /// started.
     fn may_prune(&self, live: &Packed) -> bool {
         let before = self.record.running.as_ref().and_then(|running| running.consent_before);
         let agreed = self.rules.deletion_approved.is_some_and(|approved| Some(approved) != before);
         agreed || prune::verdict(live, &self.sync_options()) != prune::Verdict::NeedsConfirmation
     }
 
-    /// Takes an outcome in.
+    /// Passes an action's outcome to the handler for its purpose.
     pub(super) fn settle(&mut self, action: ActionId, outcome: Outcome<Packed>, now: Millis) {
         let Some(purpose) = self.in_flight.remove(&action) else { return };
         if let Outcome::Failed(Failure { reason: FailureReason::Unavailable, message, pause }) = &outcome {
@@ -336,7 +341,12 @@ impl Reconciler {
                     self.with_world(|world, lens| world.observed(&kind, action, objects, lens));
                 }
                 Outcome::Failed(failure) => self.world.failed(&kind, action, failure.message, now),
-                _ => self.world.failed(&kind, action, "no answer".to_owned(), now),
+                _ => self.world.failed(
+                    &kind,
+                    action,
+                    "internal error: listing the resources returned an unexpected result".to_owned(),
+                    now,
+                ),
             },
             Purpose::Refresh => {}
             Purpose::Task { sequence, index, dry_run } => {
@@ -366,7 +376,7 @@ impl Reconciler {
     fn note_unavailable(&mut self, message: &str, pause: Millis, now: Millis) {
         let settings = &self.environment.settings;
         let wait = settings.unavailable_initial.0.saturating_mul(1 << self.unavailable.failures.min(16));
-        // An API server that says when to come back is believed, within reason.
+        // Honour `Retry-After`, up to the maximum delay.
         let wait = wait.max(pause.0).min(settings.unavailable_max.0);
         self.unavailable.until = self.unavailable.until.max(now.plus(Millis(wait)));
         self.unavailable.failures = self.unavailable.failures.saturating_add(1);
@@ -384,7 +394,7 @@ impl Reconciler {
         let current = self.is_current(sequence);
         let task = self.operation.as_mut().filter(|_| current).and_then(|operation| operation.task_mut(index));
         let Some(mut task) = task.filter(|task| task.state == TaskState::InFlight(action)).cloned() else {
-            // Of an operation that is over: only the cluster's state counts.
+            // The operation has already finished, so only the cache is updated.
             if let (Outcome::Applied(object), false) = (outcome, dry_run) {
                 self.with_world(|world, lens| world.insert(object, lens));
             }
@@ -422,7 +432,8 @@ impl Reconciler {
             Outcome::Failed(failure) => self.settle_failed(&mut task, failure, dry_run, now),
             Outcome::Done | Outcome::Observed(_) => {
                 task.state = TaskState::Failed;
-                "the shell gave an answer that does not fit".clone_into(&mut task.message);
+                "internal error: the request for this resource returned an unexpected result"
+                    .clone_into(&mut task.message);
             }
         }
         if let Some(place) = self.operation.as_mut().and_then(|operation| operation.task_mut(index)) {
@@ -444,18 +455,19 @@ impl Reconciler {
         self.with_world(|world, lens| world.insert(object, lens));
     }
 
-    /// Remembers where the API server keeps something else than was sent: that is no drift.
+    /// Records the fields that the API server stored differently from the manifest, so that they are not reported as
+    /// drift.
     fn note_baseline(&mut self, task: &Task, manifest: &Packed, object: &Packed) {
         let ignored = self.ignore.of(&task.key);
         let Ok((desired, live)) = compare::parse_pair(manifest, object, &ignored, &*self.environment.extension) else {
             return;
         };
         let mut difference = diff::compare(&desired, &live, None, self.environment.settings.differences_max);
-        // That these are as in Git is not left to the API server: it has no way to merge them.
+        // The API server cannot merge lists with duplicate keys correctly, so differences in them remain drift.
         let doubled = diff::doubled_keys(&desired);
         difference.fields.retain(|pointer, _| !doubled.iter().any(|list| list.holds(pointer)));
         if object.kind() == "Secret" && object.api_version() == "v1" {
-            // Digests of secret values are not kept: they could be guessed.
+            // Digests of Secret values are not stored, because the values could be guessed from them.
             difference.fields.retain(|pointer, _| !pointer.starts_with("/data"));
         }
         if difference.is_empty() || difference.truncated {
@@ -470,11 +482,11 @@ impl Reconciler {
         let kind = GroupKind::of(&task.key);
         let again = task.attempts < LOOKS_MAX;
         if task.replacing.as_deref() != Some(RECREATE) {
-            // What was to go first is still there, and has to be asked again.
+            // The previous object was not deleted, so the deletion must be requested again.
             task.replacing = None;
         }
         if matches!(task.work, TaskWork::Namespace(_)) {
-            // Somebody may have made it: without our label no watch tells.
+            // Another client may have created the namespace. Without the owner label, no watch would report that.
             self.world.doubt(&task.key);
         }
         match failure.reason {
@@ -496,19 +508,19 @@ impl Reconciler {
                 task.not_before = now.plus(Millis(250 << task.attempts.min(10)));
             }
             FailureReason::NotYet if !dry_run => self.wait_behind(task, &failure.message, now),
-            // Discovery is ahead of the server's own handlers for a moment.
+            // Discovery can list a kind shortly before the API server serves it.
             FailureReason::NoMatch if !dry_run => {
                 self.refresh.wanted = true;
                 self.wait(task, &failure.message, now);
             }
-            // The server's handlers follow a changed definition after a moment.
+            // The API server takes a moment to use the schema of an updated CRD.
             FailureReason::Invalid | FailureReason::Rejected
                 if !dry_run && is_unknown_field(&failure.message) && self.redefines(&kind) =>
             {
                 self.wait(task, &failure.message, now);
             }
             FailureReason::NotFound if dry_run && self.makes_namespace_of(task) => {
-                // Nothing can be tried in a namespace that the sync would make first.
+                // A dry run is not possible in a namespace that the sync has yet to create.
                 task.state = TaskState::Done;
                 task.message = format!("{} created (dry run)", resource_name(&task.key));
             }
@@ -518,7 +530,7 @@ impl Reconciler {
                 self.world.doubt(&namespace_key(&task.key.namespace));
             }
             FailureReason::NotFound if !task.phase.is_of_sync() => {
-                // Its namespace went with the application.
+                // The hook's namespace was deleted with the Application.
                 task.state = TaskState::Skipped;
                 task.message = failure.message;
             }
@@ -541,8 +553,8 @@ impl Reconciler {
         }
     }
 
-    /// Leaves a task for later. A pruning that is held only because the object may be somebody else's holds up nothing: it goes behind
-    /// all waves of the sync.
+    /// Schedules a retry of a task. A prune is also moved after the last wave, so that waiting for another Application
+    /// does not block the rest of the sync.
     fn wait_behind(&mut self, task: &mut Task, message: &str, now: Millis) {
         let tasks = self.operation.as_ref().map(Operation::tasks).unwrap_or_default();
         let others =
@@ -551,7 +563,7 @@ impl Reconciler {
         self.wait(task, message, now);
     }
 
-    /// Whether this very operation changes the definition of a kind.
+    /// Returns whether this operation changes the CRD of a kind.
     fn redefines(&self, kind: &GroupKind) -> bool {
         let defines = |task: &Task| match &task.work {
             TaskWork::Apply { manifest, .. } if task.changes => {
@@ -562,15 +574,16 @@ impl Reconciler {
         self.operation.as_ref().is_some_and(|operation| operation.tasks().iter().any(defines))
     }
 
-    /// Whether this very operation makes the namespace that the API server does not know yet.
+    /// Returns whether this operation creates the namespace of the task's resource.
     fn makes_namespace_of(&self, task: &Task) -> bool {
         let namespace = namespace_key(&task.key.namespace);
         let made = |other: &Task| other.key == namespace && !other.is_prune() && other.state != TaskState::Failed;
         !task.key.namespace.is_empty() && self.operation.as_ref().is_some_and(|it| it.tasks().iter().any(made))
     }
 
-    /// Whether somebody deleted the namespace that `CreateNamespace=true` has made. Namespaces are not watched, so the first write finds
-    /// out; the tasks are made anew, with the namespace among them.
+    /// Handles a missing destination namespace under `CreateNamespace=true`, and returns whether to retry. Namespaces
+    /// are not watched, so only a failed write reveals the deletion. The tasks are rebuilt to create the namespace
+    /// again.
     fn has_lost_namespace(&mut self, task: &Task) -> bool {
         let is_ours = self.creates_namespace() && task.key.namespace == self.assignment.namespace;
         let Some(operation) = self.operation.as_mut().filter(|_| is_ours) else { return false };
@@ -579,7 +592,8 @@ impl Reconciler {
         operation.rebuilds <= LOOKS_MAX
     }
 
-    /// `Force=true` and `app sync --force`: what cannot be changed is made anew.
+    /// Returns whether the failure is about an immutable field, and `Force=true` or `--force` allows recreating the
+    /// resource.
     pub(super) fn may_recreate(&self, task: &Task, failure: &Failure) -> bool {
         let TaskWork::Apply { manifest, .. } = &task.work else { return false };
         let holds_others = matches!(&*task.key.kind, "Namespace" | "CustomResourceDefinition");
@@ -588,7 +602,7 @@ impl Reconciler {
         forced && !holds_others && task.replacing.as_deref() != Some(RECREATE) && is_fixed
     }
 
-    /// What became of the deletion of a hook.
+    /// Processes the outcome of deleting a finished hook.
     fn settle_tidy(&mut self, index: usize, outcome: Outcome<Packed>, now: Millis) {
         let Some(task) = self.operation.as_mut().and_then(|operation| operation.task_mut(index)) else { return };
         match outcome {
@@ -608,7 +622,7 @@ impl Reconciler {
         }
     }
 
-    /// What became of the finalizer of a hook.
+    /// Processes the outcome of removing a hook's finalizer.
     fn settle_letting_go(&mut self, key: ResourceKey, outcome: Outcome<Packed>, now: Millis) {
         match outcome {
             Outcome::Applied(object) => {
@@ -638,18 +652,19 @@ fn parse_pods(pods: &[Packed]) -> Vec<Arc<Value>> {
     pods.iter().map(parse).collect()
 }
 
-/// kubectl's words: created, configured, unchanged; and what `--force` has done. By what was there when the task was issued: a watch may be faster than the answer.
+/// Returns a kubectl-style result such as `configmap/a created`. It compares with the object from before the request,
+/// because a watch event may update the cache before the response arrives.
 fn applied_message(task: &Task, object: &Packed) -> String {
     let what = match &task.before {
         None => "created",
-        Some((uid, _)) if uid != pair::uid(object) => "deleted and created anew",
+        Some((uid, _)) if uid != pair::uid(object) => "deleted and recreated",
         Some((_, version)) if version == object.resource_version() => "unchanged",
         Some(_) => "configured",
     };
     format!("{} {what}", resource_name(&task.key))
 }
 
-/// The same for a dry run, after which the object has the version that it had.
+/// Returns the kubectl-style verb for a dry run, which never changes the `resourceVersion`.
 const fn dry_word(task: &Task) -> &'static str {
     match &task.before {
         None => "created",
@@ -671,31 +686,31 @@ fn apply(key: &ResourceKey, manifest: Arc<Value>, mode: ApplyMode, validation: V
     }
 }
 
-/// `deployment.apps/web`, as kubectl.
+/// Returns a name in kubectl's format, such as `deployment.apps/web`.
 fn resource_name(key: &ResourceKey) -> String {
     let kind = key.kind.to_lowercase();
     if key.group.is_empty() { format!("{kind}/{}", key.name) } else { format!("{kind}.{}/{}", key.group, key.name) }
 }
 
-/// Whether an API server misses a field in its schema.
+/// Returns whether an API server error is about a field that is not in the schema.
 fn is_unknown_field(message: &str) -> bool {
     message.contains("field not declared in schema") || message.contains("unknown field \"")
 }
 
-/// What a pruning says of an object that only an unproven release had taken over.
-const GIVEN_BACK: &str = "left in place: it was there before the commit that took it over";
-/// What a pruning says of an object that another application has now.
-const HANDED_OVER: &str = "handed over: it is part of another application";
-/// What a pruning says that waits for a person's consent.
+/// The prune result for a pre-existing resource that an unverified revision had taken over.
+const GIVEN_BACK: &str = "untracked instead of pruned: the resource existed before this Application took it over";
+/// The prune result for a resource that has moved to another Application.
+const HANDED_OVER: &str = "not pruned: the resource now belongs to another Application";
+/// The message of a prune task that waits for a user's confirmation (`Prune=confirm`).
 pub(super) const NEEDS_CONFIRMATION: &str = "needs confirmation";
-/// In [`Task::replacing`]: the object has to be made anew. No uid looks like this.
+/// The value of [`Task::replacing`] for a resource that must be deleted and recreated. It cannot be mistaken for a UID.
 const RECREATE: &str = "recreate";
-/// How long a kind that nobody defines is looked for.
+/// How long discovery is retried for an unknown kind whose CRD is not expected.
 const LOOK_UP_TIMEOUT: Millis = Millis(1_500);
-/// Between two tries of what will work soon.
+/// The retry interval after a temporary failure.
 const NOT_YET_RETRY: Millis = Millis(500);
-/// What API servers say of fields that only a new object can have otherwise.
+/// Phrases in API server errors about immutable fields.
 const FIXED: &[&str] =
     &["immutable", "updates to ", "may not change", "may not be changed", "cannot change", "cannot be changed"];
-/// Between two tries to write the resume point.
+/// The retry interval after the resume point could not be saved.
 const PERSIST_RETRY: Millis = Millis(1_000);

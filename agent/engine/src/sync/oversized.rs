@@ -1,7 +1,7 @@
-//! Bundles that the shell does not load because they exceed its memory.
+//! Handles bundles that are not loaded because they exceed the agent's memory limit.
 //!
-//! Such a bundle is reported like an unreadable one, but the keys of its objects are known. Other Applications can therefore still
-//! prune, which they may not do while the objects of a neighbour are unknown.
+//! Such a bundle is reported like an unreadable one, but the keys of its resources are known. Other Applications can
+//! therefore still prune, which they may not do while another Application's resources are unknown.
 
 use windlass_protocol::{ids::Digest, manifest::ResourceKey};
 
@@ -9,8 +9,9 @@ use super::Reconciler;
 use crate::discovery::{GroupKind, Scope};
 
 impl Reconciler {
-    /// Records that a bundle does not fit. `keys` are those of its manifests, with the namespaces as rendered. The condition stays
-    /// until the shell supplies the manifests or the bundle is no longer needed.
+    /// Records that a bundle exceeds the memory limit. `keys` are those of its manifests, with the namespaces as
+    /// rendered. `message` is reported as a condition until the manifests are supplied or the bundle is no longer
+    /// needed.
     pub fn handle_oversized(&mut self, digest: Digest, keys: Vec<ResourceKey>, message: String) {
         if self.needed_bundles().contains(&digest) {
             self.handle_packed_desired(digest, Err(message));
@@ -18,7 +19,7 @@ impl Reconciler {
         }
     }
 
-    /// Returns the bundles that are needed and did not fit.
+    /// Returns the required bundles that exceed the memory limit.
     pub fn oversized_bundles(&self) -> impl Iterator<Item = Digest> {
         self.oversized.keys().copied()
     }
@@ -35,7 +36,7 @@ impl Reconciler {
         self.record.applied.as_ref().is_some_and(|applied| applied.digest == digest)
     }
 
-    /// Stops or resumes reading live objects. They are about as large as their manifests, so they need the same room.
+    /// Pauses or resumes reading live objects. They need about as much memory as their manifests.
     pub const fn defer_observation(&mut self, is_deferred: bool) {
         self.is_observation_deferred = is_deferred;
     }

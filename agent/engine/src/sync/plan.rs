@@ -1,4 +1,4 @@
-//! The tasks of one attempt of an operation, in order. Built once everything that matters is known; the cluster may move on.
+//! Plans the ordered tasks of one sync attempt. The plan is built once, from the cluster state at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,47 +30,49 @@ use crate::{
     takeover,
 };
 
-/// One step of an operation.
+/// One apply, hook or prune within a sync attempt.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     pub(super) key: ResourceKey,
     pub(super) version: String,
     pub(super) phase: Phase,
     pub(super) wave: i64,
-    /// Place of its kind: each step of an operation compares all tasks by it.
+    /// The position of the kind in the apply order, cached because every step compares all tasks by it.
     rank: usize,
     pub(super) work: TaskWork,
     pub(super) state: TaskState,
     pub(super) message: String,
-    /// How often the object had to be looked at again.
+    /// The number of retries after conflicts and other transient errors.
     pub(super) attempts: u32,
-    /// Not before this time.
+    /// The earliest time at which the task may be tried again.
     pub(super) not_before: Millis,
-    /// Since when the task waits for something that comes by itself.
+    /// The time since which the task has been waiting for a temporary condition to clear.
     pub(super) waiting_since: Option<Millis>,
-    /// The API server took it: a failure is one of health or of a hook's work.
+    /// Whether the API server accepted the write, so that a failure is due to health or to the hook's result.
     pub(super) was_written: bool,
-    /// The uid of an earlier object that has to go first.
+    /// The UID of an existing object that must be deleted first.
     pub(super) replacing: Option<String>,
-    /// The object is there, as it should be and known to be ours.
+    /// Whether the resource exists, is in sync, and is owned by this Application.
     pub(super) is_settled: bool,
-    /// This operation changes the object, now or in an attempt before.
+    /// Whether this attempt, or an earlier attempt of the operation, changes the resource.
     pub(super) changes: bool,
-    /// It changes more than the marks by which we know our objects: the health of the object can fail the operation.
+    /// Whether the resource's health can fail the operation. This is true if the operation changes more than its
+    /// tracking metadata.
     pub(super) is_judged: bool,
-    /// A hook that was deleted after its work, or could not be.
+    /// Whether the cleanup of this hook is finished, either by deleting it or by giving up.
     pub(super) is_tidy: bool,
-    /// A rule of ours forbids it: then nothing of the sync happens, as in Argo CD.
+    /// Whether Windlass itself denies the task, for example because of the project. As in Argo CD, the whole sync then
+    /// fails before any change.
     pub(super) is_refused: bool,
-    /// The cluster refused it when it was tried, and nothing says that this will pass.
+    /// Whether the cluster rejected the dry run for a reason that may or may not persist, such as a quota.
     pub(super) is_doubtful: bool,
-    /// Uid and version of the live object when the task was issued; `None` where there was none.
+    /// The live object's UID and `resourceVersion` when the request was sent, or `None` if it did not exist.
     pub(super) before: Option<(String, String)>,
-    /// Whether a running hook has begun.
+    /// The last check of whether this hook's containers have started.
     pub(super) looked: Option<Looked>,
 }
 
-/// Tasks of one stage have nothing to wait for among themselves but the order of kinds.
+/// A sync wave within a phase. Its tasks are ordered only by kind, and do not wait for each other's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stage {
     pub(super) phase: Phase,
@@ -78,16 +80,16 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// Before everything: namespaces.
+    /// The stage that precedes all waves, in which namespaces are created.
     pub(super) const FIRST: Self = Self { phase: Phase::PreSync, wave: i64::MIN };
 }
 
-/// What a task does.
+/// The work that a task performs.
 #[derive(Clone, Debug)]
 pub(super) enum TaskWork {
-    /// Make the namespace of `CreateNamespace=true`.
+    /// Creates the destination namespace for `CreateNamespace=true`.
     Namespace(Packed),
-    /// Apply a manifest; `in_sync`: it need not be written.
+    /// Applies a manifest. If `in_sync` is true, no write is needed.
     Apply {
         manifest: Packed,
         in_sync: bool,
@@ -96,23 +98,23 @@ pub(super) enum TaskWork {
         manifest: Packed,
         run: String,
     },
-    /// Delete what is no longer desired.
+    /// Deletes a resource that is no longer in Git.
     Prune,
 }
 
-/// How far a task is.
+/// The progress of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TaskState {
     Pending,
-    /// An action is under way.
+    /// The task's request is in flight.
     InFlight(ActionId),
-    /// Written; may still have to become healthy, complete, or gone.
+    /// The request succeeded. The task now waits for the resource to become healthy, complete or disappear.
     Applied,
-    /// Nothing more to wait for.
+    /// The task succeeded.
     Done,
-    /// Will not be done in this attempt.
+    /// The task failed in this attempt.
     Failed,
-    /// Left out on purpose.
+    /// The task was deliberately not run.
     Skipped,
 }
 
@@ -155,7 +157,7 @@ impl Task {
         matches!(self.state, TaskState::Done | TaskState::Failed | TaskState::Skipped)
     }
 
-    /// Whether the task has been issued: nothing of it remains but to wait.
+    /// Returns whether the task needs no further request.
     pub(super) const fn is_issued(&self) -> bool {
         !matches!(self.state, TaskState::Pending | TaskState::InFlight(_))
     }
@@ -164,17 +166,18 @@ impl Task {
         Stage { phase: self.phase, wave: self.wave }
     }
 
-    /// Whether anything is written or deleted for it.
+    /// Returns whether the task is pending and will write or delete an object.
     pub(super) const fn acts(&self) -> bool {
         matches!(self.state, TaskState::Pending) && !matches!(self.work, TaskWork::Apply { in_sync: true, .. })
     }
 
-    /// Tasks of one group run side by side; a group starts when the one before is issued.
+    /// Returns the key that groups tasks within a wave. Tasks of one group run concurrently, after all requests of the
+    /// previous group have completed.
     pub(super) fn group(&self) -> (bool, usize, &str) {
         (!self.is_prune(), self.rank, &self.key.kind)
     }
 
-    /// The line of the operation's result.
+    /// Returns the task's entry in the operation's `syncResult`.
     pub(super) fn result(&self) -> SyncResultResource {
         let status = match (&self.work, self.state) {
             (TaskWork::Prune, TaskState::Skipped) => "PruneSkipped",
@@ -183,11 +186,11 @@ impl Task {
             (_, TaskState::Failed) => "SyncFailed",
             (_, TaskState::Applied | TaskState::Done | TaskState::Skipped) => "Synced",
         };
-        // A Namespace that was brought forward is still a part of the sync.
+        // A Namespace that was moved ahead for the dry run is still reported in the Sync phase.
         let phase = if matches!(self.work, TaskWork::Apply { .. }) { Phase::Sync } else { self.phase };
         let hook_phase = match self.state {
             TaskState::Pending => "",
-            // A dry run made it to nothing.
+            // A dry run does not run hooks, so they have no phase.
             TaskState::Skipped if self.is_hook() => "",
             TaskState::InFlight(_) | TaskState::Applied => "Running",
             TaskState::Done | TaskState::Skipped => "Succeeded",
@@ -207,7 +210,7 @@ impl Task {
     }
 }
 
-/// Has everything that goes wait for everything that comes.
+/// Moves all prune tasks after the last wave of the Sync phase.
 pub(super) fn prune_last(tasks: &mut [Task]) {
     let last = tasks.iter().filter(|task| task.phase == Phase::Sync).map(|task| task.wave).max().unwrap_or(0);
     for task in tasks.iter_mut().filter(|task| task.is_prune()) {
@@ -216,53 +219,54 @@ pub(super) fn prune_last(tasks: &mut [Task]) {
     tasks.sort_by_key(Task::stage);
 }
 
-/// Which hooks an attempt has.
+/// The hooks that a sync attempt runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Hooks {
     All,
-    /// Those that run nothing.
+    /// Only hooks that are configuration and run no code, such as ConfigMaps.
     Passive,
     None,
 }
 
-/// What an attempt is to do.
+/// The inputs from which the tasks of a sync attempt are planned.
 pub(super) struct Scheme<'a> {
     pub(super) comparison: &'a Comparison,
     pub(super) world: &'a World,
     pub(super) options: &'a SyncOptions,
     pub(super) settings: &'a Settings,
     pub(super) ignore: &'a IgnoreRules,
-    /// Delete what is no longer desired.
+    /// Whether resources that are no longer in Git are pruned.
     pub(super) prune: bool,
-    /// What is left all the same: see [`super::Reconciler::is_spared`].
+    /// Returns whether a resource is kept despite `prune`; see [`super::Reconciler::is_spared`].
     pub(super) spares: &'a dyn Fn(&ResourceKey) -> bool,
-    /// What goes also without `prune`, and beyond the budget: see [`super::Reconciler::undoes`].
+    /// Returns whether a rollback deletes a resource even without `prune` or approval; see
+    /// [`super::Reconciler::undoes`].
     pub(super) undoes: &'a dyn Fn(&ResourceKey) -> bool,
-    /// What is given back, whatever `prune` says, and never deleted.
+    /// The pre-existing resources that are untracked instead of deleted, regardless of `prune`.
     pub(super) adopted: &'a BTreeSet<ResourceKey>,
-    /// Only these; all when `None`. A partial sync runs no hooks.
+    /// The resources of a partial sync, which runs no hooks. `None` selects all resources.
     pub(super) only: Option<&'a BTreeSet<ResourceKey>>,
-    /// Somebody asks for it, for the first time.
+    /// The requested operation, if this is its first attempt.
     pub(super) asked: Option<&'a Asked>,
-    /// What the operation has set out to change before.
+    /// The resources that earlier attempts of this operation changed or tried to change.
     pub(super) changes: &'a BTreeSet<ResourceKey>,
-    /// The brake was lifted for this bundle.
+    /// Whether a user approved pruning many resources for this bundle.
     pub(super) approved: bool,
-    /// What goes waits until everything else is there.
+    /// Whether pruning is postponed until all resources are applied.
     pub(super) prunes_last: bool,
     pub(super) hooks: Hooks,
-    /// Names the attempt in the names of hooks.
+    /// The ID of this attempt, from which generated hook names are derived.
     pub(super) run: &'a str,
-    /// Namespace to make, with labels and annotations.
+    /// The namespace to create, if `CreateNamespace=true` is set.
     pub(super) namespace: Option<NewNamespace<'a>>,
 }
 
-/// The namespace of `CreateNamespace=true`.
+/// The destination namespace that `CreateNamespace=true` creates.
 pub(super) struct NewNamespace<'a> {
     pub(super) name: &'a str,
     pub(super) labels: &'a [(String, String)],
     pub(super) annotations: &'a [(String, String)],
-    /// Why the project does not permit it, as for one in Git.
+    /// The error if the project does not permit Namespaces, the same as for a Namespace manifest in Git.
     pub(super) denied: Option<String>,
 }
 
@@ -280,7 +284,7 @@ impl NewNamespace<'_> {
 }
 
 impl Scheme<'_> {
-    /// The tasks in order.
+    /// Returns the attempt's tasks in execution order.
     pub(super) fn tasks(&self) -> Vec<Task> {
         let mut tasks = self.applies();
         match (self.only, self.hooks) {
@@ -298,7 +302,8 @@ impl Scheme<'_> {
         tasks
     }
 
-    /// Each once, and before everything else: nothing has to be healthy for them. Nobody reads one whose name is generated.
+    /// Returns the tasks for configuration-only hooks. Each is applied once, in the PreSync phase, because it depends
+    /// on no resource's health. Hooks with generated names are skipped, because nothing can refer to them.
     fn passive_hooks(&self) -> Vec<Task> {
         let mut seen = BTreeSet::new();
         let all = hooks(self.comparison, self.run, |phase| phase.is_of_sync() && phase != Phase::SyncFail);
@@ -335,7 +340,7 @@ impl Scheme<'_> {
                 if let Verdict::Unknown(reason) = verdict
                     && reason.starts_with(IGNORE_FAILED)
                 {
-                    // What it was to leave alone would be overwritten.
+                    // Without the jq result, the apply could overwrite fields that must be ignored.
                     object_to(&mut task, Some(reason));
                 }
                 self.object_to_sharing(&mut task, &item.manifest, verdict);
@@ -344,8 +349,8 @@ impl Scheme<'_> {
             .collect()
     }
 
-    /// Whether an object that is in sync is written all the same: somebody asks for a sync that replaces it, makes it anew, or also
-    /// sets what the comparison ignores.
+    /// Returns whether a requested sync writes a resource that is already in sync. It does so with `--force` or
+    /// `Replace=true`, or to reset ignored fields.
     fn rewrites(&self, key: &ResourceKey, manifest: &Packed) -> bool {
         let Some(asked) = self.asked.filter(|_| !self.options.is(manifest, "ApplyOutOfSyncOnly", "true")) else {
             return false;
@@ -354,7 +359,7 @@ impl Scheme<'_> {
         asked.force || is("Replace") || (!is("RespectIgnoreDifferences") && !self.ignore.of(key).is_empty())
     }
 
-    /// Whether an object that is in sync is written all the same, because another tool wrote it and it becomes ours.
+    /// Returns whether a resource that is in sync must be written anyway, to take over another tool's fields.
     fn takes_over(&self, known: &Known<'_>, manifest: &Packed) -> bool {
         let Known::Live(live) = known else { return false };
         let is = |option: &str, value: &str| self.options.is(manifest, option, value);
@@ -365,7 +370,7 @@ impl Scheme<'_> {
             && diff::doubled_keys(&manifest.parse()).is_empty()
     }
 
-    /// `FailOnSharedResource=true`: what another application has is not taken.
+    /// Fails the task if another Application tracks the resource and `FailOnSharedResource=true` is set.
     fn object_to_sharing(&self, task: &mut Task, manifest: &Packed, verdict: &Verdict) {
         if self.options.is(manifest, "FailOnSharedResource", "true")
             && let Verdict::Shared(other) = verdict
@@ -383,7 +388,7 @@ impl Scheme<'_> {
         let over = prune::is_over_budget(self.settings, count, managed) && !self.approved;
         let mirrored = mirror(orphans.iter().map(|(_, live)| order::wave(&live.object)));
         let applied = others.iter().filter(|task| task.phase == Phase::Sync).map(|task| task.wave);
-        // After everything else of the sync, other deletions included.
+        // This wave follows every other task of the Sync phase, including other prunes.
         let last_wave = applied.chain(mirrored.keys().copied()).max().unwrap_or(0).max(0) + 1;
         let mut tasks = Vec::new();
         for (key, live) in orphans {
@@ -402,9 +407,14 @@ impl Scheme<'_> {
                 _ if (self.undoes)(key) && self.comparison.placed.complete => None,
                 _ if !self.prune => Some("ignored (requires pruning)".to_owned()),
                 _ if (self.spares)(key) => Some(
-                    "ignored (the newest commit has it, or a rollout may go back to it; --prune deletes it)".to_owned(),
+                    "ignored (kept because the latest commit contains it or a rollback may need it; sync with \
+                     --prune to delete it)"
+                        .to_owned(),
                 ),
-                _ if !self.comparison.placed.complete => Some("ignored (bundle is incomplete)".to_owned()),
+                _ if !self.comparison.placed.complete => Some(
+                    "ignored (bundle is incomplete: a manifest or the resource exclusions in argocd-cm are invalid)"
+                        .to_owned(),
+                ),
                 _ if over => {
                     Some(format!("ignored (pruning {count} of {managed} objects at once needs --approve-prune)"))
                 }
@@ -419,8 +429,8 @@ impl Scheme<'_> {
         tasks
     }
 
-    /// `CreateNamespace=true`: before everything else, unless the bundle or another application has the namespace, or it is there as
-    /// wanted.
+    /// Returns the task that creates or updates the namespace for `CreateNamespace=true`. Returns `None` if the
+    /// namespace is in the bundle, belongs to another Application, or is up to date.
     fn new_namespace(&self) -> Option<Task> {
         let wanted = self.namespace.as_ref()?;
         let key = namespace_key(wanted.name);
@@ -441,11 +451,12 @@ impl Scheme<'_> {
     }
 }
 
-/// Whether a live namespace has what `managedNamespaceMetadata` says, and nothing that it said before.
+/// Returns whether a live namespace has exactly the labels and annotations of `managedNamespaceMetadata`, with none
+/// left over from an earlier version.
 pub(super) fn has_metadata(live: &Value, labels: &[(String, String)], annotations: &[(String, String)]) -> bool {
     let entries = at(live, &["metadata", "managedFields"]).and_then(Value::as_array);
     let ours = |entry: &&Value| windlass_protocol::json::text(entry, &["manager"]) == manifest::FIELD_MANAGER;
-    // Of a time when the bundle had the namespace itself.
+    // Tracking metadata may remain from when the Namespace was a manifest in the bundle.
     let is_mark = |key: &str| [manifest::TRACKING_ANNOTATION, manifest::OWNER_LABEL].contains(&key);
     let was_said = |field: &str, wanted: &[(String, String)]| {
         let set = entries
@@ -468,7 +479,7 @@ pub(super) fn has_metadata(live: &Value, labels: &[(String, String)], annotation
     has("labels", labels) && has("annotations", annotations)
 }
 
-/// The hooks of a bundle in these phases. `run` names the attempt.
+/// Returns the tasks for the bundle's hooks in the phases that `is_due` selects. `run` identifies the attempt.
 pub(super) fn hooks(comparison: &Comparison, run: &str, is_due: impl Fn(Phase) -> bool) -> Vec<Task> {
     let mut tasks = Vec::new();
     for (index, (item, phases)) in comparison.placed.hooks.iter().enumerate() {
@@ -485,12 +496,13 @@ pub(super) fn hooks(comparison: &Comparison, run: &str, is_due: impl Fn(Phase) -
     tasks
 }
 
-/// What an Application runs goes with it, unless another one wants it: that one must be there before.
+/// Returns whether the key is an Application or ApplicationSet. These are pruned last, so that a replacement can first
+/// take over their resources.
 pub(super) fn is_application(key: &ResourceKey) -> bool {
     key.group == "argoproj.io" && matches!(&*key.kind, "Application" | "ApplicationSet")
 }
 
-/// Fails a task that the project does not permit.
+/// Fails the task with the message `denied`, if there is one.
 fn object_to(task: &mut Task, denied: Option<&str>) {
     if let Some(denied) = denied {
         task.state = TaskState::Failed;
@@ -499,15 +511,15 @@ fn object_to(task: &mut Task, denied: Option<&str>) {
     }
 }
 
-/// Argo CD's words for an object that is not taken from another application.
+/// Argo CD's message for a resource that `FailOnSharedResource=true` rejects.
 pub(super) const SHARED: &str = "Shared resource found";
 
-/// The key of a namespace.
+/// Returns the resource key of a Namespace.
 pub(super) fn namespace_key(name: &str) -> ResourceKey {
     ResourceKey { kind: "Namespace".to_owned(), name: name.to_owned(), ..ResourceKey::default() }
 }
 
-/// Kinds that the tasks of a bundle need to know about, with their objects and the version of the manifests.
+/// Adds each key and its manifest's API version to `into`, grouped by kind.
 pub(super) fn needs<'a>(
     items: impl Iterator<Item = (&'a ResourceKey, &'a str)>,
     into: &mut BTreeMap<GroupKind, (Option<String>, BTreeSet<ResourceKey>)>,
@@ -521,7 +533,7 @@ pub(super) fn needs<'a>(
     }
 }
 
-/// Pruning runs from the high waves to the low ones: the lowest wave takes the place of the highest and so on.
+/// Maps each wave to its counterpart in reverse order, because pruning runs from the highest wave to the lowest.
 fn mirror(waves: impl Iterator<Item = i64>) -> BTreeMap<i64, i64> {
     let waves: BTreeSet<i64> = waves.collect();
     waves.iter().copied().zip(waves.iter().rev().copied()).collect()

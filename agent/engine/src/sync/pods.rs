@@ -1,5 +1,5 @@
-//! Looks at the Pods of workloads that do not become ready: a container that keeps crashing, or whose image cannot be had, makes its
-//! workload Degraded in reports. Operations go by the workload alone.
+//! Inspects the Pods of workloads that do not become ready. A crashing container or an image that cannot be pulled
+//! makes the workload Degraded in status reports. Sync waves use only the workload's own health.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,14 +17,14 @@ use crate::{
     pair,
 };
 
-/// What was seen of the Pods of a workload.
+/// The result of inspecting one workload's Pods.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     looks: u32,
     next: Millis,
-    /// Since when a container cannot run, and its words.
+    /// The time since which a container has been failing, and its error.
     failing: Option<(Millis, Failing)>,
-    /// What a person has to do before Kubernetes goes on.
+    /// The manual step that is needed before Kubernetes continues the update.
     advice: Option<String>,
 }
 
@@ -35,7 +35,7 @@ struct Failing {
 }
 
 impl Reconciler {
-    /// Asks for the Pods of a workload whose time has come.
+    /// Returns a request for the Pods of a workload whose next inspection is due.
     pub(super) fn poll_pods(&mut self, now: Millis) -> Option<Action> {
         if !self.environment.settings.looks_at_pods {
             return None;
@@ -68,7 +68,7 @@ impl Reconciler {
         Some(self.act(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::Look(owner)))
     }
 
-    /// Notes what Pods say.
+    /// Records the result of listing the Pods of a workload or Service.
     pub(super) fn settle_look(&mut self, key: &ResourceKey, pods: &[Arc<Value>], now: Millis) {
         self.settle_endpoints(key, pods);
         let Some(seen) = self.pods.get_mut(key) else { return };
@@ -82,7 +82,7 @@ impl Reconciler {
         }
     }
 
-    /// The health of a workload with what its Pods say.
+    /// Returns a workload's or Service's health, adjusted for the state of its Pods.
     pub(super) fn with_pods(&self, key: &ResourceKey, health: Health) -> Health {
         let failing = self.pods.get(key).and_then(|seen| seen.failing.as_ref());
         let advice = self.pods.get(key).and_then(|seen| seen.advice.as_deref());
@@ -95,14 +95,15 @@ impl Reconciler {
             None => self.with_endpoints(key, health),
         };
         match advice {
-            // First, since receipts cut long messages.
+            // The advice comes first because status reports truncate long messages.
             Some(advice) => Health::new(health.status, format!("{advice}; {}", health.message)),
             None => health,
         }
     }
 }
 
-/// A StatefulSet replaces no Pod while one is not ready, not even that one.
+/// Returns the command that unblocks a StatefulSet's update. Kubernetes replaces none of its Pods while one is unready,
+/// not even the unready one.
 fn advice(set: &Value, pods: &[Arc<Value>]) -> Option<String> {
     let wanted = text(set, &["status", "updateRevision"]);
     let partition = json::at(set, &["spec", "updateStrategy", "rollingUpdate", "partition"]).and_then(Value::as_u64);
@@ -120,14 +121,14 @@ fn advice(set: &Value, pods: &[Arc<Value>]) -> Option<String> {
     ))
 }
 
-/// A map of labels as a query has it.
+/// Returns the label map at `path` as a label selector string.
 pub(super) fn selected_by(live: &Value, path: &[&str]) -> String {
     let labels = json::at(live, path).and_then(Value::as_object);
     let labels = labels.into_iter().flatten().filter_map(|(key, value)| Some(format!("{key}={}", value.as_str()?)));
     labels.collect::<Vec<_>>().join(",")
 }
 
-/// The Pods of the newest revision: those that are on their way out say nothing about it.
+/// Returns the Pods of the latest revision that are not terminating.
 fn newest(pods: &[Arc<Value>]) -> Vec<&Value> {
     let revision = |pod: &Value| {
         let label = |name: &str| text(pod, &["metadata", "labels", name]).to_owned();
@@ -141,7 +142,7 @@ fn newest(pods: &[Arc<Value>]) -> Vec<&Value> {
     pods.iter().map(|pod| &**pod).filter(|pod| !pair::is_terminating(pod) && revision(pod) == last).collect()
 }
 
-/// Why a container of a Pod cannot run.
+/// Returns the error of the first container in the Pod that is crash-looping or cannot start.
 fn failing(pod: &Value) -> Option<Failing> {
     let containers = ["initContainerStatuses", "containerStatuses"].into_iter().filter_map(|field| {
         let list = json::at(pod, &["status", field])?.as_array()?;
@@ -164,14 +165,14 @@ fn failing(pod: &Value) -> Option<Failing> {
     })
 }
 
-/// Workloads of `apps` that keep Pods running.
+/// The kinds in the `apps` group that keep Pods running.
 const KINDS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"];
-/// An image whose name cannot be read.
+/// The waiting reason of a container whose image name is invalid.
 const INVALID: &str = "InvalidImageName";
-/// So many restarts tell enough.
+/// The number of restarts at which a crash-looping container makes its workload Degraded.
 const RESTARTS: i64 = 3;
-/// A registry that is away for a moment is nobody's fault.
+/// How long a container may fail before its workload is Degraded. This tolerates a short registry outage.
 const PATIENCE: Millis = Millis(60_000);
-/// Before the first look; later ones wait longer.
+/// The delay before a workload's Pods are first inspected. Later inspections back off exponentially.
 const FIRST_LOOK: Millis = Millis(2_000);
 const LOOK_EVERY_MAX: Millis = Millis(15_000);

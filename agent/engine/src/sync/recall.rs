@@ -1,5 +1,5 @@
-//! A machine that has lost its disk goes on from what the hub last heard of it: nothing is repeated that had ended, and what ran is
-//! found again by the name in its hooks.
+//! Restores sync state from the hub's last status report after the agent has lost its disk. Finished operations are not
+//! repeated, and running hooks are found again by their run annotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use super::{Reconciler, decide::run_at, run::Operation};
 use crate::resume::{Cause, RunningPoint};
 
 impl Reconciler {
-    /// Takes over what was said before. Inventory and baselines are found in the cluster.
+    /// Restores the state from the last report that the hub received. The inventory and baselines are rebuilt from the
+    /// cluster.
     pub(super) fn recall(&mut self, last: LastWord) {
         self.record_changed = true;
         self.record.applied = last.applied.and_then(|applied| self.known(|bundle| bundle.digest == applied));
@@ -36,7 +37,8 @@ impl Reconciler {
         self.record.report = Some(report);
     }
 
-    /// Goes on with an operation whose manifests are still known; another one ends here, because nobody asked for newer ones.
+    /// Resumes the reported operation if its bundle is still available. Otherwise the operation ends with an error,
+    /// because no sync of the newer bundle was requested.
     fn recall_running(&mut self, report: OperationReport) {
         let bundle = self.known(|bundle| bundle.digest == report.bundle);
         let asked = self.assignment.operation.clone().filter(|asked| Some(asked.id) == report.id);
@@ -46,7 +48,10 @@ impl Reconciler {
             (Some(_), None) => None,
         };
         let Some((bundle, cause)) = bundle.zip(cause) else {
-            let message = "the agent lost its disk meanwhile, and a newer commit has come since: sync again".to_owned();
+            let message =
+                "the agent lost its local state during this sync and cannot resume it, because the Application \
+                 has changed since; sync again"
+                    .to_owned();
             let ended = OperationReport {
                 phase: OperationPhase::Error,
                 message,
@@ -78,7 +83,7 @@ impl Reconciler {
         self.operation = Some(Operation::resumed());
     }
 
-    /// A bundle that the assignment names.
+    /// Returns the first matching bundle among the requested, released, target and last good bundles.
     fn known(&self, is_it: impl Fn(&BundleRef) -> bool) -> Option<BundleRef> {
         let assignment = &self.assignment;
         let asked = assignment.operation.as_ref().and_then(|operation| operation.bundle.as_ref());

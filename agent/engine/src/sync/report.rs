@@ -1,4 +1,4 @@
-//! What the machine says about itself: per object, in sum, and in words.
+//! Builds an Application's status: per-resource results, overall sync and health, conditions and messages.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +30,7 @@ use crate::{
 const UNMANAGED_SECRET: &str = "differs: the Secret exists, but this Application does not manage it yet";
 
 impl Reconciler {
+    /// Returns the Application's current status.
     #[must_use]
     pub fn status(&self) -> StatusView {
         let target = self.assignment.target.as_ref();
@@ -64,7 +65,8 @@ impl Reconciler {
             images: facts::images(self.permitted_objects().map(|(_, live)| &live.facts)),
             end: self.ending.as_ref().map(|ending| match &ending.state {
                 End::Pending(_) | End::Failing(_) if self.is_skipped() => End::Failing(format!(
-                    "the Application is left alone: it has the annotation {SKIP_RECONCILE_ANNOTATION}"
+                    "deletion is paused because the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; \
+                     remove the annotation to continue"
                 )),
                 state => state.clone(),
             }),
@@ -76,7 +78,7 @@ impl Reconciler {
         self.world.ours().filter(|(key, _)| self.assignment.policy.permitted.check_key(key).is_ok())
     }
 
-    /// Remembers the worst health while everything is known.
+    /// Updates the worst health since the last report. Does nothing while the state of a resource is unknown.
     pub(super) fn note_health(&mut self) {
         if let Some(health) = self.health() {
             self.worst = Some(self.worst.map_or(health, |worst| worst.max(health)));
@@ -86,7 +88,8 @@ impl Reconciler {
         }
     }
 
-    /// The same after a change of one object: all are looked at only where it is worse than what is remembered.
+    /// Updates the worst health after one resource has changed. All resources are checked only if this one is worse
+    /// than the recorded value.
     pub(super) fn note_health_of(&mut self, key: &ResourceKey) {
         self.note_job(key);
         let health = match self.world.get(key) {
@@ -99,8 +102,8 @@ impl Reconciler {
         }
     }
 
-    /// Health of what may run: a target that waits for its step, or that somebody went back from, says nothing about it. `None` while not
-    /// everything is known.
+    /// Returns the worst health of the released bundle's resources, or `None` while any is unknown. A target bundle
+    /// that awaits its rollout step or was rolled back does not affect health.
     fn health(&self) -> Option<HealthStatus> {
         let bundle = self.assignment.released.as_ref().or(self.assignment.target.as_ref())?;
         let comparison = self.comparisons.get(&bundle.digest)?;
@@ -111,7 +114,7 @@ impl Reconciler {
                 Known::Unknown => None,
                 known => Some(self.health_of(item, known).map_or(HealthStatus::Healthy, |health| health.status)),
             };
-            // Most are healthy: only of others it matters whether they count.
+            // Most resources are healthy, so the annotation is read only for the others.
             if health.is_none_or(|health| health > worst) && health::counts(&item.manifest) {
                 worst = health?;
             }
@@ -119,7 +122,7 @@ impl Reconciler {
         Some(worst)
     }
 
-    /// Health of one desired object; `None` for kinds without a rule, and while it is unknown.
+    /// Returns the health of one desired resource, or `None` if it has no health check or has not been read yet.
     pub(super) fn health_of(&self, item: &Item, known: Known<'_>) -> Option<Health> {
         match known {
             _ if item.is_forbidden => Some(Health::new(HealthStatus::Missing, "")),
@@ -155,7 +158,7 @@ impl Reconciler {
             line.sync_wave = order::wave(&item.manifest);
             lines.push(line);
         }
-        // Mostly there are none, and nobody needs to find thousands of results by their names.
+        // There are usually no extra resources, so avoid indexing thousands of results.
         let mut beside = self.world.ours_beside(comparison).peekable();
         let messages = if beside.peek().is_some() { by_key(results.iter()) } else { BTreeMap::new() };
         for (key, live) in beside {
@@ -164,7 +167,7 @@ impl Reconciler {
             }
             let is_hook = hook::role(&live.object) != Role::Resource;
             if is_hook && pair::is_terminating(&live.object) {
-                // Its work is over.
+                // The hook has finished and is being deleted.
                 continue;
             }
             let (_, version) = live.object.group_version();
@@ -190,7 +193,7 @@ impl Reconciler {
         secrets::is_secret_key(key) && self.world.get(key).is_some_and(|live| live.owner != pair::Owner::Ours)
     }
 
-    /// Whether a hook is just being made: what is there is the one before it.
+    /// Returns whether a hook is being recreated, so that the live object still belongs to the previous run.
     fn makes_anew(&self, key: &ResourceKey) -> bool {
         let is_it = |task: &Task| task.is_hook() && task.key == *key && matches!(task.state, TaskState::InFlight(_));
         self.operation.as_ref().is_some_and(|operation| operation.tasks().iter().any(is_it))
@@ -215,7 +218,7 @@ impl Reconciler {
         }
     }
 
-    /// The running operation, if it is told of.
+    /// Returns the running operation, unless it is hidden from status reports.
     fn told(&self) -> Option<&RunningPoint> {
         self.record.running.as_ref().filter(|running| !self.is_quiet(&running.cause))
     }
@@ -223,9 +226,10 @@ impl Reconciler {
     fn operation_report(&self) -> Option<OperationReport> {
         let Some(running) = self.told() else { return self.record.report.clone() };
         let operation = self.operation.as_ref();
-        // One that makes way ends by itself: hubs take this phase for a wish, and tell it to the next operation.
+        // Only a user's request is reported as Terminating. Hubs treat that phase as a request, and would terminate the
+        // next operation too.
         let is_terminated = running.stop == Some(Stop::Terminated);
-        // Once the wait is over, it holds up only what was begun since.
+        // After the backoff has expired, the operation is waiting only if a request is in flight.
         let is_held_up = self.seen_at < self.unavailable.until || !self.in_flight.is_empty();
         let unavailable = (is_held_up && !self.unavailable.message.is_empty())
             .then(|| format!("waiting for the API server: {}", self.unavailable.message));
@@ -290,7 +294,8 @@ impl Reconciler {
         conditions
     }
 
-    /// Why the health is as it is, in one sentence; empty where there is nothing to explain. An end that hangs says what it waits for.
+    /// Returns a one-sentence explanation of the Application's health, or "" if none is needed. During a deletion, it
+    /// returns the deletion's progress instead.
     fn message(
         &self,
         comparison: Option<&Comparison>,
@@ -310,12 +315,12 @@ impl Reconciler {
         let known = |line: &&ResourceStatus| line.health.as_ref().is_some_and(|it| it.status == health) && counts(line);
         let unknown = |line: &&ResourceStatus| line.status == SyncStatus::Unknown && !line.message.is_empty();
         match health {
-            // What ran before is well, and the change does not come.
+            // During a rollout, the old revision can be healthy while a safeguard blocks the new one.
             HealthStatus::Healthy => {
                 let guard = self.guard.as_ref().filter(|_| self.rules.way_back.is_some());
                 return guard.map(|guard| guard.message.clone()).unwrap_or_default();
             }
-            // What holds the sync holds what is not there.
+            // Resources are missing because their sync failed or is blocked, so report that cause.
             HealthStatus::Missing => {
                 let refused = resources.iter().filter(|line| !line.message.is_empty()).find(known);
                 let refused = refused.map(|line| format!("{}: {}", line.key(), line.message));
@@ -338,7 +343,7 @@ impl Reconciler {
     }
 }
 
-/// What is wrong with an object.
+/// Returns the Application-level message for an unhealthy resource.
 pub(super) fn complaint(key: &ResourceKey, health: HealthStatus, words: &str) -> String {
     if words.is_empty() { format!("{key} is {health}") } else { format!("{key}: {words}") }
 }
@@ -356,7 +361,7 @@ fn line(key: &ResourceKey, version: &str, status: SyncStatus, message: String) -
     }
 }
 
-/// The parts of a [`ResourceKey`] in its order: a report looks at every object, and would copy each name several times.
+/// Returns a [`ResourceKey`]'s fields in sort order, borrowed to avoid copying every name several times per report.
 fn key_parts(ResourceKey { group, kind, namespace, name }: &ResourceKey) -> [&str; 4] {
     [group, kind, namespace, name]
 }

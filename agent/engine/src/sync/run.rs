@@ -1,4 +1,4 @@
-//! The course of an operation: stage after stage (phase, wave), group after group inside a stage, as gitops-engine's sync context.
+//! Runs an operation wave by wave, and kind by kind within a wave, like the sync context of Argo CD's gitops-engine.
 //!
 //! ```text
 //! build tasks ─► namespaces ─► dry run of what comes later ─► stage: prunes, then kinds in order ─► all issued
@@ -8,7 +8,7 @@
 //!        retry or Failed ◄── SyncFail hooks ◄── failed ◄────────┴── healthy, complete, gone ◄── a moment for controllers
 //! ```
 //!
-//! Whatever way it ends, its hooks are cleaned up before.
+//! Hooks are cleaned up before the operation finishes, whatever its result.
 
 use std::collections::BTreeSet;
 
@@ -34,41 +34,41 @@ use crate::{
     resume::{Cause, Stop},
 };
 
-/// Begins what an operation says between two attempts, behind why the last one failed.
+/// The start of the retry notice that follows the failure message while an operation waits for its next attempt.
 pub const RETRYING: &str = "Retrying attempt #";
 
-/// The running operation; what survives a restart of it is in the resume point.
+/// The in-memory state of the running operation. The part that survives a restart is in the resume point.
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) tasks: Option<Vec<Task>>,
-    /// Waiting for the next attempt.
+    /// The time of the next attempt, while the operation waits to retry.
     retry_at: Option<Millis>,
-    /// The stage that was issued last, and since when its objects can be judged.
+    /// The wave that was applied last, and the time from which its health may be evaluated.
     settling: Option<(Stage, Millis)>,
-    /// The last stage that is over.
+    /// The last completed wave.
     passed: Option<Stage>,
-    /// What is tried before the first change.
+    /// The state of the dry run that precedes the first change.
     pub(super) trial: Trial,
-    /// How it ends; hooks are being cleaned up.
+    /// The final phase and message, set while hooks are cleaned up.
     verdict: Option<(OperationPhase, String)>,
-    /// What waits for its end.
+    /// The operation that is waiting to replace this one.
     pub(super) successor: Option<Successor>,
     pub(super) message: String,
-    /// Not the first attempt of this process on this operation: what is in sync is not written again.
+    /// Whether this is a retry or follows a restart. Resources that are in sync are then not written again.
     pub(super) resumed: bool,
-    /// Its tasks rest on something that is not so any more.
+    /// Whether the tasks must be rebuilt, because the destination namespace has been deleted.
     pub(super) is_outdated: bool,
-    /// How often they were made anew for that.
+    /// The number of times that the tasks were rebuilt.
     pub(super) rebuilds: u32,
 }
 
-/// What a step of an operation comes to.
+/// The result of advancing an operation by one step.
 #[derive(Debug)]
 pub(super) enum Step {
     Act(Box<Work>, Purpose),
-    /// Nothing to do now.
+    /// Nothing can be done until the next event.
     Wait,
-    /// Something changed: look again.
+    /// The state changed, so the caller should step again.
     Again,
 }
 
@@ -89,7 +89,7 @@ impl Operation {
         }
     }
 
-    /// One that another process began.
+    /// Returns the state for an operation that is retried, or continued after a restart.
     pub(super) fn resumed() -> Self {
         Self { resumed: true, ..Self::fresh() }
     }
@@ -102,7 +102,8 @@ impl Operation {
         self.tasks.as_mut()?.get_mut(index)
     }
 
-    /// Whether a task makes this object, so that it stays in the inventory before it exists.
+    /// Returns whether a task will create this resource, which keeps it in the inventory although it does not exist
+    /// yet.
     pub(super) fn intends(&self, key: &ResourceKey) -> bool {
         self.tasks()
             .iter()
@@ -117,26 +118,26 @@ impl Operation {
         self.tasks().iter().any(|task| matches!(task.state, TaskState::InFlight(_)))
     }
 
-    /// Since when the objects of the last stage are there to be judged.
+    /// Returns the time from which the health of the last applied wave may be evaluated.
     pub(super) fn issued_at(&self) -> Option<Millis> {
         self.settling.map(|(_, from)| from)
     }
 
-    /// Whether it is decided how it ends.
+    /// Returns whether the operation's result is decided and only hook cleanup remains.
     pub(super) const fn is_decided(&self) -> bool {
         self.verdict.is_some()
     }
 }
 
 impl Reconciler {
-    /// Moves the running operation on by one step.
+    /// Advances the running operation by one step.
     pub(super) fn step(&mut self, now: Millis) -> Step {
         let Some(mut operation) = self.operation.take() else { return Step::Wait };
         let mut step = self.step_operation(&mut operation, now);
         if matches!(step, Step::Wait) {
             step = self.step_succession(&mut operation, now);
         }
-        // A finished operation is gone from the record.
+        // `running` is cleared when the operation finishes.
         if self.record.running.is_some() {
             self.operation = Some(operation);
         }
@@ -170,7 +171,7 @@ impl Reconciler {
         }
         self.refresh_tasks(operation);
         if self.record_changed {
-            // How a hook ended is on the disk before anything follows from it.
+            // Save a hook's result before acting on it.
             return Step::Again;
         }
         if let Some((phase, message)) = operation.verdict.clone() {
@@ -180,7 +181,7 @@ impl Reconciler {
         if has_failed { self.step_failure(operation, now) } else { self.step_stage(operation, now) }
     }
 
-    /// Ends before its time: nothing new begins, and hooks that run are deleted.
+    /// Stops the operation early: starts no further tasks, and deletes running hooks.
     fn step_stop(&mut self, operation: &mut Operation, stop: Stop, now: Millis) -> Step {
         if operation.is_in_flight() {
             return Step::Wait;
@@ -188,7 +189,7 @@ impl Reconciler {
         let is_lost =
             self.record.running.as_ref().is_none_or(|it| matches!(self.bundles.get(&it.bundle.digest), Some(Err(_))));
         if operation.tasks.is_none() && operation.resumed && !is_lost {
-            // Another process may have left hooks behind.
+            // Build the tasks to find hooks that were started before the restart.
             return self.build(operation, now);
         }
         self.refresh_tasks(operation);
@@ -224,7 +225,7 @@ impl Reconciler {
         Step::Again
     }
 
-    /// One stage after the other.
+    /// Advances the first wave that is not complete.
     fn step_stage(&mut self, operation: &mut Operation, now: Millis) -> Step {
         let stages: BTreeSet<Stage> =
             operation.tasks().iter().filter(|task| task.phase != Phase::SyncFail).map(Task::stage).collect();
@@ -242,7 +243,7 @@ impl Reconciler {
             if tasks().any(|task| !task.is_issued()) {
                 return self.step_groups(operation, stage, now);
             }
-            // Hooks end, whatever happens beside them.
+            // Running hooks are allowed to finish, even if another task of the wave has failed.
             let runs = tasks().any(|task| task.is_hook() && !task.is_final());
             if !runs && tasks().any(|task| task.state == TaskState::Failed) {
                 return self.fail(operation);
@@ -270,7 +271,7 @@ impl Reconciler {
         conclude(operation, if operation.tasks().iter().any(Task::is_hook) { DONE } else { SYNCED })
     }
 
-    /// Argo CD's words for what a stage waits for.
+    /// Returns Argo CD's message for the first unfinished task of a wave.
     fn waiting_for<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> String {
         let open: Vec<&Task> = tasks.filter(|task| !task.is_final()).collect();
         let Some(first) = open.iter().find(|task| task.is_hook()).or_else(|| open.first()) else {
@@ -288,15 +289,15 @@ impl Reconciler {
             0 | 1 => String::new(),
             count => format!(" and {} more resources", count - 1),
         };
-        // A rule that cannot tell would be waited for without end, and without a reason.
+        // A wave waits indefinitely for Unknown health, so show the reason.
         let health = self.world.get(&first.key).and_then(|live| live.health.as_ref()).map(|(health, _)| health);
         let unknown = health.filter(|health| health.status == HealthStatus::Unknown && !health.message.is_empty());
         let why = unknown.map(|health| format!(": {}", health.message)).unwrap_or_default();
         format!("{what} {group}/{kind}/{name}{more}{why}")
     }
 
-    /// Since when the objects of a stage can be judged: controllers need a moment to see what was written, and until then a status
-    /// speaks of the object before.
+    /// Returns the time from which a wave's health may be evaluated. Until controllers have observed a write, the
+    /// status describes the previous spec.
     fn settle_stage(&self, operation: &mut Operation, stage: Stage, now: Millis) -> Millis {
         if let Some((_, from)) = operation.settling.filter(|(known, _)| *known == stage) {
             return from;
@@ -308,7 +309,7 @@ impl Reconciler {
         from
     }
 
-    /// Inside a stage, prunes come first, then kind after kind.
+    /// Issues the next task of a wave: prunes first, then applies in the order of kinds.
     fn step_groups(&mut self, operation: &mut Operation, stage: Stage, now: Millis) -> Step {
         let open =
             || operation.tasks().iter().enumerate().filter(|(_, task)| task.stage() == stage && !task.is_issued());
@@ -316,7 +317,7 @@ impl Reconciler {
         let pending = open().filter(|(_, task)| task.group() == first && task.state == TaskState::Pending);
         let pending: Vec<usize> = pending.map(|(index, _)| index).collect();
         if self.is_interrupted(now) {
-            // As Argo CD: it goes on when the window lets it.
+            // As in Argo CD, the operation continues when the window opens.
             "Sync operation blocked by sync window".clone_into(&mut operation.message);
             return Step::Wait;
         }
@@ -349,7 +350,7 @@ impl Reconciler {
         if changed { Step::Again } else { Step::Wait }
     }
 
-    /// Whether a sync window began to hold that does not let the running operation end.
+    /// Returns whether a sync window currently blocks the running operation from continuing.
     fn is_interrupted(&mut self, now: Millis) -> bool {
         let cause = self.record.running.as_ref().map(|running| &running.cause);
         let (by_hand, ends) = (matches!(cause, Some(Cause::Asked(_))), matches!(cause, Some(Cause::End(_))));
@@ -360,7 +361,7 @@ impl Reconciler {
         self.record.running.as_ref().is_some_and(|running| is_dry_run(&running.cause))
     }
 
-    /// The attempt failed: `SyncFail` hooks, then a retry or the end.
+    /// Records that the attempt failed. The `SyncFail` hooks run next, and then the operation is retried or fails.
     pub(super) fn fail(&mut self, operation: &Operation) -> Step {
         let failed: Vec<&Task> = operation.tasks().iter().filter(|task| task.state == TaskState::Failed).collect();
         let head = if !self.is_tried() {
@@ -374,7 +375,7 @@ impl Reconciler {
             failed.iter().filter(|task| !task.message.is_empty()).map(|task| reason(task)).take(REASONS_MAX).collect();
         let message = match reasons.join(",") {
             reasons if reasons.is_empty() => head.to_owned(),
-            // The end has few words: they go into a condition.
+            // A deletion reports this message in a condition, so omit the summary.
             reasons if matches!(self.record.running.as_ref().map(|it| &it.cause), Some(Cause::End(_))) => reasons,
             reasons => format!("{head}, reason: {reasons}"),
         };
@@ -386,7 +387,7 @@ impl Reconciler {
     }
 
     fn step_failure(&mut self, operation: &mut Operation, now: Millis) -> Step {
-        // Where nothing ran, nothing has to be told either: as Argo CD, a failed dry run runs no hooks.
+        // As in Argo CD, a failed dry run does not run `SyncFail` hooks, because nothing was changed.
         let open = operation.tasks().iter().find(|task| task.phase == Phase::SyncFail && !task.is_final());
         if let Some(stage) = open.filter(|_| self.is_tried()).map(Task::stage) {
             let tasks = || operation.tasks().iter().filter(|task| task.stage() == stage);
@@ -416,7 +417,7 @@ impl Reconciler {
         self.finish(operation, OperationPhase::Failed, message, now)
     }
 
-    /// The operation is over, once and for all.
+    /// Finishes the operation and records its result. It is not retried afterwards.
     pub(super) fn finish(
         &mut self,
         operation: &mut Operation,
@@ -432,14 +433,15 @@ impl Reconciler {
             return Step::Again;
         }
         let succeeded = phase == OperationPhase::Succeeded;
-        // One that made way for another says nothing about its bundle; one that a person ended is not begun again by itself.
+        // A superseded sync does not count as an attempt. A terminated one does, so that it is not restarted
+        // automatically.
         let counts = running.cause != Cause::Automatic || matches!(running.stop, None | Some(Stop::Terminated));
         let follows = self.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
         if is_whole(&running.cause) && follows && counts {
             self.record.attempt = Some(self.attempt(&running.bundle, succeeded));
         }
         if !counts {
-            // It may have changed anything: what was released before is not in place by itself.
+            // The superseded sync may have changed resources, so the previous bundle would need a new sync too.
             self.record.attempt = None;
         }
         if is_whole(&running.cause) && succeeded {
@@ -447,7 +449,7 @@ impl Reconciler {
             self.record.undo.take_if(|undo| undo.to == running.bundle.digest);
         }
         if is_whole(&running.cause) && succeeded && !follows && matches!(running.cause, Cause::Asked(_)) {
-            // The cluster runs something else now: the released bundle has its turn again.
+            // A different revision was synced, so automated sync must apply the released bundle again.
             self.record.attempt = None;
         }
         if self.is_quiet(&running.cause) {
@@ -466,7 +468,7 @@ impl Reconciler {
             finished_at: Some(self.time.offset.apply(now).max(running.started_at)),
             retries: running.retries,
         };
-        // Another operation may begin before anybody is told.
+        // Queue the report, because another operation may start before the hub receives it.
         self.ended.extend(id.map(|_| report.clone()));
         self.record.report = Some(report);
         if operation.tasks.is_some() {
@@ -475,12 +477,13 @@ impl Reconciler {
         Step::Again
     }
 
-    /// Whether an operation is not told of: what repairs the rest after a failed sync must not pass for its success.
+    /// Returns whether an operation is hidden from status reports. A self-heal after a failed sync is hidden, so that
+    /// it does not look like a successful sync.
     pub(super) fn is_quiet(&self, cause: &Cause) -> bool {
         matches!(cause, Cause::Heal(_)) && self.record.attempt.as_ref().is_some_and(|attempt| !attempt.succeeded)
     }
 
-    /// How often a failed operation is tried again.
+    /// Returns the retry policy for an operation with this trigger.
     fn retry_policy(&self, cause: &Cause) -> RetryPolicy {
         match cause {
             Cause::Asked(asked) => {
@@ -488,13 +491,13 @@ impl Reconciler {
                 own.map_or(self.assignment.policy.retry, |own| own.policy)
             }
             Cause::Automatic | Cause::Heal(_) => self.assignment.policy.retry,
-            // An application that is to go waits for its hooks as long as it takes.
+            // Delete hooks are retried without limit.
             Cause::End(_) => END_RETRY,
         }
     }
 }
 
-/// It went well; hooks are cleaned up, then it is over.
+/// Marks the operation as successful. It finishes once its hooks are cleaned up.
 fn conclude(operation: &mut Operation, message: &str) -> Step {
     operation.verdict = Some((OperationPhase::Succeeded, message.to_owned()));
     Step::Again
@@ -504,19 +507,20 @@ pub(super) fn is_dry_run(cause: &Cause) -> bool {
     matches!(cause, Cause::Asked(asked) if asked.dry_run)
 }
 
-/// The words of the API server or of a health rule; with the object, where they do not name it.
+/// Returns a failed task's message, prefixed with the resource key unless it already contains the name.
 fn reason(task: &Task) -> String {
     let Task { key, message, .. } = task;
     if message.contains(&key.name) { message.clone() } else { format!("{key}: {message}") }
 }
 
-/// Whether each attempt takes what is released by then (`retry.refresh`). Automatic operations make way for it by themselves.
+/// Returns whether each retry uses the latest released bundle (`retry.refresh`). Automatic operations do not need this,
+/// because a newer bundle supersedes them.
 fn refreshes(cause: &Cause) -> bool {
     let Cause::Asked(asked) = cause else { return false };
     asked.bundle.is_none() && OperationRetry::of_options(&asked.sync_options).is_some_and(|retry| retry.refresh)
 }
 
-/// Argo CD's words for prunings that wait for a person's consent.
+/// Returns Argo CD's message for prunes that wait for confirmation, if there are any.
 fn unconfirmed(tasks: &[Task]) -> Option<String> {
     let waits = |task: &&Task| task.state == TaskState::Pending && task.message == NEEDS_CONFIRMATION;
     let mut waiting = tasks.iter().filter(waits);
@@ -529,7 +533,7 @@ fn unconfirmed(tasks: &[Task]) -> Option<String> {
     Some(format!("{CONSENT_AWAITED} {group}{slash}{version}/{kind}/{name}{more}"))
 }
 
-/// The wait before a retry: initial, then each by the factor longer, up to the cap.
+/// Returns the exponential backoff delay after `retries` retries, capped at the policy's maximum.
 fn backoff(policy: &RetryPolicy, retries: u32) -> Millis {
     let mut wait = policy.initial.0;
     for _ in 0..retries.min(64) {
@@ -541,14 +545,14 @@ fn backoff(policy: &RetryPolicy, retries: u32) -> Millis {
     Millis(wait.min(policy.max.0))
 }
 
-/// Argo CD's words for a sync whose last objects are not waited for.
+/// Argo CD's success message for a sync that does not wait for its last wave.
 const SYNCED: &str = "successfully synced (all tasks run)";
-/// Argo CD's words for a sync that ended with hooks.
+/// Argo CD's success message for a sync that ended with hooks.
 const DONE: &str = "successfully synced (no more tasks)";
-/// For the hooks of an application's end: soon, as its cause may be gone soon, then each five minutes.
+/// The retry policy for `PreDelete` and `PostDelete` hooks: unlimited, with a backoff from 10 s to 5 minutes.
 const END_RETRY: RetryPolicy =
     RetryPolicy { limit: -1, initial: Millis(10_000), factor_percent: 200, max: Millis(300_000) };
-/// How often an object is looked at again within one attempt.
+/// The maximum number of retries for one resource within a sync attempt.
 pub(super) const LOOKS_MAX: u32 = 5;
-/// Messages of failed objects joined into the operation's.
+/// The maximum number of resource errors in an operation's failure message.
 const REASONS_MAX: usize = 10;

@@ -1,4 +1,4 @@
-//! An object as a person sees it: desired beside live, and what an apply would make of it. Values of Secrets are not in it.
+//! Builds the diff view of a resource: its desired, live and predicted state, with Secret values masked.
 
 use serde_json::Value;
 use windlass_protocol::{ask::LiveObject, secrets};
@@ -7,7 +7,8 @@ use super::managed::{DesiredManifest, Managed};
 use crate::{extension::Extension, packed::Packed};
 
 impl Managed {
-    /// `predicted`: what the API server says would become of the object. Without it, what is there stands for it.
+    /// Returns the resource's diff view, with Secret values masked. `predicted` is the result of a dry-run apply;
+    /// without it, the live object is used as the prediction.
     #[must_use]
     pub fn shown(&self, predicted: Option<&Value>, extension: &dyn Extension) -> LiveObject {
         let (target, live) = (self.target.as_ref().map(DesiredManifest::parse), self.live.as_ref().map(Packed::parse));

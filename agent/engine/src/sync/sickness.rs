@@ -1,5 +1,5 @@
-//! What was sick before a release, and what the release answers for all the same: only who has seen every object before the first change
-//! can tell. What follows for a rollout, the hub decides.
+//! Records which resources were already unhealthy before a rollout, and reports health without them. Only the agent
+//! sees every resource before the first change. The hub decides how the result affects the rollout.
 
 use windlass_protocol::{
     ids::Digest,
@@ -26,7 +26,8 @@ use crate::{
 const EXPIRED: Excuse = Excuse::While(HealthStatus::Missing);
 
 impl Reconciler {
-    /// Looks at a new release as soon as an operation could begin with it. The note is written with the first change, not for itself.
+    /// Records the unhealthy resources once a newly released bundle is ready to sync. The record is saved with the
+    /// first change, not in a separate write.
     pub(super) fn note_sickness(&mut self) {
         let Some(release) = self.assignment.released.as_ref().map(|bundle| bundle.digest) else { return };
         if self.record.sickness.as_ref().is_some_and(|known| known.release == release) {
@@ -38,7 +39,7 @@ impl Reconciler {
         let jobs: Vec<ResourceKey> = comparison.placed.items.keys().filter(|key| self.expires(key)).cloned().collect();
         let is_late = self.record.sickness.is_none() && self.has_begun(release);
         if is_late && self.blameless != Some(release) {
-            // As after an upgrade, or the loss of the disk: nobody knows what the release has done.
+            // After an agent upgrade or a lost disk, the sync has already started and the earlier health is unknown.
             objects.clear();
         }
         if let Some(known) = self.record.sickness.take().filter(|known| !known.is_settled && known.good == good) {
@@ -53,7 +54,8 @@ impl Reconciler {
         jobs.iter().for_each(|key| self.note_job(key));
     }
 
-    /// How the assignment is but for what was sick before; `None` where nothing was, and while not everything is known.
+    /// Returns the health without the resources that were already unhealthy before the rollout. Returns `None` if there
+    /// were none, or while any resource is unknown.
     pub(super) fn release_health(&self) -> Option<ReleaseHealth> {
         let released = self.assignment.released.as_ref()?.digest;
         let sickness = self.record.sickness.as_ref().filter(|it| it.release == released && !it.objects.is_empty())?;
@@ -77,7 +79,8 @@ impl Reconciler {
         Some(ReleaseHealth { health, worst_health, new_health, message })
     }
 
-    /// Whether a wave of a rollout does not wait for an object: it was sick before, or the way back does not touch it.
+    /// Returns whether a wave ignores this resource's health during a rollout, because it was already unhealthy or the
+    /// rollback does not change it.
     pub(super) fn is_no_news(&self, task: &Task) -> bool {
         let Some(running) = self.record.running.as_ref().filter(|_| self.rules.way_back.is_some()) else {
             return false;
@@ -94,7 +97,7 @@ impl Reconciler {
         }
     }
 
-    /// A Job that Kubernetes removes after its work may be missing once it was seen to succeed.
+    /// Records that a Job with `ttlSecondsAfterFinished` has succeeded, so that a rollout ignores its later removal.
     pub(super) fn note_job(&mut self, key: &ResourceKey) {
         if !self.expires(key) {
             return;
@@ -121,7 +124,8 @@ impl Reconciler {
         Some(self.world.get(key)?.health.as_ref()?.0.status)
     }
 
-    /// What was on its way has arrived, and so may a way back have.
+    /// Ends the exemption of resources that were Progressing and are now healthy, and records whether a rollback has
+    /// completed.
     fn note_recovery(&mut self, release: Digest) {
         let (Some(known), Some(comparison)) = (&self.record.sickness, self.comparisons.get(&release)) else { return };
         let is_healthy = |key: &ResourceKey| {
@@ -150,14 +154,14 @@ impl Reconciler {
         [record.applied.as_ref().map(|applied| applied.digest), running, ended].contains(&Some(release))
     }
 
-    /// The objects that are there and sick before a bundle is applied.
+    /// Returns the existing resources that are unhealthy before the bundle is applied, each with its exemption.
     fn sick_objects(&self, comparison: &Comparison) -> Vec<(ResourceKey, Excuse)> {
         let there =
             self.unhealthy(comparison).filter(|(item, ..)| matches!(self.world.find(&item.key), Known::Live(_)));
         there.map(|(item, verdict, health)| (item.key.clone(), excuse(&item.key, verdict, health.status))).collect()
     }
 
-    /// The objects of a bundle that count, and are known not to be healthy; sorted.
+    /// Returns the bundle's unhealthy resources, sorted by key. Resources with `ignore-healthcheck` are excluded.
     fn unhealthy<'a>(&'a self, comparison: &'a Comparison) -> impl Iterator<Item = (&'a Item, &'a Verdict, Health)> {
         let known = comparison.items().zip(self.world.find_all(comparison.placed.items.keys()));
         known.filter_map(|((item, verdict), known)| {
@@ -168,7 +172,8 @@ impl Reconciler {
 }
 
 fn excuse(key: &ResourceKey, verdict: &Verdict, health: HealthStatus) -> Excuse {
-    // For ever in a cluster without load balancers. No change is to blame, and a chart touches the labels of all with each version.
+    // Without a load balancer these stay Progressing forever. They remain exempt when changed, because each chart
+    // version changes the labels of all resources.
     let is_addressed =
         matches!((key.group.as_str(), key.kind.as_str()), ("", "Service") | ("networking.k8s.io", "Ingress"));
     match health {

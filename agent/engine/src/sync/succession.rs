@@ -1,5 +1,5 @@
-//! What waits for the end of the running operation, and when it may take over: a hook that runs is not interrupted, one that can never
-//! run must not block its own mend.
+//! Decides when a waiting operation may replace the running one. A running hook is not interrupted, but a hook that
+//! cannot start must not block the sync that fixes it.
 
 use std::sync::Arc;
 
@@ -21,33 +21,33 @@ use crate::{
     resume::Stop,
 };
 
-/// What waits, and how long.
+/// An operation that is waiting to replace the running one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Successor {
     pub(super) stop: Stop,
     pub(super) patience: Patience,
 }
 
-/// How much of the running operation a successor lets end.
+/// How much of the running operation may finish before another one replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Patience {
-    /// Nothing: it takes something back.
+    /// The running operation is stopped immediately, as for a rollback.
     None,
-    /// What can be done now, and hooks that run.
+    /// Tasks that can run now, and hooks that have started, may finish.
     Hooks,
-    /// All of it, unless a hook cannot begin.
+    /// The whole operation may finish, unless one of its hooks cannot start.
     All,
 }
 
 impl Reconciler {
-    /// The operation has nothing to do but to wait: may the next one begin?
+    /// Stops the running operation, which is currently idle, if a waiting operation may replace it.
     pub(super) fn step_succession(&mut self, operation: &mut Operation, now: Millis) -> Step {
         let Some(successor) = operation.successor else { return self.step_stuck(operation, now) };
         if self.is_stopping() || operation.is_in_flight() || operation.is_decided() {
             return Step::Wait;
         }
         if operation.tasks.is_none() && operation.resumed {
-            // Nobody knows yet which hooks of another process run.
+            // The hooks that were started before the restart are not known yet.
             return Step::Wait;
         }
         let runs = |task: &Task| is_running(task) || self.runs_since_before(task);
@@ -75,13 +75,13 @@ impl Reconciler {
         Step::Again
     }
 
-    /// Whether another process of this agent has begun a hook that the operation will come to again.
+    /// Returns whether a pending hook task was already started before the agent restarted.
     fn runs_since_before(&self, task: &Task) -> bool {
         let TaskWork::Hook { run, .. } = &task.work else { return false };
         task.state == TaskState::Pending && self.world.object(&task.key).is_some_and(|live| is_of(live, run))
     }
 
-    /// Says of a hook that is waited for that it cannot start, so that somebody mends it.
+    /// Adds a note to the operation's message if its hooks cannot start, so that a user can fix them.
     fn step_stuck(&mut self, operation: &mut Operation, now: Millis) -> Step {
         let Some(issued) = operation.issued_at().filter(|_| !self.is_stopping() && !operation.is_in_flight()) else {
             return Step::Wait;
@@ -96,7 +96,7 @@ impl Reconciler {
             self.wake(issued.plus(START_PATIENCE));
             return Step::Wait;
         }
-        // What was found holds until another look is answered: whoever reads it in between must not be told otherwise.
+        // Keep the last result while a new check is in flight, so that the message does not flap.
         let was_stuck = running().all(|(_, task)| task.looked.is_some_and(|looked| looked.is_stuck(now)));
         let look = self.look_at_hooks(operation, &hooks, now);
         let is_stuck = matches!(look, Look::CannotRun) || (was_stuck && matches!(look, Look::Act(_)));
@@ -110,7 +110,7 @@ impl Reconciler {
         Step::Wait
     }
 
-    /// Whether any of these hooks has begun; reads their Pods where the hooks do not say it.
+    /// Checks whether any of these hooks has started, listing their Pods if the hook's own status does not show it.
     fn look_at_hooks(&mut self, operation: &mut Operation, hooks: &[usize], now: Millis) -> Look {
         let mut waits = false;
         for index in hooks.iter().copied() {
@@ -148,7 +148,7 @@ impl Reconciler {
         if waits { Look::Runs } else { Look::CannotRun }
     }
 
-    /// The Pods of a hook, or `None` where they cannot be read: then it is taken for one that runs.
+    /// Records whether a hook has started. If its Pods could not be listed (`None`), the hook is assumed to be running.
     pub(super) fn settle_pods(&mut self, index: usize, pods: Option<&[Arc<Value>]>, now: Millis) {
         let Some(task) = self.operation.as_mut().and_then(|operation| operation.task_mut(index)) else { return };
         let start = pods
@@ -159,18 +159,18 @@ impl Reconciler {
     }
 }
 
-/// What is known of the start of a hook.
+/// The last check of whether a hook has started.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Looked {
-    /// Since when somebody wants to know it.
+    /// The time of the first check.
     since: Millis,
-    /// When its Pods were read.
+    /// The time at which the hook's Pods were last listed.
     at: Millis,
     start: Start,
 }
 
 impl Looked {
-    /// Nothing of it has begun in all that time, or its Pods say why it cannot.
+    /// Returns whether the hook's Pods report that they cannot start, or have not started within the timeout.
     fn is_stuck(&self, now: Millis) -> bool {
         match self.start {
             Start::Begun => false,
@@ -180,13 +180,13 @@ impl Looked {
     }
 }
 
-/// What a look at hooks comes to.
+/// The result of checking whether hooks have started.
 enum Look {
-    /// This has to be known first.
+    /// This request for a hook's Pods must complete first.
     Act(Step),
-    /// One has begun, or may begin at any moment.
+    /// At least one hook has started or may start soon.
     Runs,
-    /// None has run, and none will.
+    /// No hook has started, and none is expected to.
     CannotRun,
 }
 
@@ -194,7 +194,8 @@ fn is_running(task: &Task) -> bool {
     task.is_hook() && task.state == TaskState::Applied
 }
 
-/// Between two looks at the Pods of a hook.
+/// The interval at which a hook's Pods are listed.
 const LOOK_EVERY: Millis = Millis(2_000);
-/// A Pod that waits this long without a reason is taken for one that cannot start. Until then its image may be on its way.
+/// How long a hook's Pod may wait without an error before it is considered unable to start. This allows time to pull
+/// the image.
 const START_PATIENCE: Millis = Millis(10_000);

@@ -7,12 +7,13 @@ use windlass_protocol::{clock::ClockOffset, rules::Closed, time::Millis};
 
 use super::Reconciler;
 
-/// How the time of day follows from the monotonic time of the shell.
+/// The conversion from the caller's monotonic time to the time of day.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimeOfDay {
     /// The offset from monotonic time to the time of day.
     pub offset: ClockOffset,
-    /// The shell has just started and waits for a hub's time. An Application with sync windows changes nothing meanwhile.
+    /// Whether the agent has just started and is still waiting for a hub's time. Applications with sync windows are not
+    /// changed meanwhile.
     pub is_provisional: bool,
 }
 
@@ -27,7 +28,7 @@ impl Reconciler {
         self.time.is_provisional && self.rules.windows.is_some()
     }
 
-    /// Returns the closed period that the project's sync windows are in, and asks for a poll at its end.
+    /// Returns the current period in which sync windows block syncs, if any, and requests a poll at its end.
     pub(super) fn closed(&mut self, now: Millis) -> Option<Closed> {
         let closed = self.rules.windows.as_ref()?.at(self.time.offset.apply(now))?;
         self.wake(self.time.offset.revert(closed.until));

@@ -1,10 +1,14 @@
-//! Dry run first: what stands behind a hook or a later wave is tried on the server before anything changes, so that a typing error in
-//! the last file does not leave the first half of a bundle in the cluster. So is everything where something that runs changes, or goes,
-//! together with something else: a Service must not select Pods whose Deployment was refused, and nothing goes whose successor is refused.
+//! Runs a server-side dry run before a sync makes its first change, so that an invalid manifest does not leave the
+//! bundle half applied.
 //!
-//! Only what is wrong with a manifest itself stops the sync. What depends on the cluster (quota, webhooks, ports) may be right by the
-//! time it is due; until it is, nothing is pruned, unless that makes room for it. Where all is new in one wave, or a single object
-//! changes, there is nothing to protect, and no request is made.
+//! The dry run covers resources that follow a hook or an earlier wave. It covers all resources if an existing resource
+//! is changed or pruned together with others: a Service must not select the Pods of a rejected Deployment, and a
+//! resource must not be pruned if its replacement is rejected. It is skipped if all resources are new and in one wave,
+//! or if only one changes.
+//!
+//! Only an invalid manifest fails the sync. A rejection that depends on the cluster's state (quotas, webhooks, ports)
+//! may be resolved by the time the resource is applied. Pruning is then postponed, unless it would resolve the
+//! conflict.
 
 use std::collections::BTreeSet;
 
@@ -24,12 +28,12 @@ use crate::{
     resume::Cause,
 };
 
-/// What is still to be tried before the first change.
+/// The progress of the dry run that precedes an operation's first change.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trial {
-    /// Tasks that wait for it.
+    /// The indexes of the tasks that still need a dry run.
     open: BTreeSet<usize>,
-    /// Tasks that are being tried.
+    /// The indexes of the tasks whose dry run is in flight.
     asked: BTreeSet<usize>,
 }
 
@@ -40,7 +44,8 @@ impl Trial {
 }
 
 impl Reconciler {
-    /// Chooses what has to be tried, and brings the namespaces forward in which it is to be: without them nothing can be.
+    /// Selects the tasks that need a dry run, and moves the creation of their namespaces to the front, because a dry
+    /// run needs the namespace.
     pub(super) fn plan_trial(&self, tasks: &mut [Task]) -> Trial {
         let acts = |task: &&Task| task.acts() && !matches!(task.work, TaskWork::Namespace(_));
         let Some(first) = tasks.iter().filter(acts).map(Task::stage).min() else { return Trial::default() };
@@ -61,8 +66,8 @@ impl Reconciler {
         Trial { open, asked: BTreeSet::new() }
     }
 
-    /// Whether something that is there changes, or goes, together with something else. What is healed was accepted before, if it comes
-    /// alone: another destination looks like drift, too.
+    /// Returns whether the sync changes or prunes an existing resource together with other writes. A self-heal counts
+    /// only if it also prunes: its manifests were accepted before, but a changed destination also looks like drift.
     fn changes_together(&self, tasks: &[Task]) -> bool {
         let is_healing = self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Heal(_)));
         let writes = |task: &&Task| task.acts() && !task.is_prune() && !matches!(task.work, TaskWork::Namespace(_));
@@ -72,8 +77,8 @@ impl Reconciler {
         count > 0 && prunes || !is_healing && count > 1 && tasks.iter().filter(writes).any(is_there)
     }
 
-    /// One object that is as it should be, for somebody who asks for a sync that changes nothing: that it is so, only an API server can
-    /// say that answers.
+    /// Selects one resource for a dry run if a requested sync has nothing to change. This prevents reporting success
+    /// from the cache while the API server is unreachable.
     pub(super) fn plan_probe(&self, tasks: &[Task]) -> Trial {
         let is_asked = self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Asked(_)));
         if !is_asked || tasks.iter().any(Task::acts) {
@@ -83,9 +88,9 @@ impl Reconciler {
         Trial { open: probe.into_iter().collect(), asked: BTreeSet::new() }
     }
 
-    /// Tries the next task; when all are tried, lets the operation begin or fail.
+    /// Issues the next dry run. When all have finished, lets the operation proceed or fails it.
     pub(super) fn step_trial(&mut self, operation: &mut Operation, now: Millis) -> Step {
-        "trying what comes later (dry run)".clone_into(&mut operation.message);
+        "validating resources before applying them (dry run)".clone_into(&mut operation.message);
         for index in operation.trial.open.clone() {
             let Some(mut task) = operation.task_mut(index).cloned() else { continue };
             if now < task.not_before {
@@ -123,7 +128,7 @@ impl Reconciler {
         Step::Again
     }
 
-    /// The dry run of one task; `None` when it cannot be tried yet (the task waits), cannot be tried at all, or has failed.
+    /// Returns the dry-run request for a task, or `None` if the task must wait, cannot be validated, or has failed.
     fn issue_trial(&mut self, task: &mut Task, now: Millis) -> Option<Work> {
         let kind = GroupKind::of(&task.key);
         if self.is_being_defined(&kind) {
@@ -144,14 +149,16 @@ impl Reconciler {
         }
         let mut apply = self.issue_apply(task, &manifest);
         apply.dry_run = DryRun::Server;
-        // What is made anew later is tried as new: "already exists" comes only after everything was found to be right.
+        // Validate a resource that will be recreated as a create. The API server reports "already exists" only after
+        // validation passes.
         if apply.mode == ApplyMode::Recreate || task.is_hook() {
             apply.mode = ApplyMode::Create;
         }
         Some(Work::Apply(apply))
     }
 
-    /// Whether the definition of a kind comes or changes with this very sync: until then nobody can say what is right.
+    /// Returns whether this sync creates or changes the kind's CRD, so that resources of the kind cannot be validated
+    /// yet.
     pub(super) fn is_being_defined(&self, kind: &GroupKind) -> bool {
         let digest = self.record.running.as_ref().map(|running| running.bundle.digest);
         let Some(comparison) = digest.and_then(|digest| self.comparisons.get(&digest)) else { return false };
@@ -160,7 +167,7 @@ impl Reconciler {
         items.any(|(key, item)| defines(&item.manifest) && comparison.verdict(key) != Some(&Verdict::Synced))
     }
 
-    /// What the server said to a dry run.
+    /// Processes the outcome of a task's dry run.
     pub(super) fn settle_trial(&mut self, index: usize, outcome: Outcome<Packed>, now: Millis) {
         let Some(mut operation) = self.operation.take() else { return };
         operation.trial.asked.remove(&index);
@@ -175,9 +182,9 @@ impl Reconciler {
 
     fn settle_refusal(&self, operation: &mut Operation, index: usize, task: &mut Task, failure: Failure, now: Millis) {
         match failure.reason {
-            // It was only to show that somebody answers.
+            // This dry run only checked that the API server is reachable.
             reason if !task.acts() && reason != FailureReason::Unavailable => {}
-            // What can go back does, although something else cannot.
+            // A rollback applies the valid resources even if another one is invalid.
             FailureReason::Invalid if self.is_on_way_back() => task.is_doubtful = true,
             FailureReason::Invalid if !self.may_recreate(task, &failure) => {
                 task.state = TaskState::Failed;
@@ -191,7 +198,7 @@ impl Reconciler {
                 task.not_before = now.plus(Millis(200 << task.attempts.min(10)));
                 operation.trial.open.insert(index);
             }
-            // Right in itself, as far as anybody can say now.
+            // These errors do not show that the real write will fail.
             FailureReason::Invalid | FailureReason::AlreadyExists | FailureReason::Conflict => {}
             FailureReason::Rejected
             | FailureReason::NotYet
@@ -203,8 +210,8 @@ impl Reconciler {
     }
 }
 
-/// Whether an object is refused because another one is in its place, such as a port or the host of an ingress: that one has to go first. A
-/// quota may be full all the same afterwards.
+/// Returns whether an error says that another object already uses a value, such as a port or an Ingress host. Pruning
+/// that object first may resolve it, which is not certain for a quota.
 fn wants_room(message: &str) -> bool {
     message.contains("already")
 }

@@ -1,11 +1,11 @@
-//! Walks sorted keys beside a sorted map. A lookup for each of thousands of keys compares twenty keys or more, text by text; the next
-//! step of a walk compares one or two.
+//! Looks up sorted keys in a sorted map in a single pass. This takes one or two key comparisons per key, instead of
+//! twenty or more for separate lookups.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
 use windlass_protocol::manifest::ResourceKey;
 
-/// What the map holds for each of these keys, which are sorted.
+/// Returns the map's value for each key. The keys must be sorted.
 pub(super) fn beside<'a, 'k, V>(
     map: &'a BTreeMap<ResourceKey, V>,
     keys: impl Iterator<Item = &'k ResourceKey>,

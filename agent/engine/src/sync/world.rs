@@ -1,4 +1,4 @@
-//! What is known of the cluster: live objects that concern this assignment, which kinds are watched, and whose objects they are.
+//! One Application's cache of live objects, with its inventory and the watch state of each kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,50 +22,52 @@ use crate::{
     resume::Baseline,
 };
 
-/// The known part of a cluster.
+/// The cached live objects, inventory and watch state of one Application.
 #[derive(Debug, Default)]
 pub(super) struct World {
     live: BTreeMap<ResourceKey, Live>,
     kinds: BTreeMap<GroupKind, Watch>,
-    /// What is ours, with its uid; empty while only intended.
+    /// The UID of each resource that the Application manages. The UID is empty if the resource has not been created
+    /// yet.
     inventory: BTreeMap<ResourceKey, String>,
     inventory_changed: bool,
-    /// Raised whenever what has to be observed may have changed.
+    /// A counter that is incremented whenever the set of objects to observe may have changed.
     version: u64,
     pub(super) baselines: BTreeMap<ResourceKey, (Digest, BTreeMap<String, Digest>)>,
-    /// Keys that changed since the comparisons were brought up to date.
+    /// The keys of the objects that changed since the comparisons were last updated.
     changed: BTreeSet<ResourceKey>,
-    /// Hooks that our finalizer holds.
+    /// The hooks that have a hook finalizer.
     held: BTreeSet<ResourceKey>,
-    /// Uids of objects that are gone: an answer to an earlier write may come after that word.
+    /// The UIDs of recently deleted objects, so that a late response to an earlier write does not restore them in the
+    /// cache.
     gone: BTreeMap<ResourceKey, String>,
 }
 
-/// Objects that are remembered as gone: more do not come between a write and its answer.
+/// The maximum number of deleted UIDs to remember. More deletions are not expected between a write and its response.
 const GONE_MAX: usize = 1_000;
 
-/// A live object and what was derived from it.
+/// A cached live object with its health and owner.
 #[derive(Debug)]
 pub(super) struct Live {
     pub(super) object: Packed,
     pub(super) facts: LiveFacts,
     pub(super) health: Option<(Health, Basis)>,
     pub(super) owner: Owner,
-    /// It was Ready once: its generic conditions may hold a wave.
+    /// Whether the object has been healthy before. If so, a sync wave waits for its generic `Ready` condition.
     pub(super) was_ready: bool,
 }
 
-/// What is known of an object.
+/// The result of looking up an object in the cache.
 #[derive(Debug)]
 pub(super) enum Known<'a> {
     Live(&'a Live),
-    /// Certainly not there.
+    /// The object is known not to exist.
     Absent,
-    /// Not observed (yet).
+    /// The object has not been read yet, or could not be read.
     Unknown,
 }
 
-/// Observation of one kind.
+/// The state of listing and watching one kind.
 #[derive(Debug, Default)]
 struct Watch {
     asked: BTreeSet<ResourceKey>,
@@ -83,7 +85,7 @@ struct Watch {
 struct Request {
     action: ActionId,
     keys: BTreeSet<ResourceKey>,
-    /// Keys that changed while the request was under way: its answer may be older.
+    /// The keys that changed while the request was in flight, for which its response may be outdated.
     touched: BTreeSet<ResourceKey>,
 }
 
@@ -101,7 +103,7 @@ impl World {
         self.live.get(key).map(|live| &live.object)
     }
 
-    /// Whether another application has an object.
+    /// Returns whether another Application tracks the object.
     pub(super) fn is_others(&self, key: &ResourceKey) -> bool {
         self.live.get(key).is_some_and(|live| matches!(live.owner, Owner::Other(_)))
     }
@@ -110,17 +112,17 @@ impl World {
         &self.inventory
     }
 
-    /// Changes whenever what has to be observed may have changed.
+    /// Returns a counter that changes whenever the set of objects to observe may have changed.
     pub(super) const fn version(&self) -> u64 {
         self.version
     }
 
-    /// Whether the inventory has to be written again.
+    /// Returns whether the inventory has changed and must be saved, and resets that flag.
     pub(super) const fn take_inventory_changed(&mut self) -> bool {
         std::mem::replace(&mut self.inventory_changed, false)
     }
 
-    /// Notes that these objects are about to become ours.
+    /// Adds resources to the inventory before they are created.
     pub(super) fn intend(&mut self, keys: impl IntoIterator<Item = ResourceKey>) {
         for key in keys {
             if let std::collections::btree_map::Entry::Vacant(e) = self.inventory.entry(key) {
@@ -135,17 +137,18 @@ impl World {
         std::mem::take(&mut self.changed)
     }
 
-    /// Objects that are ours, sorted.
+    /// Returns the live objects that this Application owns, sorted by key.
     pub(super) fn ours(&self) -> impl Iterator<Item = (&ResourceKey, &Live)> {
         self.live.iter().filter(|(_, live)| live.owner == Owner::Ours)
     }
 
-    /// Our hooks that are held until somebody lets them go.
+    /// Returns the keys of this Application's hooks that still have a hook finalizer.
     pub(super) const fn held(&self) -> &BTreeSet<ResourceKey> {
         &self.held
     }
 
-    /// Ours, and no ordinary resource of a bundle. Objects that the project does not permit are neither reported nor pruned.
+    /// Returns the owned objects that are not ordinary resources of the bundle: hooks and resources to prune. Objects
+    /// that the project does not permit are excluded, so they are neither reported nor pruned.
     pub(super) fn ours_beside<'a>(
         &'a self,
         comparison: &'a Comparison,
@@ -155,7 +158,7 @@ impl World {
         undesired.filter(|(key, _)| comparison.placed.permitted.check_key(key).is_ok())
     }
 
-    /// Ours, ordinary, and not desired by a bundle.
+    /// Returns the candidates for pruning: owned objects that are not hooks and not in the bundle.
     pub(super) fn orphans<'a>(
         &'a self,
         comparison: &'a Comparison,
@@ -164,12 +167,12 @@ impl World {
         self.ours_beside(comparison).filter(move |(key, live)| is_resource(live) && !comparison.desires(key))
     }
 
-    /// What is known of an object.
+    /// Returns whether an object exists, is absent, or has not been read yet.
     pub(super) fn find(&self, key: &ResourceKey) -> Known<'_> {
         self.known(key, self.live.get(key))
     }
 
-    /// The same for many, whose keys are sorted.
+    /// Looks up many objects like [`Self::find`], in one pass. The keys must be sorted.
     pub(super) fn find_all<'a>(
         &'a self,
         keys: impl Iterator<Item = &'a ResourceKey> + Clone,
@@ -185,35 +188,36 @@ impl World {
         if is_absent { Known::Absent } else { Known::Unknown }
     }
 
-    /// Whether the state of this object is known: it is here, or certainly not there.
+    /// Returns whether the object is known to exist or known to be absent.
     pub(super) fn knows(&self, key: &ResourceKey) -> bool {
         !matches!(self.find(key), Known::Unknown)
     }
 
-    /// The observation of an object's kind. Asked for each object again and again: nothing is allocated here.
+    /// Returns the watch state of the object's kind. This is called very often, so it avoids allocating a lookup key.
     fn watches(&self, key: &ResourceKey) -> impl Iterator<Item = &Watch> {
         let is_its = |kind: &GroupKind| kind.kind == key.kind && kind.group == key.group;
         self.kinds.iter().filter(move |(kind, _)| is_its(kind)).map(|(_, watch)| watch)
     }
 
-    /// Whether the kind is completely known.
+    /// Returns whether the kind has been listed successfully.
     pub(super) fn knows_kind(&self, kind: &GroupKind) -> bool {
         self.kinds.get(kind).is_some_and(|watch| watch.complete)
     }
 
-    /// Why a kind cannot be observed.
+    /// Returns the error from the last attempt to list a kind, if it failed.
     pub(super) fn error(&self, kind: &GroupKind) -> Option<&str> {
         self.kinds.get(kind)?.error.as_deref()
     }
 
-    /// Whether the shell was asked about this object.
+    /// Returns whether this object was included in a completed or pending list request.
     pub(super) fn asked(&self, key: &ResourceKey) -> bool {
         self.watches(key).any(|watch| {
             watch.asked.contains(key) || watch.pending.as_ref().is_some_and(|request| request.keys.contains(key))
         })
     }
 
-    /// What has to be asked about a kind so that `keys` are known; `None` when nothing is to be asked now.
+    /// Registers a list request for a kind and returns its keys. Returns `None` if all `keys` are known, a request is
+    /// pending, or the retry is not due.
     pub(super) fn request(
         &mut self,
         kind: &GroupKind,
@@ -226,7 +230,7 @@ impl World {
             *watch = Watch::default();
         }
         if watch.complete && !watch.stale && keys.is_subset(&watch.asked) {
-            // What could not be asked is not needed any more.
+            // The objects that could not be read are no longer needed.
             watch.error = None;
             return None;
         }
@@ -242,7 +246,7 @@ impl World {
         self.kinds.values().any(|watch| watch.nonexistent)
     }
 
-    /// When a kind that could not be observed may be asked about again.
+    /// Returns the time at which a failed list request for the kind may be retried.
     pub(super) fn retry_at(&self, kind: &GroupKind) -> Option<Millis> {
         self.kinds
             .get(kind)
@@ -250,7 +254,7 @@ impl World {
             .map(|watch| watch.retry_at)
     }
 
-    /// Forgets what was observed, so that it is asked for again; live objects stay known until the answer.
+    /// Marks one kind, or all kinds, to be listed again. Cached objects stay available until the response arrives.
     pub(super) fn forget(&mut self, kind: Option<&GroupKind>) {
         self.version += 1;
         for (name, watch) in &mut self.kinds {
@@ -269,7 +273,7 @@ impl World {
         }
     }
 
-    /// What is known of an object is not believed any more: it has to be asked for before anybody relies on it.
+    /// Removes an object from the cache, so that it is read again before it is used.
     pub(super) fn doubt(&mut self, key: &ResourceKey) {
         self.version += 1;
         self.live.remove(key);
@@ -278,7 +282,7 @@ impl World {
         }
     }
 
-    /// The complete answer about a kind.
+    /// Replaces the cached objects of a kind with the response to a list request.
     pub(super) fn observed(&mut self, kind: &GroupKind, action: ActionId, objects: Vec<Packed>, lens: &Lens<'_>) {
         let Some(watch) = self.kinds.get_mut(kind) else { return };
         if watch.pending.as_ref().is_none_or(|request| request.action != action) {
@@ -308,14 +312,14 @@ impl World {
         }
     }
 
-    /// A kind could not be observed; asked again after a wait that doubles from 1 s to 60 s.
+    /// Records that listing a kind failed. It is retried with a backoff that doubles from 1 s to 60 s.
     pub(super) fn failed(&mut self, kind: &GroupKind, action: ActionId, message: String, now: Millis) {
         let Some(watch) = self.kinds.get_mut(kind) else { return };
         if watch.pending.as_ref().is_none_or(|request| request.action != action) {
             return;
         }
         self.version += 1;
-        // All of them say why they are not known.
+        // Mark the requested objects as changed, so that their status shows the error.
         self.changed.extend(watch.pending.take().into_iter().flat_map(|request| request.keys));
         watch.error = Some(message);
         watch.retry_at = now.plus(Millis((1_000_u64 << watch.attempts.min(6)).min(60_000)));
@@ -323,7 +327,7 @@ impl World {
         self.changed.extend(self.live.keys().filter(|key| GroupKind::of(key) == *kind).cloned());
     }
 
-    /// A kind that the API server does not serve has no objects.
+    /// Records that the API server does not serve a kind, so that its objects are absent.
     pub(super) fn absent(&mut self, kind: &GroupKind, keys: &BTreeSet<ResourceKey>, lens: &Lens<'_>) {
         let watch = self.kinds.entry(kind.clone()).or_default();
         if watch.nonexistent && keys.is_subset(&watch.asked) {
@@ -336,7 +340,7 @@ impl World {
         }
     }
 
-    /// Takes a live object in, unless a newer version of it is known.
+    /// Adds or updates a live object, unless a newer version is cached.
     pub(super) fn insert(&mut self, object: Packed, lens: &Lens<'_>) {
         let key = object.key();
         if let Some(watch) = self.kinds.get_mut(&GroupKind::of(&key))
@@ -359,7 +363,7 @@ impl World {
             Owner::Ours => {
                 let uid = pair::uid(&object).to_owned();
                 if self.inventory.get(&key) != Some(&uid) {
-                    // Which keys there are decides what is observed.
+                    // A new inventory key changes the set of objects to observe.
                     self.version += u64::from(self.inventory.insert(key.clone(), uid).is_none());
                     self.inventory_changed = true;
                 }
@@ -376,14 +380,14 @@ impl World {
         self.live.insert(key, Live { object, facts, health, owner, was_ready });
     }
 
-    /// The rules for health are others.
+    /// Assesses the health of all cached objects again, after the health checks have changed.
     pub(super) fn assess_again(&mut self, lens: &Lens<'_>) {
         for live in self.live.values_mut() {
             live.health = health::assess(&live.object.parse(), lens.extension);
         }
     }
 
-    /// An object is gone, if it was the one with this uid.
+    /// Removes a deleted object from the cache, unless `uid` shows that the cached object is a different one.
     pub(super) fn gone(&mut self, key: &ResourceKey, uid: Option<&str>, lens: &Lens<'_>) {
         let same = self.live.get(key).is_none_or(|live| uid.is_none_or(|uid| pair::uid(&live.object) == uid));
         if let Some(watch) = self.kinds.get_mut(&GroupKind::of(key))
@@ -411,7 +415,7 @@ impl World {
         }
     }
 
-    /// The object is not ours any more.
+    /// Records that this Application no longer manages the object.
     pub(super) fn drop_from_inventory(&mut self, key: &ResourceKey) {
         if self.inventory.remove(key).is_some() {
             self.inventory_changed = true;
@@ -423,24 +427,25 @@ impl World {
         }
     }
 
-    /// Forgets live objects that are neither asked for nor ours.
+    /// Removes the cached objects that are neither owned by this Application nor `needed`.
     pub(super) fn retain(&mut self, needed: impl Fn(&ResourceKey) -> bool) {
         self.live.retain(|key, live| live.owner == Owner::Ours || needed(key));
-        // Ours may not be observed yet.
+        // A resource in the inventory may not have been read yet, so keep its baseline.
         let (live, inventory) = (&self.live, &self.inventory);
         self.baselines.retain(|key, _| live.contains_key(key) || inventory.contains_key(key));
     }
 }
 
-/// What is needed to judge a live object.
+/// The context needed to determine a live object's owner and health.
 pub(super) struct Lens<'a> {
     pub(super) tracking_name: &'a str,
     pub(super) extension: &'a dyn Extension,
-    /// Whether the running operation is about to create this object.
+    /// Returns whether the running operation is about to create this object.
     pub(super) is_intended: &'a dyn Fn(&ResourceKey) -> bool,
 }
 
-/// Whether an object is an older version of the same object. Versions that are no numbers are taken as newer.
+/// Returns whether `object` is an older version of `known`. A `resourceVersion` that is not a number is treated as
+/// newer.
 fn is_older(object: &Packed, known: &Packed) -> bool {
     let version = |object: &Packed| object.resource_version().parse::<u64>().ok();
     pair::uid(object) == pair::uid(known) && version(object).zip(version(known)).is_some_and(|(new, old)| new < old)

@@ -1,5 +1,5 @@
-//! The rules of the Lease. The shell reads the Lease, calls [`Writer::plan_lease`], writes the result bound to the version that
-//! it read, and reports the outcome.
+//! Leader election between agent processes with a Kubernetes Lease. The caller reads the Lease, calls
+//! [`Writer::plan_lease`], writes the result with the `resourceVersion` that it read, and reports the outcome.
 //!
 //! The holder stops writing [`PERMIT_DURATION`] after it began its last successful renewal. Another process takes the Lease only
 //! after it has seen that same renewal for [`LEASE_DURATION`], which is longer. Neither step needs synchronized clocks.
@@ -8,7 +8,8 @@ use windlass_protocol::time::Millis;
 
 use super::{Admission, Deferral, Position, Role, Writer};
 
-/// A standby takes over after this long without a renewal. It leaves 7 s of the 20 s for a takeover to connect and fetch.
+/// A standby takes over after this long without a renewal. Of the 20 s allowed for a failover, this leaves 7 s to
+/// connect and fetch.
 pub const LEASE_DURATION: Millis = Millis(13_000);
 /// The holder may write for this long after a renewal. The 3 s until the Lease expires are for requests in flight.
 pub const PERMIT_DURATION: Millis = Millis(10_000);
@@ -20,14 +21,14 @@ const HANDOVER_AFTER: Millis = Millis(10_000);
 pub struct LeaseRecord {
     /// The uid of the Cluster of the last holder. [`Self::position`] applies to that Cluster only.
     pub cluster: Option<String>,
-    /// `None` after a release.
+    /// The name of the process that holds the Lease, or `None` after it was released.
     pub holder: Option<String>,
     /// The time of the last renewal on the holder's clock. It is only ever compared for equality.
     pub renewed: String,
     pub duration: Millis,
     /// The newest desired state that any holder may have written from.
     pub position: Position,
-    /// The holder cannot write until a hub sends it newer desired state.
+    /// Whether the holder cannot write until a hub sends it newer desired state.
     pub is_holder_behind: bool,
     /// A standby that requests the Lease from the holder.
     pub successor: Option<String>,
@@ -57,7 +58,7 @@ pub(super) struct Sighting {
 }
 
 impl Writer {
-    /// Takes the Lease as just read (`None` if it does not exist), and returns the content to write, if any.
+    /// Processes the Lease that was just read (`None` if it does not exist), and returns the content to write, if any.
     ///
     /// `timestamp` is the value for [`LeaseRecord::renewed`].
     pub fn plan_lease(&mut self, found: Option<&LeaseRecord>, timestamp: &str, now: Millis) -> Option<LeaseRecord> {
@@ -101,7 +102,7 @@ impl Writer {
         is_own.then(|| LeaseRecord { holder: None, successor: None, is_holder_behind: false, ..found.clone() })
     }
 
-    /// Takes the news that the API server has stored `record`. `planned_at` is the time given to [`Self::plan_lease`].
+    /// Records that the API server has stored `record`. `planned_at` is the time given to [`Self::plan_lease`].
     pub fn handle_lease_written(&mut self, record: &LeaseRecord, planned_at: Millis) {
         self.denied_since = None;
         if record.holder.is_none() || record.holder != self.name {
@@ -121,7 +122,8 @@ impl Writer {
         self.continuous_to = self.continuous_to.map(|known| known.max(record.position.min(self.position)));
     }
 
-    /// Takes the news that the API server did not respond. A permit that this process has ends at its time.
+    /// Records that a Lease request did not reach the API server. An existing write permit stays valid until it
+    /// expires.
     pub fn handle_lease_unreachable(&mut self) {
         self.denied_since = None;
         if self.lease == LeaseState::Pending {
@@ -130,7 +132,8 @@ impl Writer {
         }
     }
 
-    /// Takes the news that the API server denies the use of the Lease. If that lasts, the hub alone selects the active agent.
+    /// Records that the API server denied access to the Lease. If the denial persists, the hub alone selects the active
+    /// agent.
     pub fn handle_lease_denied(&mut self, now: Millis) {
         // An API server that starts denies requests until it has loaded its roles, so a Lease that worked is not abandoned at once.
         let is_lasting = now.since(*self.denied_since.get_or_insert(now)) >= LEASE_DURATION;

@@ -13,7 +13,7 @@ fn at(generation: u64) -> Position {
     (Epoch(1), Generation(generation))
 }
 
-/// An agent process, with the state that its shell and its disk would have.
+/// A simulated agent process, with its in-memory and on-disk state.
 struct Process {
     writer: Writer,
     /// The difference between its clock and that of the test.
@@ -94,7 +94,7 @@ impl World {
         self.discard(index);
     }
 
-    /// The hub admits an active process and sends it the current desired state.
+    /// Simulates a hub that accepts an active process and sends it the current desired state.
     fn fetch(&mut self, index: usize) {
         let (position, process) = (at(self.generation), &mut self.processes[index]);
         if process.writer.role() == Role::Active {

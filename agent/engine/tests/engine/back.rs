@@ -1,4 +1,4 @@
-//! The way back of a rollout: no data is lost for it, and nothing of the failed release stays in its way.
+//! Tests of rollbacks: they lose no data, and leftovers of the failed revision do not block them.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn claim(name: &str, size: &str) -> Value {
 }
 
 impl Driver {
-    /// A step releases a bundle; the one before is proven.
+    /// Rolls out a bundle as a rollout step would, with the previous bundle as the last good one.
     pub(crate) fn roll_out(&mut self, manifests: &[Value]) {
         self.assignment.last_good.clone_from(&self.assignment.released);
         self.tell_way_back();
@@ -42,7 +42,7 @@ impl Driver {
         self.run(MINUTE);
     }
 
-    /// In another process than the one that went forth.
+    /// Rolls back to the last good bundle after restarting the agent.
     pub(crate) fn roll_back(&mut self) {
         self.assignment.released.clone_from(&self.assignment.last_good);
         self.restart();
@@ -65,26 +65,26 @@ fn with_renamed_claim(self_heal: bool) -> Driver {
 }
 
 #[test]
-fn no_claim_is_deleted_on_the_way_forth_or_back() {
+fn no_claim_is_deleted_during_a_rollout_or_rollback() {
     let mut driver = with_renamed_claim(true);
     driver.roll_back();
     assert!(!driver.log.iter().any(|line| line.starts_with("delete Persistent")), "{:?}", driver.log);
 }
 
 #[test]
-fn a_claim_goes_when_the_rollout_has_succeeded() {
+fn a_claim_is_pruned_after_the_rollout_succeeds() {
     for self_heal in [false, true] {
         let mut driver = with_renamed_claim(self_heal);
-        // Its rules say nothing any more.
+        // The restart clears the rollback target, as a successful rollout does.
         driver.restart();
         driver.run(Millis(10_000));
-        assert_eq!(driver.names_of(CLAIM), ["data", "data2"], "an assignment may follow the rules");
+        assert_eq!(driver.names_of(CLAIM), ["data", "data2"], "a new bundle may arrive after the rules");
         driver.run(MINUTE);
         assert_eq!(driver.names_of(CLAIM), ["data2"]);
         driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
         driver.release(&[claim("data3", "1Gi")]);
         driver.run(Millis(20_000));
-        assert_eq!(driver.names_of(CLAIM), ["data3"], "without a policy nothing waits");
+        assert_eq!(driver.names_of(CLAIM), ["data3"], "without a rollout policy, pruning is immediate");
     }
 }
 
@@ -102,7 +102,7 @@ fn a_commit_that_only_removes_a_claim_is_deployed_like_any_other() {
 }
 
 #[test]
-fn an_enlarged_claim_stays_and_the_rest_goes_back() {
+fn a_rollback_keeps_the_size_of_an_enlarged_claim() {
     for automated in [None, Some(ALL)] {
         let mut driver = Driver::new(automated);
         driver.roll_out(&[claim("data", "1Gi"), config("a", "1")]);
@@ -112,14 +112,14 @@ fn an_enlarged_claim_stays_and_the_rest_goes_back() {
         assert_eq!(driver.live(CLAIM, "data").unwrap()["spec"]["resources"]["requests"]["storage"], "2Gi");
         driver.writes();
         driver.run(Millis(600_000));
-        assert!(driver.log.is_empty(), "that is no drift: {:?}", driver.log);
+        assert!(driver.log.is_empty(), "the larger size is not drift: {:?}", driver.log);
         driver.roll_out(&[claim("data", "500Mi"), config("a", "3")]);
         assert!(driver.phase().1.contains("can not be less"), "{:?}", driver.phase());
     }
 }
 
 #[test]
-fn only_what_the_failed_release_created_goes_without_prune() {
+fn a_rollback_without_prune_deletes_only_resources_of_the_failed_revision() {
     for automated in [None, Some(Automated { prune: false, ..ALL })] {
         let mut driver = Driver::new(automated);
         driver.roll_out(&[config("a", "1"), config("left", "1"), config("taken", "1")]);
@@ -135,7 +135,7 @@ fn only_what_the_failed_release_created_goes_without_prune() {
 }
 
 #[test]
-fn a_rollback_by_hand_prunes_nothing_unasked() {
+fn a_manual_rollback_without_prune_deletes_nothing() {
     let mut driver = Driver::new(Some(Automated { prune: false, ..ALL }));
     driver.roll_out(&[config("a", "1")]);
     driver.roll_out(&[config("a", "2"), config("new", "1")]);
@@ -146,12 +146,12 @@ fn a_rollback_by_hand_prunes_nothing_unasked() {
 }
 
 #[test]
-fn hooks_that_run_nothing_go_back() {
+fn a_rollback_restores_configuration_hooks() {
     let bundle = |value: &str, image: &str| {
         let settings = annotated(config("settings", value), "helm.sh/hook", "pre-install,pre-upgrade");
         [settings, hook("migrate", "PreSync", image), config("a", value)]
     };
-    // Where the migration fails, nothing but hooks has changed.
+    // If the migration fails, only hooks have changed.
     for (automated, image) in [(None, "ok"), (Some(ALL), "ok"), (Some(ALL), "bad")] {
         let mut driver = Driver::new(automated);
         driver.roll_out(&bundle("1", "ok"));
@@ -165,7 +165,7 @@ fn hooks_that_run_nothing_go_back() {
 }
 
 #[test]
-fn a_stateful_set_names_the_pod_that_holds_it() {
+fn a_stateful_set_names_the_pod_that_blocks_it() {
     let mut driver = Driver::new(Some(ALL));
     let settings = Settings { looks_at_pods: true, ..Settings::default() };
     driver.reconciler.handle_environment(Arc::new(Environment { settings, ..Environment::default() }));
@@ -185,7 +185,7 @@ fn a_stateful_set_names_the_pod_that_holds_it() {
 }
 
 #[test]
-fn a_bundle_that_could_not_be_had_is_read_again() {
+fn a_bundle_that_failed_to_load_is_retried() {
     let mut driver = Driver::new(Some(ALL));
     let digest = driver.release(&[config("a", "1")]);
     driver.reconciler.handle_desired(digest, Err("not on the disk".to_owned()));
@@ -197,7 +197,7 @@ fn a_bundle_that_could_not_be_had_is_read_again() {
 }
 
 #[test]
-fn what_was_there_before_the_failed_release_is_given_back() {
+fn a_rollback_untracks_resources_that_existed_before() {
     for automated in [None, Some(ALL), Some(Automated { prune: false, ..ALL })] {
         let mut driver = Driver::new(automated);
         driver.roll_out(&[config("a", "1")]);
@@ -211,7 +211,7 @@ fn what_was_there_before_the_failed_release_is_given_back() {
         driver.run(Millis(600_000));
         assert_eq!(driver.live("ConfigMap", "theirs").unwrap()["data"], theirs["data"]);
         driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
-        // What a proven release took over is ours.
+        // A resource that a verified revision took over is pruned normally.
         driver.roll_out(&[config("a", "1"), config("theirs", "1")]);
         driver.roll_out(&[config("a", "1")]);
         assert_eq!(driver.live("ConfigMap", "theirs").is_none(), automated.is_some_and(|it| it.prune));
@@ -235,7 +235,7 @@ fn no_wave_waits_for_what_a_rollout_does_not_touch() {
 }
 
 #[test]
-fn what_can_go_back_does_although_something_else_is_refused() {
+fn a_rollback_applies_valid_resources_although_one_is_rejected() {
     let mut driver = Driver::new(Some(ALL));
     driver.roll_out(&[config("a", "1"), config("b", "1")]);
     let mut frozen = config("a", "2");

@@ -1,4 +1,4 @@
-//! Comparison with what real API servers make of manifests.
+//! Compares manifests with the objects that a real API server stored for them.
 
 use serde_json::{Value, json};
 use windlass_engine::{diff, normalize};
@@ -7,11 +7,11 @@ fn differences(manifest: &Value, live: &Value) -> Vec<String> {
     diff::compare(&normalize::desired(manifest), live, None, 100).fields.into_keys().collect()
 }
 
-/// Manifests, and what a real API server had after they were created and replaced as they are.
+/// Manifests, and the objects that a real API server stored after creating and replacing them.
 const REPLACED: &str = include_str!("../data/defaults/replaced.json");
 
 #[test]
-fn what_the_api_server_fills_in_is_no_drift_for_who_owns_everything() {
+fn server_defaults_are_no_drift_after_a_replace() {
     let pairs: Vec<(Value, Value)> = serde_json::from_str(REPLACED).unwrap();
     for (manifest, live) in &pairs {
         assert_eq!(differences(manifest, live), [""; 0], "{}", manifest["kind"]);
@@ -22,7 +22,7 @@ fn what_the_api_server_fills_in_is_no_drift_for_who_owns_everything() {
         *live.pointer_mut(key).unwrap() = value;
         differences(manifest, &live)
     };
-    // What left Git and had another value is still there to be removed.
+    // A non-default value that was removed from Git is still a difference.
     for (key, value) in [
         ("/spec/revisionHistoryLimit", json!(3)),
         ("/spec/strategy/rollingUpdate/maxUnavailable", json!(1)),

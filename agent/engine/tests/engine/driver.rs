@@ -1,5 +1,5 @@
-//! Couples a reconciler with a simulated cluster: performs actions at once, lets virtual time jump to the next event, and checks on
-//! the way what must always hold.
+//! Connects a reconciler to a simulated cluster. It performs actions immediately, advances virtual time from event to
+//! event, and checks invariants at every action.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,33 +16,33 @@ use windlass_protocol::{
     time::Millis,
 };
 
-/// One application on one cluster.
+/// A test harness with one Application on one simulated cluster.
 pub(crate) struct Driver {
     pub(crate) cluster: SimulatedCluster,
     pub(crate) reconciler: Reconciler,
     pub(crate) assignment: Assignment,
     pub(crate) now: Millis,
-    /// What the shell wrote to its disk.
+    /// The last resume point that was saved.
     pub(crate) disk: Option<ResumePoint>,
     pub(crate) bundles: BTreeMap<Digest, Vec<Value>>,
-    /// Writes as they reached the API server: `apply apps/Deployment shop/web`.
+    /// The writes that reached the API server, such as `apply apps/Deployment shop/web`.
     pub(crate) log: Vec<String>,
-    /// What was only tried, in the same words.
+    /// The dry runs, in the same format as `log`.
     pub(crate) tried: Vec<String>,
-    /// The same requests as they were asked for.
+    /// The requests behind the entries of `log` and `tried`.
     pub(crate) works: Vec<Work>,
-    /// Actions performed so far.
+    /// The number of actions so far.
     pub(crate) actions: usize,
-    /// Die before the outcome of this action; `true`: after it was performed.
+    /// The number of the action at which the agent crashes, and whether that action is performed first.
     pub(crate) crash_at: Option<(usize, bool)>,
-    /// What the API server makes of an object before it keeps it.
+    /// A simulated mutating webhook, which is called for every applied manifest.
     pub(crate) admission: Option<fn(&mut Value)>,
-    /// The Pods of every workload, instead of those of the cluster.
+    /// If not empty, the Pods returned for every workload, in place of those in the cluster.
     pub(crate) pods: Vec<Arc<Value>>,
     started: bool,
 }
 
-/// Manual by default.
+/// Returns an assignment without automated sync or retries.
 pub(crate) fn assignment() -> Assignment {
     let all = KindPattern { group: "*".to_owned(), kind: "*".to_owned() };
     let permitted = Permitted {
@@ -94,7 +94,7 @@ impl Driver {
         }
     }
 
-    /// Releases a bundle.
+    /// Makes these manifests the target and the released bundle.
     pub(crate) fn release(&mut self, manifests: &[Value]) -> Digest {
         let digest = Digest::of(Value::from(manifests.to_vec()).to_string().as_bytes());
         self.bundles.insert(digest, manifests.to_vec());
@@ -110,7 +110,7 @@ impl Driver {
         self.reconciler.handle_assignment(self.assignment.clone());
     }
 
-    /// Asks for an operation.
+    /// Requests a sync, whose parameters `change` may edit.
     pub(crate) fn sync(&mut self, change: impl FnOnce(&mut Operation)) {
         let id = self.assignment.operation.as_ref().map_or(OperationId(1), |operation| operation.id.next());
         let mut operation = Operation {
@@ -129,14 +129,14 @@ impl Driver {
         self.assign();
     }
 
-    /// The process dies and starts again from its disk.
+    /// Restarts the agent from its last saved resume point.
     pub(crate) fn restart(&mut self) {
         let environment = Arc::new(Environment::default());
         self.reconciler = Reconciler::new(self.assignment.clone(), self.disk.clone(), environment);
         self.started = false;
     }
 
-    /// The process starts again, and is asked for everything that it can do before the first answer is there.
+    /// Restarts the agent, and collects all its first actions before delivering any outcome.
     pub(crate) fn restart_slowly(&mut self) {
         self.restart();
         self.started = true;
@@ -147,7 +147,7 @@ impl Driver {
         }
     }
 
-    /// Runs for a while of virtual time.
+    /// Runs the reconciler and the cluster for `duration` of virtual time.
     pub(crate) fn run(&mut self, duration: Millis) {
         let until = self.now.plus(duration);
         for _ in 0..100_000 {
@@ -168,14 +168,14 @@ impl Driver {
             }
         }
         panic!(
-            "no end in sight at {:?}, woken for {:?}: {:#?}",
+            "too many steps at {:?}, next timeout {:?}: {:#?}",
             self.now,
             self.reconciler.poll_timeout(),
             self.status()
         );
     }
 
-    /// Everything that happens at this moment.
+    /// Processes all events and actions at the current time.
     fn turn(&mut self) {
         for _ in 0..10_000 {
             self.cluster.advance(self.now);
@@ -186,7 +186,7 @@ impl Driver {
                 busy = true;
             }
             while let Some(change) = self.cluster.poll_change() {
-                // A shell routes by `wants`; what is not wanted must make no difference.
+                // The agent filters events with `wants`, so the reconciler must work without the others.
                 let unwanted = match &change {
                     LiveChange::Present(object) => {
                         let tracking = manifest::annotation(object, TRACKING_ANNOTATION);
@@ -216,10 +216,10 @@ impl Driver {
                 return;
             }
         }
-        panic!("the engine does not come to rest: {:?}", self.log.iter().rev().take(20).collect::<Vec<_>>());
+        panic!("the engine never becomes idle: {:?}", self.log.iter().rev().take(20).collect::<Vec<_>>());
     }
 
-    /// Performs one action; `false` when the process died.
+    /// Performs one action. Returns `false` if the agent crashed.
     fn perform(&mut self, action: windlass_engine::Action) -> bool {
         self.actions += 1;
         let crash = self.crash_at.filter(|(at, _)| *at == self.actions);
@@ -229,7 +229,7 @@ impl Driver {
         }
         self.check(&action.work);
         if let Work::Persist(point) = &action.work {
-            // Through JSON, as a shell stores it.
+            // Round-trip through JSON, as the agent stores it.
             let text = serde_json::to_string(point).unwrap();
             self.disk = Some(serde_json::from_str(&text).unwrap());
         }
@@ -254,7 +254,7 @@ impl Driver {
         true
     }
 
-    /// What must always hold.
+    /// Asserts the invariants that apply to every write and deletion.
     fn check(&self, work: &Work) {
         let point = self.disk.clone().unwrap_or_default();
         match work {
@@ -283,7 +283,7 @@ impl Driver {
             Work::Apply(apply) => ("apply", &apply.key),
             Work::Delete { key, .. } => ("delete", key),
             Work::Untrack { key, .. } => ("untrack", key),
-            // What nobody would see in the cluster.
+            // These requests are not logged, because they change no resource content.
             Work::Observe { .. } | Work::RefreshKinds | Work::Persist(_) | Work::LetGo { .. } | Work::Pods { .. } => {
                 return;
             }
@@ -308,7 +308,7 @@ impl Driver {
         self.cluster.iter().find(|(key, _)| key.kind == kind && key.name == name).map(|(_, object)| object)
     }
 
-    /// Objects that carry our tracking, as text, without what differs from run to run.
+    /// Returns the objects that the Application tracks as strings, without fields that differ between runs.
     pub(crate) fn managed(&self) -> Vec<String> {
         let ours = self.cluster.iter().filter(|(_, object)| pair::tracked_by(object) == Some("shop"));
         ours.map(|(key, object)| {
@@ -328,13 +328,13 @@ impl Driver {
         .collect()
     }
 
-    /// Phase and message of the newest operation.
+    /// Returns the phase and message of the latest operation.
     pub(crate) fn phase(&self) -> (OperationPhase, String) {
         let operation = self.status().operation.unwrap();
         (operation.phase, operation.message)
     }
 
-    /// How often the log has this line.
+    /// Returns how often `line` occurs in the log.
     pub(crate) fn count(&self, line: &str) -> usize {
         self.log.iter().filter(|known| *known == line).count()
     }

@@ -1,4 +1,4 @@
-//! Hooks of an application's end: before anything is deleted, and after everything is gone.
+//! Tests of `PreDelete` and `PostDelete` hooks.
 
 use serde_json::{Value, json};
 use windlass_engine::End;
@@ -21,7 +21,7 @@ fn hooks_run_around_the_deletion() {
         let mut driver = Driver::new(Some(ALL));
         driver.release(&bundle("ok"));
         driver.run(SECOND);
-        assert_eq!(driver.writes(), ["apply ConfigMap default/a"], "a sync runs none of them");
+        assert_eq!(driver.writes(), ["apply ConfigMap default/a"], "a sync must not run delete hooks");
         driver.reconciler.end(cascade);
         driver.run(MINUTE);
         assert_eq!(driver.status().end, Some(End::Done));
@@ -38,7 +38,7 @@ fn hooks_run_around_the_deletion() {
 }
 
 #[test]
-fn who_keeps_the_objects_needs_no_hooks() {
+fn a_non_cascading_deletion_runs_no_hooks() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&bundle("ok"));
     driver.run(SECOND);
@@ -50,7 +50,7 @@ fn who_keeps_the_objects_needs_no_hooks() {
 }
 
 #[test]
-fn a_deletion_that_was_put_off_goes_on_soon() {
+fn a_postponed_deletion_is_retried_soon() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1")]);
     driver.run(SECOND);
@@ -64,21 +64,21 @@ fn a_deletion_that_was_put_off_goes_on_soon() {
 }
 
 #[test]
-fn a_failing_hook_holds_the_deletion_and_says_why() {
+fn a_failing_hook_blocks_the_deletion_and_is_reported() {
     let end = |driver: &mut Driver| {
         driver.release(&bundle("bad"));
         driver.run(SECOND);
         driver.reconciler.end(Cascade::Background);
         driver.run(SECOND);
         let Some(End::Failing(message)) = driver.status().end else { panic!("{:?}", driver.status().end) };
-        let expected = "PreDelete holds the deletion: hook batch/Job default/before failed: Job has reached the specified backoff limit";
-        assert_eq!(message, expected);
+        let cause = "hook batch/Job default/before failed: Job has reached the specified backoff limit";
+        assert!(message.contains("PreDelete") && message.ends_with(cause), "{message}");
         driver.run(Millis(600_000));
         assert!(driver.live("ConfigMap", "a").is_some());
         let tries = driver.count("apply batch/Job default/before");
         assert!((3..=8).contains(&tries), "{tries} in ten minutes");
     };
-    // Its cause goes away: the hook that failed is deleted, which has it tried again.
+    // The cause is fixed, and deleting the failed hook triggers a retry.
     let mut driver = Driver::new(Some(ALL));
     end(&mut driver);
     let before = driver.count("apply batch/Job default/before");
@@ -86,7 +86,7 @@ fn a_failing_hook_holds_the_deletion_and_says_why() {
     driver.cluster.delete(&key, None, windlass_engine::Propagation::Background).unwrap();
     driver.run(SECOND);
     assert_eq!(driver.count("apply batch/Job default/before"), before + 1);
-    // Somebody gives up on it.
+    // A user gives up on the hook.
     driver.reconciler.end(Cascade::Orphan);
     driver.run(MINUTE);
     assert_eq!(driver.status().end, Some(End::Done));
@@ -99,7 +99,7 @@ fn the_hooks_are_those_of_the_bundle_that_was_applied_last() {
     driver.release(&bundle("ok"));
     driver.sync(|_| {});
     driver.run(SECOND);
-    // Newer, and never synced.
+    // This bundle is newer, but is never synced.
     driver.release(&[config("a", "2"), hook("other", "PreDelete", "ok")]);
     driver.run(SECOND);
     driver.writes();
@@ -107,7 +107,7 @@ fn the_hooks_are_those_of_the_bundle_that_was_applied_last() {
     driver.run(MINUTE);
     assert_eq!(driver.status().end, Some(End::Done));
     assert_eq!((driver.count("apply batch/Job default/before"), driver.count("apply batch/Job default/other")), (1, 0));
-    // Nothing was ever applied: there is nothing to prepare for.
+    // If no bundle was ever applied, no delete hook runs.
     let mut driver = Driver::new(None);
     driver.release(&bundle("ok"));
     driver.run(SECOND);
@@ -118,7 +118,7 @@ fn the_hooks_are_those_of_the_bundle_that_was_applied_last() {
 }
 
 #[test]
-fn each_hook_of_the_end_runs_once_whatever_dies() {
+fn each_delete_hook_runs_once_despite_a_crash() {
     let script = |driver: &mut Driver| {
         let mut vanishing = bundle("ok");
         vanishing[1]["spec"]["ttlSecondsAfterFinished"] = json!(0);
@@ -126,7 +126,7 @@ fn each_hook_of_the_end_runs_once_whatever_dies() {
         driver.run(SECOND);
         driver.reconciler.end(Cascade::Background);
         driver.run(MINUTE);
-        // The shell gives the tombstone again after a restart.
+        // After a restart, the agent passes the deletion to the reconciler again.
         driver.reconciler.end(Cascade::Background);
         driver.run(MINUTE);
     };

@@ -1,4 +1,5 @@
-//! What fails an operation, and what does not: only the health of what it changed, and only where something waits for it.
+//! Tests that an operation fails only on the health of resources that it changed, and only if a later task waits for
+//! them.
 
 use serde_json::{Value, json};
 use windlass_engine::{GroupKind, Scope};
@@ -14,7 +15,7 @@ use crate::driver::*;
 const SECOND: Millis = Millis(1_000);
 const MINUTE: Millis = Millis(60_000);
 
-/// A workload that became Degraded, beside other things that a commit brings.
+/// Returns `others` together with a Deployment that becomes Degraded.
 fn with_sick_neighbour(others: &[Value]) -> Vec<Value> {
     let mut all = vec![deployment("sick", "bad:1")];
     all.extend_from_slice(others);
@@ -37,7 +38,7 @@ fn a_degraded_neighbour_fails_nothing_and_repeats_no_migration() {
 }
 
 #[test]
-fn neighbours_of_other_waves_and_hooks_after_them_do_not_suffer_either() {
+fn an_unchanged_degraded_resource_blocks_no_later_wave_or_hook() {
     let check = |first: Vec<Value>, second: Vec<Value>, last: &str| {
         let mut driver = Driver::new(Some(Automated { self_heal: false, ..ALL }));
         driver.release(&first);
@@ -48,13 +49,13 @@ fn neighbours_of_other_waves_and_hooks_after_them_do_not_suffer_either() {
         assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{:?}", driver.phase());
         assert_eq!(driver.count(last), 1, "{:?}", driver.log);
     };
-    // In a wave before, which the first release did not get past.
+    // The Degraded resource is in an earlier wave, at which the first sync failed.
     let wave_before = |value: &str| vec![wave(deployment("sick", "bad:1"), -1), config("a", value)];
     check(wave_before("1"), wave_before("2"), "apply ConfigMap default/a");
-    // Beside it, with a hook that waits for all of the sync.
+    // It is in the same wave, followed by a PostSync hook.
     let with_hook = |value: &str| with_sick_neighbour(&[config("a", value), hook("after", "PostSync", "ok")]);
     check(with_hook("1"), with_hook("2"), "apply batch/Job default/after");
-    // Another kind.
+    // It has a different kind.
     let mut job = hook("sick", "", "bad");
     job["metadata"].as_object_mut().unwrap().remove("annotations");
     let other_kind = |value: &str| vec![job.clone(), wave(config("a", value), 1)];
@@ -62,7 +63,7 @@ fn neighbours_of_other_waves_and_hooks_after_them_do_not_suffer_either() {
 }
 
 #[test]
-fn what_an_operation_changed_fails_it_also_in_the_next_attempt_and_after_a_restart() {
+fn a_changed_degraded_resource_also_fails_retries_and_resumed_operations() {
     for restarts in [false, true] {
         let mut driver = Driver::new(Some(ALL));
         driver.assignment.policy.retry = RetryPolicy { limit: 2, initial: SECOND, ..RetryPolicy::default() };
@@ -89,12 +90,12 @@ fn the_last_wave_waits_only_for_its_hooks() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1"), wave(hook("beside", "Sync", "ok"), 1), wave(deployment("web", "bad:1"), 1)]);
     driver.run(MINUTE);
-    assert_eq!(driver.phase().0, OperationPhase::Failed, "its health is waited for beside a hook");
+    assert_eq!(driver.phase().0, OperationPhase::Failed, "a wave with a hook waits for the health of its resources");
 }
 
 #[test]
-fn an_object_that_is_being_mended_is_judged_after_a_moment() {
-    // Its status still speaks of the spec before when it is written: that is no verdict on the new one.
+fn health_is_evaluated_only_after_the_wave_delay() {
+    // Right after the write, the status still describes the previous spec.
     let mut driver = Driver::new(Some(ALL));
     let app = |revision: &str| {
         json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "child"},
@@ -118,7 +119,7 @@ fn an_object_that_is_being_mended_is_judged_after_a_moment() {
 }
 
 #[test]
-fn a_renamed_application_goes_once_the_new_one_has_taken_over() {
+fn a_renamed_application_is_pruned_after_the_new_one_is_reconciled() {
     let mut driver = Driver::new(Some(ALL));
     let app = |name: &str| {
         let source = json!({"targetRevision": "main"});
@@ -129,7 +130,7 @@ fn a_renamed_application_goes_once_the_new_one_has_taken_over() {
     driver.run(Millis(5_000));
     driver.release(&[app("new"), deployment("web", "bad:1")]);
     driver.run(MINUTE);
-    assert!(driver.live("Application", "old").is_some(), "nobody has looked at the new one yet");
+    assert!(driver.live("Application", "old").is_some(), "the new Application has not been reconciled yet");
     let key = ResourceKey::of(driver.live("Application", "new").unwrap());
     let status = json!({"status": {"sync": {"status": "Synced"}, "health": {"status": "Progressing", "message": "a claim waits"}}});
     driver.cluster.patch(&key, &status, "controller").unwrap();

@@ -1,4 +1,4 @@
-//! One fixture a case: `tests/data/health/<kind>-<case>.json` holds a live object and the verdict expected of it.
+//! Health check tests. Each file `tests/data/health/<kind>-<case>.json` contains a live object and its expected health.
 
 mod argocd;
 mod corpus;

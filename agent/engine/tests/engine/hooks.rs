@@ -1,4 +1,4 @@
-//! Hooks that run while the world moves on: newer releases, rollbacks, terminations; and what is left of them afterwards.
+//! Tests of running hooks during newer revisions, rollbacks and terminations, and of their cleanup.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -22,7 +22,7 @@ fn uid(driver: &Driver, kind: &str, name: &str) -> Option<String> {
     Some(driver.live(kind, name)?["metadata"]["uid"].as_str()?.to_owned())
 }
 
-/// Jobs that take a while.
+/// Returns a driver whose Jobs take a long time to finish.
 fn slow() -> Driver {
     let mut driver = Driver::new(Some(ALL));
     driver.cluster.delays.job = Millis(20_000);
@@ -68,7 +68,7 @@ fn a_hook_that_runs_again_is_not_shown_as_it_was() {
 }
 
 #[test]
-fn a_mended_hook_runs_although_nothing_else_has_changed() {
+fn a_fixed_hook_runs_although_nothing_else_has_changed() {
     for (phase, limit) in [("PreSync", 5), ("PostSync", 5), ("PostSync", 0)] {
         let mut driver = Driver::new(Some(ALL));
         driver.assignment.policy.retry.limit = limit;
@@ -79,7 +79,7 @@ fn a_mended_hook_runs_although_nothing_else_has_changed() {
         driver.run(MINUTE);
         assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{phase}: {:?}", driver.phase());
         let begun = driver.count("apply batch/Job default/tell");
-        // Hooks alone make no release due.
+        // A change to a hook alone does not trigger a sync.
         driver.release(&[config("a", "1"), hook("tell", phase, "other")]);
         driver.run(MINUTE);
         assert_eq!(driver.count("apply batch/Job default/tell"), begun, "{phase}");
@@ -106,8 +106,8 @@ fn a_restart_interrupts_no_hook_for_a_newer_release() {
 }
 
 #[test]
-fn a_misspelt_image_does_not_block_its_own_mend() {
-    // Released, and asked for by hand.
+fn a_hook_with_a_wrong_image_does_not_block_its_fix() {
+    // With automated sync, and with manual syncs.
     for automated in [Some(ALL), None] {
         let mut driver = Driver::new(automated);
         let ask = |driver: &mut Driver| {
@@ -131,7 +131,7 @@ fn a_misspelt_image_does_not_block_its_own_mend() {
 fn a_rollback_waits_for_no_hook() {
     let before = [config("a", "1")];
     let after = [hook("migrate", "PreSync", "ok"), config("a", "2")];
-    // Git, or the hub's rollout, goes back to what was applied before.
+    // A Git revert or a rollout's rollback returns to the previously applied bundle.
     let mut driver = slow();
     driver.release(&before);
     driver.run(SECOND);
@@ -140,9 +140,9 @@ fn a_rollback_waits_for_no_hook() {
     assert!(driver.live("Job", "migrate").is_some());
     driver.release(&before);
     driver.run(SECOND);
-    assert!(driver.live("Job", "migrate").is_none(), "the hook of what was taken back runs on");
+    assert!(driver.live("Job", "migrate").is_none(), "the hook of the reverted revision is still running");
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
-    // A person asks for an older revision.
+    // A user syncs an older revision.
     let mut driver = slow();
     let older = driver.release(&[config("a", "0")]);
     driver.run(SECOND);
@@ -158,7 +158,7 @@ fn a_rollback_waits_for_no_hook() {
 }
 
 #[test]
-fn a_terminated_operation_takes_its_running_hooks_along() {
+fn terminating_an_operation_deletes_its_running_hooks() {
     let run = |automated, restarts: bool| {
         let mut driver = Driver::new(automated);
         driver.cluster.delays.job = Millis(20_000);
@@ -173,10 +173,10 @@ fn a_terminated_operation_takes_its_running_hooks_along() {
         }
         driver.run(SECOND);
         assert_eq!(driver.phase(), (OperationPhase::Failed, "Operation terminated".to_owned()));
-        assert!(driver.live("Job", "migrate").is_none(), "the hook runs on");
-        assert!(driver.live("Job", "done").is_none(), "its policy holds all the same");
+        assert!(driver.live("Job", "migrate").is_none(), "the hook is still running");
+        assert!(driver.live("Job", "done").is_none(), "the delete policy must still apply");
         driver.run(MINUTE);
-        assert!(driver.live("ConfigMap", "a").is_none(), "it begins again by itself");
+        assert!(driver.live("ConfigMap", "a").is_none(), "the terminated sync was restarted automatically");
         let result = driver.status().sync_result;
         let line = result.iter().find(|line| line.name == "migrate").unwrap();
         if !restarts {
@@ -189,7 +189,7 @@ fn a_terminated_operation_takes_its_running_hooks_along() {
 }
 
 #[test]
-fn delete_policies_hold_after_success_and_failure() {
+fn delete_policies_apply_after_success_and_failure() {
     let left = |hooks: &[Value]| {
         let mut driver = Driver::new(Some(ALL));
         let mut all = vec![config("a", "1")];
@@ -205,13 +205,13 @@ fn delete_policies_hold_after_success_and_failure() {
     assert_eq!(left(&[job("Sync", "bad", "HookFailed")]), 0);
     assert_eq!(left(&[job("Sync", "bad", "HookSucceeded")]), 1);
     assert_eq!(left(&[hook("hook", "PreSync", "ok")]), 1);
-    // After a failure of something else: each by how it ended itself.
+    // If another task fails, each hook's own result selects its policy.
     let bad = hook("bad", "PreSync", "bad");
     assert_eq!(left(&[bad.clone(), job("SyncFail", "ok", "HookSucceeded,HookFailed")]), 0);
     assert_eq!(left(&[bad.clone(), job("SyncFail", "ok", "HookSucceeded")]), 0);
     assert_eq!(left(&[bad.clone(), job("SyncFail", "bad", "HookFailed")]), 0);
     assert_eq!(left(&[bad, wave(job("PreSync", "ok", "HookSucceeded"), -1)]), 0);
-    // Without a name, in two phases, as a bare Pod.
+    // A bare Pod with a generated name, in two phases.
     let mut nameless = job("PreSync,PostSync", "ok", "HookSucceeded");
     nameless["metadata"].as_object_mut().unwrap().remove("name");
     nameless["metadata"]["generateName"] = json!("hook-");
@@ -224,7 +224,7 @@ fn delete_policies_hold_after_success_and_failure() {
 }
 
 #[test]
-fn clean_up_goes_on_when_the_api_server_refuses_for_a_while() {
+fn hook_cleanup_is_retried_after_a_rejection() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[policy(hook("hook", "PostSync", "ok"), "HookSucceeded"), config("a", "1")]);
     driver.run(Millis(2_100));
@@ -239,7 +239,7 @@ fn clean_up_goes_on_when_the_api_server_refuses_for_a_while() {
 }
 
 #[test]
-fn a_hook_that_deletes_itself_counts_as_it_ended() {
+fn a_hook_with_a_ttl_keeps_its_result() {
     for (image, expected) in [("ok", OperationPhase::Succeeded), ("bad", OperationPhase::Failed)] {
         let mut driver = Driver::new(Some(ALL));
         let mut hook = hook("migrate", "PreSync", image);
@@ -248,12 +248,12 @@ fn a_hook_that_deletes_itself_counts_as_it_ended() {
         driver.run(Millis(10_000));
         assert_eq!(driver.phase().0, expected, "{:?}", driver.phase());
         assert_eq!(driver.count("apply batch/Job default/migrate"), 1);
-        assert!(driver.live("Job", "migrate").is_none(), "nothing holds it any longer");
+        assert!(driver.live("Job", "migrate").is_none(), "the hook finalizer must be removed");
     }
 }
 
 #[test]
-fn a_hook_that_somebody_deletes_has_failed() {
+fn a_hook_that_a_user_deletes_has_failed() {
     let mut driver = slow();
     driver.release(&[hook("migrate", "PreSync", "ok"), config("a", "1")]);
     driver.run(SECOND);
@@ -263,7 +263,7 @@ fn a_hook_that_somebody_deletes_has_failed() {
     let (phase, message) = driver.phase();
     assert_eq!(phase, OperationPhase::Failed);
     assert!(message.contains("hook batch/Job default/migrate was deleted before it finished"), "{message}");
-    assert!(driver.live("Job", "migrate").is_none(), "it is still held");
+    assert!(driver.live("Job", "migrate").is_none(), "the hook finalizer was not removed");
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn between_retries_a_newer_release_takes_over() {
     driver.release(&[hook("migrate", "PreSync", "ok"), config("a", "1")]);
     driver.run(Millis(5_000));
     assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{:?}", driver.phase());
-    // None at all with a limit of 0.
+    // With a limit of 0 there is no retry.
     driver.assignment.policy.retry.limit = 0;
     driver.release(&[hook("migrate", "PreSync", "bad"), config("a", "2")]);
     driver.run(SECOND);
@@ -285,7 +285,7 @@ fn between_retries_a_newer_release_takes_over() {
 }
 
 #[test]
-fn a_commit_that_takes_another_one_back_runs_its_hooks_and_a_rollback_does_not() {
+fn a_git_revert_runs_hooks_and_a_rollback_does_not() {
     let before = [hook("migrate", "PreSync", "ok"), config("a", "1")];
     let after = [hook("migrate", "PreSync", "ok"), config("a", "2"), hook("test", "PostSync", "bad")];
     let migrations = |by_commit: bool| {
@@ -296,7 +296,7 @@ fn a_commit_that_takes_another_one_back_runs_its_hooks_and_a_rollback_does_not()
         driver.run(MINUTE);
         driver.release(&after);
         driver.run(Millis(8_000));
-        assert_eq!(driver.phase().0, OperationPhase::Running, "it is tried again");
+        assert_eq!(driver.phase().0, OperationPhase::Running, "the sync is retried");
         let begun = driver.count("apply batch/Job default/migrate");
         driver.assignment.last_good.clone_from(&good);
         if by_commit {

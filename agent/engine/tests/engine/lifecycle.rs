@@ -1,4 +1,4 @@
-//! Install, upgrade, prune, drift, and the end of an application.
+//! Tests of an Application's lifecycle: install, upgrade, prune, drift and deletion.
 
 use serde_json::json;
 use windlass_engine::{End, LiveChange, Propagation};
@@ -58,7 +58,7 @@ fn upgrades_write_only_what_changed_and_prune() {
 }
 
 #[test]
-fn a_field_removed_from_git_goes_away() {
+fn a_field_removed_from_git_is_removed_from_the_cluster() {
     let mut driver = Driver::new(Some(ALL));
     let mut first = config("a", "1");
     first["data"]["extra"] = json!("x");
@@ -89,7 +89,7 @@ fn without_prune_leftovers_are_only_reported() {
 }
 
 #[test]
-fn objects_that_ask_to_stay_are_kept() {
+fn resources_with_prune_false_are_kept() {
     let mut driver = Driver::new(Some(ALL));
     let kept = annotated(config("kept", "1"), "argocd.argoproj.io/sync-options", "Prune=false");
     driver.release(&[config("a", "1"), kept]);
@@ -138,7 +138,7 @@ fn drift_is_healed_at_once_and_then_with_backoff() {
         heals += driver.writes().len();
     }
     assert!((4..=7).contains(&heals), "{heals} heals in a minute");
-    // A deleted object comes back at once.
+    // A deleted resource is recreated immediately.
     let config = ResourceKey::of(driver.live("ConfigMap", "a").unwrap());
     driver.cluster.delete(&config, None, Propagation::Background).unwrap();
     driver.run(Millis(1));
@@ -175,7 +175,7 @@ fn the_last_resource_is_not_removed_by_an_empty_bundle() {
 }
 
 #[test]
-fn the_brake_holds_a_bundle_that_loses_most() {
+fn pruning_most_resources_requires_approval() {
     let mut driver = Driver::new(Some(ALL));
     let all: Vec<_> = (0..8).map(|index| config(&format!("c{index}"), "1")).collect();
     driver.release(&all);
@@ -204,7 +204,7 @@ fn objects_of_other_applications_are_not_pruned_and_warned_about() {
     driver.run(Millis(1));
     let warning = driver.status().conditions;
     assert_eq!(warning[0].message, "ConfigMap/b is part of applications shop and other");
-    assert_eq!(driver.status().message, "", "it explains no health");
+    assert_eq!(driver.status().message, "", "a warning is not a health message");
     driver.release(&[config("a", "1")]);
     driver.run(MINUTE);
     assert!(driver.live("ConfigMap", "b").is_some());
@@ -212,7 +212,7 @@ fn objects_of_other_applications_are_not_pruned_and_warned_about() {
 }
 
 #[test]
-fn tombstones_delete_what_is_ours_from_high_waves_to_low() {
+fn deletion_removes_owned_resources_from_high_waves_to_low() {
     for (cascade, kept) in [(Cascade::Background, false), (Cascade::Foreground, false), (Cascade::Orphan, true)] {
         let mut driver = Driver::new(Some(ALL));
         driver.release(&[config("low", "1"), wave(deployment("web", "web:1"), 5)]);
@@ -239,7 +239,7 @@ fn tombstones_delete_what_is_ours_from_high_waves_to_low() {
 }
 
 #[test]
-fn the_end_waits_for_finalizers_and_says_so() {
+fn deletion_waits_for_finalizers_and_reports_them() {
     let mut driver = Driver::new(Some(ALL));
     let mut held = config("held", "1");
     held["metadata"]["finalizers"] = json!(["example.com/wait"]);
@@ -256,7 +256,7 @@ fn the_end_waits_for_finalizers_and_says_so() {
 }
 
 #[test]
-fn late_news_do_not_undo_what_is_known() {
+fn outdated_watch_events_are_ignored() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1")]);
     driver.run(SECOND);
@@ -273,7 +273,7 @@ fn late_news_do_not_undo_what_is_known() {
 }
 
 #[test]
-fn a_late_answer_brings_nothing_back() {
+fn a_late_response_does_not_restore_a_deleted_object() {
     let mut driver = Driver::new(None);
     driver.release(&[config("a", "1")]);
     driver.sync(|_| {});
@@ -287,9 +287,9 @@ fn a_late_answer_brings_nothing_back() {
     driver.assert_state(SyncStatus::OutOfSync, HealthStatus::Missing);
 }
 
-/// Its release waits for a step, or a person went back from it.
+/// The target bundle waits for its rollout step, or a user has rolled it back.
 #[test]
-fn a_commit_that_may_not_run_yet_says_nothing_about_the_health_of_what_does() {
+fn an_unreleased_commit_does_not_affect_health() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[deployment("web", "a")]);
     driver.run(MINUTE);
@@ -300,5 +300,5 @@ fn a_commit_that_may_not_run_yet_says_nothing_about_the_health_of_what_does() {
     driver.run(MINUTE);
     driver.assert_state(SyncStatus::OutOfSync, HealthStatus::Healthy);
     assert!(driver.live("Deployment", "next").is_none());
-    assert_eq!(driver.status().images, ["a"], "those that run");
+    assert_eq!(driver.status().images, ["a"], "only the images of live resources are listed");
 }

@@ -1,4 +1,4 @@
-//! Waves, hooks, failures, retries, and what an operation may be told.
+//! Tests of sync operations: waves, hooks, failures, retries and operation parameters.
 
 use serde_json::{Value, json};
 use windlass_engine::Propagation;
@@ -46,7 +46,7 @@ fn a_broken_manifest_is_reported_and_the_rest_is_applied() {
     driver.writes();
     driver.run(Millis(600_000));
     assert!(driver.writes().is_empty(), "no second attempt at a failed revision");
-    // What was in sync is still healed, and a new revision is tried.
+    // Resources that were in sync are still self-healed, and a new revision is synced.
     let key = ResourceKey::of(driver.live("ConfigMap", "a").unwrap());
     driver.cluster.patch(&key, &json!({"data": {"value": "edited"}}), "x").unwrap();
     driver.run(Millis(1));
@@ -57,13 +57,13 @@ fn a_broken_manifest_is_reported_and_the_rest_is_applied() {
 }
 
 #[test]
-fn what_vanishes_while_nothing_is_to_be_changed_comes_back() {
+fn a_resource_deleted_during_a_no_op_sync_is_recreated() {
     let mut driver = Driver::new(None);
     driver.release(&[config("a", "1"), config("b", "1")]);
     driver.sync(|_| ());
     driver.run(SECOND);
     driver.writes();
-    // Whether it is as it should be waits for an answer of the API server; meanwhile it is not any more.
+    // The resource is deleted while the sync waits for its dry run.
     driver.cluster.faults.down = Some("connection refused".to_owned());
     driver.sync(|_| ());
     driver.run(Millis(1));
@@ -181,7 +181,7 @@ fn a_failed_hook_fails_the_operation_and_runs_the_fail_hooks() {
 }
 
 #[test]
-fn retries_go_on_when_the_cause_is_gone() {
+fn a_retry_succeeds_once_the_cause_is_fixed() {
     let mut driver = Driver::new(Some(ALL));
     driver.assignment.policy.retry = RetryPolicy { limit: 5, ..RetryPolicy::default() };
     driver.cluster.faults.reject("ConfigMap", "a", "admission webhook \"x\" denied the request");
@@ -201,7 +201,7 @@ fn retries_go_on_when_the_cause_is_gone() {
 }
 
 #[test]
-fn a_pruning_that_is_put_off_holds_up_nothing_else() {
+fn a_postponed_prune_blocks_no_other_task() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("old", "1"), config("a", "1")]);
     driver.run(SECOND);
@@ -238,9 +238,9 @@ fn an_api_server_that_is_down_is_waited_for() {
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
 }
 
-/// It says by its labels what may run in it.
+/// A namespace's labels control which Pods may run in it.
 #[test]
-fn the_namespace_of_another_application_keeps_what_that_says() {
+fn the_namespace_of_another_application_keeps_its_metadata() {
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {
         "name": "fresh", "labels": {"pod-security": "baseline", "windlass.io/owner": "platform"},
         "annotations": {"argocd.argoproj.io/tracking-id": "platform:/Namespace:/fresh"},
@@ -273,7 +273,7 @@ fn namespaces_are_created_with_their_metadata() {
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
     assert_eq!(driver.live("Namespace", "fresh").unwrap()["metadata"]["labels"]["team"], "a");
 
-    // Another label alone is a difference that people see.
+    // A changed label alone makes the Application OutOfSync.
     driver.assignment.policy.automated = None;
     driver.assignment.policy.namespace_labels = vec![("team".to_owned(), "b".to_owned())];
     driver.assign();
@@ -287,7 +287,7 @@ fn namespaces_are_created_with_their_metadata() {
     driver.run(SECOND);
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
 
-    // So is one that was changed by hand, once everything is looked at again, and one that is not wanted any more.
+    // So does a manually changed label after a refresh, and a label that is no longer configured.
     let namespace = ResourceKey::of(driver.live("Namespace", "fresh").unwrap());
     driver.cluster.patch(&namespace, &json!({"metadata": {"labels": {"team": "hacked"}}}), "kubectl").unwrap();
     driver.reconciler.handle_refresh();
@@ -309,7 +309,7 @@ fn namespaces_are_created_with_their_metadata() {
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
     assert!(driver.live("Namespace", "fresh").unwrap()["metadata"]["labels"]["owner"].is_null());
 
-    // What the bundle says of its namespace counts alone.
+    // A Namespace manifest in the bundle overrides `managedNamespaceMetadata`.
     driver.assignment.policy.namespace_labels = vec![("team".to_owned(), "c".to_owned())];
     driver
         .release(&[json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "fresh"}}), config("a", "1")]);
@@ -329,7 +329,7 @@ fn custom_resources_wait_for_their_definition() {
     driver.run(Millis(5_000));
     assert_eq!(phase(&driver).0, OperationPhase::Succeeded);
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
-    // Without a definition the error is Argo CD's.
+    // Without the CRD, the sync fails with Argo CD's message.
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[widget("one"), config("a", "1")]);
     driver.run(Millis(10_000));
@@ -355,7 +355,7 @@ fn denied_objects_end_a_sync_before_it_begins() {
 }
 
 #[test]
-fn dry_runs_and_partial_syncs_do_what_they_say() {
+fn dry_runs_change_nothing_and_partial_syncs_only_the_selection() {
     let mut driver = Driver::new(None);
     driver.release(&[config("a", "1"), config("b", "1"), hook("h", "PreSync", "ok")]);
     driver.sync(|operation| operation.dry_run = true);
@@ -373,16 +373,17 @@ fn dry_runs_and_partial_syncs_do_what_they_say() {
     assert_eq!(driver.writes(), ["apply ConfigMap default/b"]);
     assert_eq!(driver.status().sync, SyncStatus::OutOfSync);
     assert_eq!(driver.status().applied, None);
-    // A misspelt name is no success.
+    // Selecting a resource that does not exist fails the sync.
     let misspelt = ResourceKey { kind: "ConfigMap".to_owned(), name: "bee".to_owned(), ..ResourceKey::default() };
     driver.sync(|operation| operation.resources = vec![misspelt]);
     driver.run(SECOND);
-    let message = "none of the chosen resources belongs to the application: ConfigMap bee";
-    assert_eq!(phase(&driver), (OperationPhase::Failed, message.to_owned()));
+    let (failed, message) = phase(&driver);
+    assert_eq!(failed, OperationPhase::Failed);
+    assert!(message.contains("selected") && message.contains("ConfigMap bee"), "{message}");
 }
 
 #[test]
-fn a_dry_run_says_what_a_sync_would_do() {
+fn a_dry_run_reports_the_result_for_each_resource() {
     let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "widgets.example.com"}, "spec": {"group": "example.com", "scope": "Namespaced",
         "names": {"kind": "Widget"}, "versions": [{"name": "v1"}]}});
@@ -469,7 +470,7 @@ fn ignored_differences_are_no_drift() {
 }
 
 #[test]
-fn the_end_of_an_asked_operation_is_told_whatever_begins_next() {
+fn a_requested_operation_is_reported_even_if_another_starts() {
     let mut driver = Driver::new(None);
     driver.release(&[config("a", "1"), config("b", "1")]);
     driver.sync(|_| {});
@@ -489,7 +490,7 @@ fn the_end_of_an_asked_operation_is_told_whatever_begins_next() {
 }
 
 #[test]
-fn a_sync_by_hand_prunes_what_would_be_pruned_by_itself() {
+fn a_manual_sync_prunes_if_automated_pruning_is_enabled() {
     for (automated, left) in [(Some(ALL), false), (Some(Automated { prune: false, ..ALL }), true), (None, true)] {
         let mut driver = Driver::new(automated);
         driver.release(&[config("a", "1"), config("b", "1")]);
@@ -505,7 +506,7 @@ fn a_sync_by_hand_prunes_what_would_be_pruned_by_itself() {
 }
 
 #[test]
-fn repairs_after_a_failed_sync_do_not_pass_for_its_success() {
+fn a_self_heal_after_a_failed_sync_is_not_reported_as_success() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1"), config("b", "1")]);
     driver.run(SECOND);
@@ -522,7 +523,7 @@ fn repairs_after_a_failed_sync_do_not_pass_for_its_success() {
 }
 
 #[test]
-fn what_a_person_went_back_from_has_its_turn_once_it_syncs_by_itself() {
+fn automated_sync_reapplies_a_revision_after_a_manual_rollback() {
     let mut driver = Driver::new(None);
     let first = driver.release(&[config("a", "1")]);
     driver.sync(|_| {});
@@ -540,7 +541,7 @@ fn what_a_person_went_back_from_has_its_turn_once_it_syncs_by_itself() {
 }
 
 #[test]
-fn who_goes_back_keeps_what_may_hold_data() {
+fn a_rollback_keeps_resources_that_may_contain_data() {
     let mut driver = Driver::new(Some(ALL));
     let annex = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "annex"}});
     let first = driver.release(&[config("a", "1")]);
@@ -552,11 +553,11 @@ fn who_goes_back_keeps_what_may_hold_data() {
     driver.assign();
     driver.run(MINUTE);
     assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "1");
-    assert!(driver.live("ConfigMap", "b").is_none(), "automated pruning goes back, too");
+    assert!(driver.live("ConfigMap", "b").is_none(), "automated pruning also applies to a rollback");
     assert!(driver.live("Namespace", "annex").is_some());
     driver.sync(|operation| (operation.bundle, operation.prune) = (Some(back), true));
     driver.run(MINUTE);
-    assert!(driver.live("Namespace", "annex").is_none(), "somebody says so");
+    assert!(driver.live("Namespace", "annex").is_none(), "an explicit prune deletes the Namespace");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Every sync option does what it says, on the application and on the object, and the object wins.
+//! Tests every sync option on the Application and on a resource, where the resource takes precedence.
 
 use serde_json::{Value, json};
 use windlass_engine::{ApplyMode, Propagation, Work, action::Validation, options::OPTIONS_ANNOTATION};
@@ -13,14 +13,14 @@ use crate::driver::*;
 
 const MINUTE: Millis = Millis(60_000);
 
-/// One option: the text that turns it on, the one that turns it off, and whether it is seen to be on.
+/// A sync option under test: its enabling and disabling values, and a probe that detects whether it is in effect.
 struct Row {
     on: &'static str,
     off: &'static str,
     shows: fn(&Options) -> bool,
 }
 
-/// Where the option stands.
+/// The sync options of the Application and of one resource.
 struct Options {
     application: Vec<String>,
     object: String,
@@ -37,7 +37,7 @@ impl Options {
         if self.object.is_empty() { object } else { annotated(object, OPTIONS_ANNOTATION, &self.object) }
     }
 
-    /// How one object is written.
+    /// Returns the write request that a sync makes for one resource.
     fn write(&self) -> (ApplyMode, Validation) {
         let mut driver = self.driver();
         driver.release(&[self.object(config("a", "1"))]);
@@ -46,7 +46,7 @@ impl Options {
         (apply.mode, apply.validation)
     }
 
-    /// What happens when the object leaves Git, with another one that comes later.
+    /// Removes the resource from Git while adding another one in a later wave.
     fn prune(&self) -> Driver {
         let mut driver = self.driver();
         let other = wave(config("other", "1"), 2);
@@ -59,7 +59,7 @@ impl Options {
         driver
     }
 
-    /// A sync by hand of what is in sync but for an ignored field.
+    /// Runs a manual sync of a resource that differs only in an ignored field.
     fn ignored(&self) -> Driver {
         let mut driver = self.driver();
         driver.assignment.policy.automated = None;
@@ -161,7 +161,7 @@ fn waits_for_a_definition(options: &Options) -> bool {
 }
 
 #[test]
-fn options_hold_on_the_application_and_on_the_object_which_wins() {
+fn resource_options_override_application_options() {
     for Row { on, off, shows } in TABLE {
         let check = |application: &str, object: &str, expected: bool| {
             let application = Some(application.to_owned()).filter(|text| !text.is_empty()).into_iter().collect();
@@ -178,7 +178,7 @@ fn options_hold_on_the_application_and_on_the_object_which_wins() {
 }
 
 #[test]
-fn what_holds_others_is_never_made_anew() {
+fn namespaces_and_crds_are_never_recreated() {
     let mut driver = Driver::new(None);
     let namespace = |label: &str| {
         let namespace =
@@ -196,7 +196,7 @@ fn what_holds_others_is_never_made_anew() {
     assert_eq!(driver.live("Namespace", "team").unwrap()["metadata"]["labels"]["tier"], "b");
 }
 
-/// An autoscaler that somebody else made, for a workload.
+/// A HorizontalPodAutoscaler for a workload, created outside the Application.
 fn autoscaler(kind: &str) -> Value {
     json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
         "metadata": {"name": "theirs", "namespace": "default"},
@@ -204,7 +204,7 @@ fn autoscaler(kind: &str) -> Value {
 }
 
 #[test]
-fn replicas_that_leave_git_stay_with_an_autoscaler_from_anywhere() {
+fn an_external_autoscaler_keeps_replicas_that_are_removed_from_git() {
     let options: [&[&str]; 5] =
         [&[], &["Replace=true"], &["Replace=true", "Force=true"], &["ServerSideApply=false"], &["Validate=false"]];
     for (kind, options) in
@@ -242,12 +242,12 @@ fn replicas_that_leave_git_stay_with_an_autoscaler_from_anywhere() {
 }
 
 #[test]
-fn what_the_api_server_fills_in_is_no_drift_however_it_was_written() {
+fn server_defaults_are_no_drift_with_any_write_method() {
     let options: [&[&str]; 4] = [&[], &["Replace=true"], &["Replace=true", "Force=true"], &["ServerSideApply=false"]];
     for options in options {
         let mut driver = Driver::new(Some(ALL));
         driver.assignment.policy.sync_options = options.iter().map(|option| (*option).to_owned()).collect();
-        // A default, and what only this cluster does.
+        // A standard default, and a mutation that is specific to this cluster.
         driver.admission = Some(|object| {
             object["type"] = json!("Opaque");
             object["metadata"]["annotations"]["example.com/seen"] = json!("yes");
@@ -264,7 +264,7 @@ fn what_the_api_server_fills_in_is_no_drift_however_it_was_written() {
 }
 
 #[test]
-fn doubled_keys_are_told_and_a_wrong_list_is_never_in_sync() {
+fn duplicate_keys_are_reported_and_a_wrongly_merged_list_is_out_of_sync() {
     let mut driver = Driver::new(None);
     let web = |values: [&str; 2]| {
         let mut web = deployment("web", "web:1");
@@ -281,7 +281,7 @@ fn doubled_keys_are_told_and_a_wrong_list_is_never_in_sync() {
         "apps/Deployment default/web: {list} has duplicate entries for key [name=\"A\"], which server-side apply refuses"
     );
     assert!(driver.status().conditions.iter().any(|it| it.message == warning), "{:?}", driver.status().conditions);
-    // Merged by its key, the second element ends up in the first.
+    // Merging by key combines the second element with the first.
     driver.admission = Some(|object| {
         object["spec"]["template"]["spec"]["containers"][0]["env"] =
             json!([{"name": "A", "value": "3"}, {"name": "A", "value": "2"}]);
@@ -299,7 +299,7 @@ fn doubled_keys_are_told_and_a_wrong_list_is_never_in_sync() {
 }
 
 #[test]
-fn a_whole_write_keeps_what_only_the_cluster_decides() {
+fn a_replace_keeps_cluster_assigned_fields() {
     let mut driver = Driver::new(None);
     driver.assignment.policy.sync_options = vec!["Replace=true".to_owned()];
     let claim = |label: &str| {

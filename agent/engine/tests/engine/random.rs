@@ -1,5 +1,5 @@
-//! Random sequences of changes: the engine converges, never deletes what is not ours, never panics. What must always hold is checked
-//! by the driver at every action.
+//! Runs random sequences of changes. The engine must converge, never delete another Application's resources, and never
+//! panic. The driver checks invariants at every action.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use windlass_protocol::{manifest::ResourceKey, message::RetryPolicy, status::Syn
 
 use crate::driver::*;
 
-/// One thing that happens.
+/// One random event in a test sequence.
 #[derive(Clone, Debug)]
 enum Event {
     Release(Vec<(u8, u8)>),
@@ -104,7 +104,7 @@ proptest! {
             happen(&mut driver, event);
         }
         let foreign = driver.cluster.iter().filter(|(key, _)| key.name.starts_with("foreign-")).count();
-        // Everything works again, and a last release is due.
+        // Remove all faults and release a final bundle.
         driver.cluster.faults.down = None;
         driver.cluster.faults.rejections.clear();
         driver.crash_at = None;

@@ -1,4 +1,4 @@
-//! The process may die at any action: it continues, and nothing runs twice that must not.
+//! Tests that the agent resumes after a crash at any action, without repeating hooks or operations.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use windlass_protocol::{
 use crate::driver::*;
 
 fn scenario(driver: &mut Driver) {
-    // One that is gone as soon as it is done.
+    // This hook is deleted as soon as it finishes.
     let mut vanishing = hook("vanishing", "PreSync", "ok");
     vanishing["spec"]["ttlSecondsAfterFinished"] = serde_json::json!(0);
     driver.release(&[
@@ -77,7 +77,7 @@ fn each_hook_object_is_made_once_per_operation() {
 }
 
 #[test]
-fn an_asked_operation_runs_once_whatever_dies() {
+fn a_requested_operation_runs_once_despite_a_crash() {
     let script = |driver: &mut Driver| {
         driver.release(&[hook("before", "PreSync", "ok"), config("a", "1")]);
         driver.sync(|_| {});
@@ -99,7 +99,7 @@ fn an_asked_operation_runs_once_whatever_dies() {
 }
 
 #[test]
-fn the_end_continues_after_a_crash() {
+fn a_deletion_continues_after_a_crash() {
     let script = |driver: &mut Driver| {
         driver.release(&[config("a", "1"), wave(deployment("web", "web:1"), 1)]);
         driver.run(Millis(20_000));
@@ -112,7 +112,7 @@ fn the_end_continues_after_a_crash() {
         let mut driver = Driver::new(Some(ALL));
         driver.crash_at = Some((at, true));
         script(&mut driver);
-        // The shell gives the tombstone again after a restart.
+        // After a restart, the agent passes the deletion to the reconciler again.
         driver.reconciler.end(Cascade::Foreground);
         driver.run(Millis(20_000));
         assert!(driver.managed().is_empty(), "crash at {at}");
@@ -139,7 +139,7 @@ fn without_its_disk_an_agent_finds_its_objects_again() {
 }
 
 #[test]
-fn hooks_of_before_a_lost_disk_count_for_nothing() {
+fn hooks_from_before_a_lost_disk_are_not_reused() {
     let mut driver = Driver::new(Some(ALL));
     let bundle = |value: &str| [hook("migrate", "PreSync", "ok"), config("a", value)];
     driver.release(&bundle("1"));
@@ -153,10 +153,10 @@ fn hooks_of_before_a_lost_disk_count_for_nothing() {
     driver.release(&bundle("2"));
     driver.run(Millis(60_000));
     let second = driver.live("Job", "migrate").map(|job| pair::uid(job).to_owned()).unwrap();
-    assert_ne!(second, first, "a new release has its own");
+    assert_ne!(second, first, "a new revision must create a new hook");
 }
 
-/// The disk is lost; the hub tells what it last heard.
+/// Simulates a lost disk: restarts the agent with only the hub's last status report.
 fn forget(driver: &mut Driver) {
     forget_under(driver, ApplicationRules::default());
 }
@@ -174,7 +174,7 @@ fn uid_of(driver: &Driver, name: &str) -> String {
 }
 
 #[test]
-fn what_was_over_before_the_disk_was_lost_is_over() {
+fn a_finished_operation_is_not_repeated_after_a_lost_disk() {
     let mut driver = Driver::new(Some(Automated { prune: true, self_heal: false, allow_empty: false }));
     driver.release(&[hook("migrate", "PreSync", "ok"), config("a", "1")]);
     driver.run(Millis(60_000));
@@ -185,13 +185,13 @@ fn what_was_over_before_the_disk_was_lost_is_over() {
     forget(&mut driver);
     driver.writes();
     driver.run(Millis(60_000));
-    assert!(driver.writes().is_empty(), "nobody asked for anything");
+    assert!(driver.writes().is_empty(), "no new operation was requested");
     assert_eq!(uid_of(&driver, "migrate"), job);
     assert_eq!(driver.status().sync, SyncStatus::OutOfSync);
 }
 
 #[test]
-fn an_operation_goes_on_after_the_disk_was_lost() {
+fn a_running_operation_continues_after_a_lost_disk() {
     for automated in [None, Some(ALL)] {
         let mut driver = Driver::new(automated);
         driver.cluster.delays.job = Millis(30_000);
@@ -208,7 +208,7 @@ fn an_operation_goes_on_after_the_disk_was_lost() {
 }
 
 #[test]
-fn newer_manifests_are_not_deployed_for_an_operation_of_before() {
+fn a_recovered_operation_does_not_apply_newer_manifests() {
     let mut driver = Driver::new(None);
     driver.cluster.delays.job = Millis(30_000);
     driver.release(&[hook("migrate", "PreSync", "ok"), config("a", "1"), config("b", "1")]);
@@ -225,7 +225,7 @@ fn newer_manifests_are_not_deployed_for_an_operation_of_before() {
 }
 
 #[test]
-fn consent_of_before_a_lost_disk_prunes_nothing() {
+fn a_confirmation_from_before_a_lost_disk_prunes_nothing() {
     let approved = || ApplicationRules { deletion_approved: Some(Millis(1_000)), ..ApplicationRules::default() };
     let mut driver = Driver::new(None);
     let precious = annotated(config("precious", "1"), OPTIONS_ANNOTATION, "Prune=confirm");

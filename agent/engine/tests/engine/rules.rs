@@ -1,5 +1,4 @@
-//! What the hub says of an Application beyond its assignment: it may be left alone, a person may have agreed to a deletion, and
-//! sync windows hold what would begin by itself.
+//! Tests of the hub's per-Application rules: `skip-reconcile`, deletion confirmations and sync windows.
 
 use serde_json::{Value, json};
 use windlass_engine::{End, options::OPTIONS_ANNOTATION};
@@ -35,9 +34,9 @@ impl Driver {
     }
 }
 
-/// Another Application may have its objects by now.
+/// Another Application may have taken over its resources in the meantime.
 #[test]
-fn one_that_can_be_brought_back_writes_nothing_by_itself() {
+fn a_deleted_application_that_can_be_restored_is_not_synced_automatically() {
     let held = |held: bool| ApplicationRules { held, ..ApplicationRules::default() };
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1")]);
@@ -59,19 +58,19 @@ fn one_that_can_be_brought_back_writes_nothing_by_itself() {
 }
 
 #[test]
-fn an_application_that_is_skipped_is_left_alone() {
+fn a_skipped_application_is_not_reconciled() {
     let mut driver = Driver::new(Some(ALL));
     driver.say(skipped(true));
     driver.release(&[config("a", "1"), config("b", "1")]);
     driver.run(MINUTE);
-    assert_eq!(driver.writes(), [""; 0], "a new one is not begun");
+    assert_eq!(driver.writes(), [""; 0], "no sync may start");
 
     driver.say(skipped(false));
     driver.run(MINUTE);
     driver.assert_state(Synced, Healthy);
     driver.writes();
 
-    // Neither a commit, nor drift, nor a person, nor its end changes anything.
+    // Commits, drift, manual syncs and deletion all cause no writes.
     driver.say(skipped(true));
     edit(&mut driver, "a", &json!({"data": {"value": "drift"}}));
     driver.release(&[config("a", "2")]);
@@ -89,12 +88,12 @@ fn an_application_that_is_skipped_is_left_alone() {
 }
 
 #[test]
-fn an_operation_goes_on_where_it_was_left() {
+fn an_operation_resumes_when_the_application_is_no_longer_skipped() {
     let mut driver = Driver::new(Some(ALL));
     let later = annotated(config("later", "1"), "argocd.argoproj.io/sync-wave", "1");
     driver.release(&[deployment("web", "a"), later]);
     driver.run(Millis(100));
-    assert!(driver.live("ConfigMap", "later").is_none(), "the first wave is on its way");
+    assert!(driver.live("ConfigMap", "later").is_none(), "the first wave is still in progress");
     driver.say(skipped(true));
     driver.run(MINUTE);
     assert!(driver.live("ConfigMap", "later").is_none());
@@ -104,7 +103,7 @@ fn an_operation_goes_on_where_it_was_left() {
 }
 
 #[test]
-fn pruning_waits_for_a_consent_given_afterwards() {
+fn pruning_needs_a_confirmation_newer_than_the_operation() {
     for automated in [None, Some(ALL)] {
         let mut driver = Driver::new(automated);
         let precious = annotated(config("precious", "1"), OPTIONS_ANNOTATION, "Prune=confirm");
@@ -115,7 +114,7 @@ fn pruning_waits_for_a_consent_given_afterwards() {
         driver.release(&[config("kept", "1")]);
         driver.sync(|operation| operation.prune = true);
         driver.run(MINUTE);
-        assert!(driver.live("ConfigMap", "precious").is_some(), "that was consent to something else");
+        assert!(driver.live("ConfigMap", "precious").is_some(), "the confirmation is older than this operation");
         let operation = driver.status().operation.unwrap();
         assert_eq!(operation.phase, OperationPhase::Running);
         assert_eq!(operation.message, "Waiting for pruning confirmation of v1/ConfigMap/precious");
@@ -128,7 +127,7 @@ fn pruning_waits_for_a_consent_given_afterwards() {
 }
 
 #[test]
-fn an_end_waits_for_consent_before_anything_goes() {
+fn a_deletion_removes_nothing_until_it_is_confirmed() {
     for consent_of_object in [false, true] {
         let mut driver = Driver::new(Some(ALL));
         let precious = annotated(config("precious", "1"), OPTIONS_ANNOTATION, "Delete=confirm");
@@ -155,7 +154,7 @@ fn an_end_waits_for_consent_before_anything_goes() {
 
 const HOUR: Millis = Millis::from_secs(3600);
 
-/// Closed for an hour from now on, then open for a day.
+/// A sync window timetable that is closed for the next hour and then open for a day.
 fn closed_for_an_hour(now: Millis, by_hand: bool, may_end: bool) -> ApplicationRules {
     let closed = vec![Closed { from: now, until: now.plus(HOUR), by_hand, may_end }];
     let windows = Some(Timetable { closed, until: now.plus(Millis::from_secs(86_400)), ..Timetable::default() });
@@ -163,7 +162,7 @@ fn closed_for_an_hour(now: Millis, by_hand: bool, may_end: bool) -> ApplicationR
 }
 
 #[test]
-fn a_closed_window_holds_what_would_begin_by_itself() {
+fn a_closed_window_blocks_automatic_syncs() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1")]);
     driver.run(MINUTE);
@@ -177,14 +176,14 @@ fn a_closed_window_holds_what_would_begin_by_itself() {
     let message = driver.status().message;
     assert!(message.starts_with("blocked by sync window until "), "{message}");
 
-    // Nobody has to tell that it is over.
+    // The window opens without a message from the hub.
     driver.run(HOUR);
     driver.assert_state(Synced, Healthy);
     assert!(driver.live("ConfigMap", "b").is_some());
 }
 
 #[test]
-fn a_closed_window_holds_what_a_step_asks_for_but_not_a_person() {
+fn a_closed_window_blocks_rollout_steps_but_not_manual_syncs() {
     for (by_step, deployed) in [(true, false), (false, true)] {
         let mut driver = Driver::new(None);
         driver.say(closed_for_an_hour(driver.now, true, false));
@@ -213,5 +212,5 @@ fn without_a_hub_a_timetable_ends_closed() {
     let status = driver.status();
     let pending = status.conditions.iter().find(|condition| condition.kind == "SyncPending");
     assert!(pending.is_some_and(|condition| condition.message.contains("no hub")), "{status:?}");
-    assert_eq!((status.health, status.message.as_str()), (Healthy, ""), "what waits is no matter of health");
+    assert_eq!((status.health, status.message.as_str()), (Healthy, ""), "a pending sync is not a health problem");
 }

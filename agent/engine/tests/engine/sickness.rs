@@ -1,4 +1,4 @@
-//! What was sick before a release, and what the release answers for.
+//! Tests that resources that were already unhealthy are not attributed to a rollout.
 
 use serde_json::{Value, json};
 use windlass_engine::Propagation;
@@ -13,20 +13,20 @@ use crate::driver::*;
 
 const MINUTE: Millis = Millis(60_000);
 
-/// Deployments `a`, `b` … with these images, and a ConfigMap.
+/// Returns Deployments `a`, `b` and so on with these images, and a ConfigMap.
 fn bundle(images: &str, value: &str) -> Vec<Value> {
     let workloads = ["a", "b", "c"].into_iter().zip(images.split(' ')).map(|(name, image)| deployment(name, image));
     workloads.chain([config("settings", value)]).collect()
 }
 
 impl Driver {
-    /// The health that the release answers for, and that of what was not sick before.
+    /// Returns the health attributed to the rollout, and the health of the resources that were healthy before it.
     fn charged(&self) -> (HealthStatus, HealthStatus) {
         let status = self.status();
         status.release.map_or((status.health, status.health), |release| (release.health, release.new_health))
     }
 
-    /// Another release, although the one before is not proven.
+    /// Releases another bundle although the previous one was not verified.
     fn supersede(&mut self, manifests: &[Value]) {
         self.release(manifests);
         self.run(MINUTE);
@@ -34,7 +34,7 @@ impl Driver {
 }
 
 #[test]
-fn each_object_is_judged_for_itself() {
+fn each_resource_is_evaluated_separately() {
     for automated in [None, Some(ALL)] {
         for (before, after, charged, named) in [
             ("bad ok", "bad ok", (Healthy, Healthy), ""),
@@ -58,7 +58,7 @@ fn each_object_is_judged_for_itself() {
 }
 
 #[test]
-fn what_an_unproven_release_broke_or_touched_excuses_nothing() {
+fn resources_changed_by_an_unverified_revision_are_not_exempt() {
     for (first, charged) in [("bad bad", (Degraded, Degraded)), ("bad2 ok", (Degraded, Healthy))] {
         let mut driver = Driver::new(Some(ALL));
         driver.roll_out(&bundle("bad ok", "1"));
@@ -69,7 +69,7 @@ fn what_an_unproven_release_broke_or_touched_excuses_nothing() {
 }
 
 #[test]
-fn after_a_way_back_the_next_release_looks_afresh() {
+fn the_rollout_after_a_rollback_records_a_new_baseline() {
     let mut driver = Driver::new(Some(ALL));
     driver.roll_out(&bundle("bad ok", "1"));
     driver.roll_out(&bundle("bad2 bad", "1"));
@@ -80,7 +80,7 @@ fn after_a_way_back_the_next_release_looks_afresh() {
 }
 
 #[test]
-fn what_was_only_on_its_way_counts_once_it_has_arrived() {
+fn a_progressing_resource_is_exempt_until_it_is_healthy() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&bundle("ok", "1"));
     driver.run(Millis(100));
@@ -93,7 +93,7 @@ fn what_was_only_on_its_way_counts_once_it_has_arrived() {
 }
 
 #[test]
-fn what_was_suspended_may_be_touched_while_it_stays_so() {
+fn a_suspended_resource_is_exempt_while_it_stays_suspended() {
     let paused = |image: &str, is_paused: bool| {
         let mut workload = deployment("a", image);
         workload["spec"]["paused"] = json!(is_paused);
@@ -108,7 +108,7 @@ fn what_was_suspended_may_be_touched_while_it_stays_so() {
 }
 
 #[test]
-fn without_its_disk_an_agent_excuses_only_what_the_hub_remembers() {
+fn after_a_lost_disk_exemptions_need_the_hubs_confirmation() {
     for (was_sick_before, health) in [(false, Degraded), (true, Healthy)] {
         let mut driver = Driver::new(Some(ALL));
         driver.roll_out(&bundle("bad", "1"));

@@ -1,4 +1,4 @@
-//! Dry run first: what comes later is tried before anything changes, and nothing is tried where that protects nothing.
+//! Tests of the dry run before a sync's first change, and of the cases in which it is skipped.
 
 use serde_json::{Value, json};
 use windlass_protocol::{status::OperationPhase, time::Millis};
@@ -7,7 +7,7 @@ use crate::driver::*;
 
 const MINUTE: Millis = Millis(60_000);
 
-/// A Deployment that no API server takes.
+/// Returns a Deployment that every API server rejects as invalid.
 fn malformed(name: &str) -> Value {
     let mut deployment = deployment(name, "web:1");
     deployment["spec"]["replicas"] = json!("many");
@@ -15,7 +15,7 @@ fn malformed(name: &str) -> Value {
 }
 
 #[test]
-fn what_is_wrong_behind_a_hook_or_a_wave_stops_everything() {
+fn an_invalid_manifest_after_a_hook_or_wave_prevents_all_changes() {
     let check = |bundle: &[Value]| {
         let mut driver = Driver::new(Some(ALL));
         driver.release(bundle);
@@ -36,7 +36,7 @@ fn what_is_wrong_behind_a_hook_or_a_wave_stops_everything() {
 }
 
 #[test]
-fn one_wave_and_what_is_unchanged_are_not_tried() {
+fn a_single_new_wave_and_unchanged_resources_get_no_dry_run() {
     let mut driver = Driver::new(Some(ALL));
     let with = |first: &str, second: &str| {
         [config("a", first), wave(config("b", second), 1), wave(deployment("web", "web:1"), 2)]
@@ -50,14 +50,14 @@ fn one_wave_and_what_is_unchanged_are_not_tried() {
     driver.release(&with("1", "2"));
     driver.run(MINUTE);
     assert_eq!(driver.phase().0, OperationPhase::Succeeded);
-    assert!(driver.tried.is_empty(), "only one object changes: nothing stands before it");
+    assert!(driver.tried.is_empty(), "a single changed resource needs no dry run");
     driver.release(&with("2", "3"));
     driver.run(MINUTE);
     assert_eq!(driver.tried, ["apply ConfigMap default/a", "apply ConfigMap default/b"]);
 }
 
 #[test]
-fn a_mistake_beside_what_runs_changes_nothing() {
+fn an_invalid_manifest_prevents_changes_to_existing_resources() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1"), deployment("web", "web:1")]);
     driver.run(MINUTE);
@@ -70,7 +70,7 @@ fn a_mistake_beside_what_runs_changes_nothing() {
 }
 
 #[test]
-fn what_the_cluster_refuses_now_stops_nothing_beforehand() {
+fn a_temporary_rejection_in_the_dry_run_does_not_fail_the_sync() {
     let mut driver = Driver::new(Some(ALL));
     driver.cluster.faults.reject("ConfigMap", "b", "admission webhook \"x\" does not support dry run");
     driver.release(&[hook("migrate", "PreSync", "ok"), config("b", "1")]);
@@ -82,7 +82,7 @@ fn what_the_cluster_refuses_now_stops_nothing_beforehand() {
 }
 
 #[test]
-fn the_namespace_comes_first_so_that_something_can_be_tried() {
+fn the_namespace_is_created_before_the_dry_run() {
     for in_bundle in [false, true] {
         let mut driver = Driver::new(Some(ALL));
         driver.assignment.namespace = "fresh".to_owned();
@@ -100,7 +100,7 @@ fn the_namespace_comes_first_so_that_something_can_be_tried() {
 }
 
 #[test]
-fn resources_of_a_definition_in_the_same_sync_are_not_tried() {
+fn custom_resources_get_no_dry_run_while_their_crd_changes() {
     let definition = |versions: Value| {
         json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
             "metadata": {"name": "widgets.example.com"}, "spec": {"group": "example.com", "scope": "Namespaced",
@@ -111,11 +111,11 @@ fn resources_of_a_definition_in_the_same_sync_are_not_tried() {
     driver.release(&[definition(json!([{"name": "v1"}])), wave(widget("1", "v1"), 1)]);
     driver.run(MINUTE);
     assert_eq!((driver.phase().0, driver.tried.len()), (OperationPhase::Succeeded, 0), "{:?}", driver.phase());
-    // Unchanged, it says what is right.
+    // If the CRD is unchanged, its resources are validated.
     driver.release(&[definition(json!([{"name": "v1"}])), config("a", "1"), wave(widget("2", "v1"), 1)]);
     driver.run(MINUTE);
     assert_eq!((driver.phase().0, driver.tried.len()), (OperationPhase::Succeeded, 2));
-    // One that comes from elsewhere, in time and never.
+    // A CRD that another tool installs: once in time, and once never.
     let mut driver = Driver::new(Some(ALL));
     let elsewhere = annotated(widget("1", "v1"), "argocd.argoproj.io/sync-options", "SkipDryRunOnMissingResource=true");
     driver.release(&[config("operator", "1"), wave(elsewhere, 1)]);
@@ -131,7 +131,7 @@ fn resources_of_a_definition_in_the_same_sync_are_not_tried() {
 }
 
 #[test]
-fn forced_changes_are_tried_as_new_objects() {
+fn forced_changes_are_validated_as_new_objects() {
     let mut driver = Driver::new(Some(ALL));
     let job = |image: &str| {
         let mut job = hook("work", "x", image);
@@ -143,7 +143,7 @@ fn forced_changes_are_tried_as_new_objects() {
     driver.release(&[config("a", "2"), job("ok:2")]);
     driver.run(MINUTE);
     assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{:?}", driver.phase());
-    // Without force it cannot work, and that is known in time.
+    // Without force, the dry run detects the immutable field before any change.
     driver.release(&[config("a", "3"), wave(annotated(job("ok:3"), "argocd.argoproj.io/sync-options", ""), 1)]);
     driver.run(MINUTE);
     assert!(driver.phase().1.contains("field is immutable"), "{:?}", driver.phase());
@@ -151,7 +151,7 @@ fn forced_changes_are_tried_as_new_objects() {
 }
 
 #[test]
-fn a_sync_that_changes_nothing_asks_the_api_server_all_the_same() {
+fn a_no_op_sync_still_contacts_the_api_server() {
     let mut driver = Driver::new(None);
     driver.release(&[config("a", "1"), config("b", "1")]);
     driver.sync(|_| {});
@@ -168,7 +168,7 @@ fn a_sync_that_changes_nothing_asks_the_api_server_all_the_same() {
     assert!(driver.writes().iter().all(|line| !line.contains("apply")), "{:?}", driver.writes());
 }
 
-/// A Deployment gets another name, and its successor is refused.
+/// Renames a Deployment while the cluster rejects the new one.
 fn renamed(prepare: impl FnOnce(&mut Driver), successor: Value) -> Driver {
     let mut driver = Driver::new(Some(ALL));
     driver.assignment.policy.retry.limit = 2;
@@ -181,7 +181,7 @@ fn renamed(prepare: impl FnOnce(&mut Driver), successor: Value) -> Driver {
 }
 
 #[test]
-fn nothing_goes_whose_successor_is_refused() {
+fn a_resource_is_not_pruned_if_its_replacement_is_rejected() {
     let driver = renamed(|_| {}, malformed("web2"));
     assert!(driver.live("Deployment", "web").is_some(), "{:?}", driver.log);
     let driver = renamed(|driver| driver.assignment.namespace = "nowhere".to_owned(), deployment("web", "web:1"));
@@ -203,7 +203,7 @@ fn nothing_goes_whose_successor_is_refused() {
 }
 
 #[test]
-fn what_lacks_room_gets_it() {
+fn a_resource_is_pruned_first_if_its_port_is_needed() {
     let refuse =
         |driver: &mut Driver| driver.cluster.faults.reject("Deployment", "web2", "provided port is already allocated");
     let driver = renamed(refuse, deployment("web2", "web:1"));

@@ -1,4 +1,4 @@
-//! One line of the table: tests that have to hold together, the state that they give, and its message.
+//! One line of a health rule: tests that must all pass, the resulting health status, and an optional message.
 
 use std::cmp::Ordering;
 
@@ -19,7 +19,7 @@ use super::{
 pub(super) struct Line {
     tests: Vec<Test>,
     status: HealthStatus,
-    /// Without one the message is the controller's own.
+    /// The message template. If it is `None`, the controller's message is used.
     message: Option<Template>,
 }
 
@@ -41,12 +41,12 @@ enum Subject {
     Field(Place, Claim),
 }
 
-/// A condition by its type, status and reason; empty lists take everything.
+/// A test for a condition with a given type, status and reason. Omitted parts match any value.
 #[derive(Clone, Debug, PartialEq)]
 struct Condition {
-    /// What holds the `conditions`; `None` for `status`.
+    /// The path of the value that contains `conditions`, or `None` for `status`.
     holder: Option<Place>,
-    /// Looks for a holder without such a condition.
+    /// Whether the test is inverted, and passes for a value that has no matching condition.
     is_missing: bool,
     types: Words,
     reasons: Words,
@@ -55,7 +55,7 @@ struct Condition {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Claim {
-    /// There is something: no empty text, list or map.
+    /// The field is present and is not an empty string, list or map.
     Exists,
     /// The field is present and not null. Argo CD's checks distinguish an empty value from a missing one.
     IsSet,
@@ -67,7 +67,7 @@ enum Claim {
     Compares(&'static [Ordering], Template),
 }
 
-/// `Running|Scaling*`, or none of them.
+/// A list of alternatives such as `Running|Scaling*`, which may be negated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Words {
     is_excluding: bool,
@@ -80,30 +80,30 @@ pub(super) struct Scope<'a> {
     pub(super) object: &'a Value,
     /// The current element of `each`, or else the object.
     pub(super) element: &'a Value,
-    /// The conditions that a test without a place searches.
+    /// The conditions that a condition test searches if it has no path.
     pub(super) conditions: &'a [Value],
 }
 
 impl Line {
-    /// Reads `TEST TEST -> State message`.
+    /// Parses a line of the form `TEST TEST -> State message`.
     pub(super) fn parse(line: &'static str) -> Result<Self, &'static str> {
-        let (tests, outcome) = line.split_once("->").ok_or("there is no ->")?;
+        let (tests, outcome) = line.split_once("->").ok_or("the line has no `->`")?;
         let outcome = outcome.trim();
         let (status, message) = outcome.split_once(' ').unwrap_or((outcome, ""));
         let message = message.trim();
         Ok(Self {
             tests: tokens(tests).map(Test::parse).collect::<Result<_, _>>()?,
-            status: status
-                .parse()
-                .map_err(|_| "the state is none of Healthy, Suspended, Progressing, Missing, Degraded, Unknown")?,
+            status: status.parse().map_err(
+                |_| "the health status must be Healthy, Suspended, Progressing, Missing, Degraded or Unknown",
+            )?,
             message: if message.is_empty() { None } else { Some(Template::parse(message).ok_or(BRACES)?) },
         })
     }
 
-    /// The state, if all tests hold.
+    /// Returns the line's health status and message if all its tests pass.
     pub(super) fn assess(&self, scope: Scope<'_>) -> Option<Health> {
         let object = scope.object;
-        // What the message speaks of: the conditions and list elements that were found.
+        // The matching conditions and list elements, from which the message is built.
         let mut elements: Vec<&Value> = Vec::new();
         for test in &self.tests {
             let found = test.subject.find(scope);
@@ -121,7 +121,8 @@ impl Line {
         Some(Health::new(self.status, message))
     }
 
-    /// The controller's own words: of what was found, else of the status, else the field that decided.
+    /// Returns the message for a line without a template. It comes from the matching elements, else from `status`, else
+    /// from the tested field.
     fn words(&self, object: &Value, elements: &[&Value]) -> String {
         let is_about_generation =
             |test: &Test| matches!(test.subject, Subject::Stale | Subject::Unseen | Subject::Outdated);
@@ -155,12 +156,12 @@ pub(super) fn conditions_of(holder: &Value) -> &[Value] {
     holder.get("conditions").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
-/// What a condition, a status or an element of a list says for people.
+/// Returns the human-readable message of a condition, status or list element, if it has one.
 pub(super) fn said(holder: &Value) -> Option<String> {
     WORDS.iter().map(|field| text(holder, &[field])).find(|words| !words.is_empty()).map(str::to_owned)
 }
 
-/// A condition without words.
+/// Returns `type: status` for a condition that has no message or reason.
 fn named(condition: &Value) -> String {
     match (text(condition, &["type"]), text(condition, &["status"])) {
         ("", _) | (_, "") => String::new(),
@@ -198,7 +199,8 @@ impl Subject {
         Ok(Self::Field(Place::parse(subject).ok_or(PLACE)?, Claim::parse(claim)?))
     }
 
-    /// The elements for which it holds; the object itself for what is in no list.
+    /// Returns the conditions or list elements that pass the test. If the tested value is not in a list, the match is
+    /// the object itself.
     fn find<'a>(&self, scope: Scope<'a>) -> Vec<&'a Value> {
         let Scope { object, element, conditions } = scope;
         let generation = || json::at(object, &["metadata", "generation"]).and_then(generation_number);
@@ -225,7 +227,7 @@ impl Condition {
     fn parse(holder: Option<Place>, types: &'static str, claim: &'static str) -> Result<Self, &'static str> {
         let (types, reasons) = match types.split_once('(') {
             Some((types, reasons)) => {
-                (types, reasons.strip_suffix(')').ok_or("the bracket of the reasons is not closed")?)
+                (types, reasons.strip_suffix(')').ok_or("the list of reasons has no closing parenthesis")?)
             }
             None => (types, "*"),
         };
@@ -234,7 +236,7 @@ impl Condition {
             None => "*",
             Some(("=", statuses)) => statuses,
             Some(("!", _)) => claim,
-            Some(_) => return Err("a condition is equal or not"),
+            Some(_) => return Err("a condition test supports only the operators = and !="),
         };
         let [types, reasons, statuses] = [types, reasons, statuses].map(Words::parse);
         Ok(Self { holder, is_missing, types, reasons, statuses })
@@ -281,7 +283,7 @@ impl Claim {
                     "!=" => &[Ordering::Less, Ordering::Greater],
                     "<" => &[Ordering::Less],
                     ">" => &[Ordering::Greater],
-                    _ => return Err("an operator is one of = == != < >"),
+                    _ => return Err("the operator must be =, ==, !=, < or >"),
                 };
                 Self::Compares(accepted, Template::parse(operand).ok_or(BRACES)?)
             }
@@ -310,7 +312,7 @@ impl Claim {
             Self::Compares(accepted, template) => {
                 match amount.compare(&template.amount(object, element)) {
                     Some(ordering) => accepted.contains(&ordering),
-                    // A number is no text, so that they only can be unequal.
+                    // A number and a string are never equal, so only `!=` passes.
                     None => accepted.len() > 1,
                 }
             }
@@ -332,7 +334,7 @@ impl Words {
     }
 }
 
-/// Tokens between blanks; a text in quotes keeps its own.
+/// Splits a line at spaces that are outside double quotes.
 fn tokens(text: &'static str) -> impl Iterator<Item = &'static str> {
     let mut is_quoted = false;
     let parts = text.split(move |character: char| {
@@ -342,7 +344,7 @@ fn tokens(text: &'static str) -> impl Iterator<Item = &'static str> {
     parts.filter(|part| !part.is_empty())
 }
 
-/// Where the operator begins, outside of brackets.
+/// Returns the index of the first operator outside brackets, or the token's length if there is none.
 fn operator_at(token: &str) -> usize {
     let mut depth = 0_u32;
     for (at, character) in token.char_indices() {
@@ -368,7 +370,7 @@ fn is_empty(value: &Value) -> bool {
 }
 
 const OPERATORS: [char; 4] = ['=', '!', '<', '>'];
-const BRACES: &str = "a brace is not closed or holds no place";
-const PLACE: &str = "a place is written .name.name, with [] behind a list";
-/// Where controllers write why, the best first.
+const BRACES: &str = "a brace is not closed, or does not contain a valid field path";
+const PLACE: &str = "invalid field path; expected .name.name, with [] after a list";
+/// The fields in which controllers explain their status, in order of preference.
 const WORDS: [&str; 4] = ["message", "errorMessage", "error", "reason"];

@@ -1,4 +1,4 @@
-//! Places in an object, as the table writes them: `.status.listeners[].name`, `.metadata.labels[example.com/tier]`.
+//! Field paths in health rules, such as `.status.listeners[].name` or `.metadata.labels[example.com/tier]`.
 
 use std::borrow::Cow;
 
@@ -10,15 +10,16 @@ use serde_json::Value;
 /// key with dots. `.a|.b` falls back to `.b` if `.a` is empty. `.a+.b` selects both, so their amount is the sum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// Begins at the list element that a test looks at (`{name}`, `@.name`), not at the object (`{.metadata.name}`).
+    /// Whether the path starts at the current list element (`{name}`, `@.name`) instead of the object
+    /// (`{.metadata.name}`).
     is_relative: bool,
-    /// `#`: the number of values counts, not what they are.
+    /// Whether the path has the prefix `#`, and evaluates to the number of selected values.
     is_count: bool,
     segments: Vec<Segment>,
     next: Option<(Join, Box<Self>)>,
 }
 
-/// The operator between two places.
+/// The operator between two field paths: `|` or `+`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Join {
     Fallback,
@@ -34,15 +35,16 @@ enum Segment {
     Last,
 }
 
-/// One value that a place leads to, or the gap where it should be.
+/// One value that a field path selects. `value` is `None` if the field is missing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found<'a> {
-    /// The innermost list element on the way; the object itself without lists.
+    /// The innermost list element on the path, or the object itself if the path has no list.
     pub(super) element: &'a Value,
     pub(super) value: Option<&'a Value>,
 }
 
-/// What two places or texts are compared by. Kubernetes leaves out zeros and empty texts, so a gap is both.
+/// A field value in the form used for comparisons. A missing field equals both zero and the empty string, because
+/// Kubernetes omits those values.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Amount<'a> {
     Nothing,
@@ -51,7 +53,7 @@ pub(super) enum Amount<'a> {
 }
 
 impl Place {
-    /// `None` when a bracket is not closed or a name is empty.
+    /// Parses a field path. Returns `None` if a bracket is not closed or a field name is empty.
     pub(super) fn parse(text: &'static str) -> Option<Self> {
         let (text, next) = match text.split_at(text.find(['|', '+']).unwrap_or(text.len())) {
             (text, "") => (text, None),
@@ -95,7 +97,7 @@ impl Place {
         self.is_count
     }
 
-    /// The name of the field that is meant.
+    /// Returns the last field name in the path.
     pub(super) fn name(&self) -> &'static str {
         let keys = self.segments.iter().rev();
         keys.filter_map(|segment| if let Segment::Key(name) = segment { Some(*name) } else { None })
@@ -116,7 +118,8 @@ impl Place {
         found
     }
 
-    /// All values together: the number of them, their sum, or their texts.
+    /// Returns the selected values combined into one: their count for a `#` path, otherwise their sum or their joined
+    /// strings.
     pub(super) fn amount<'a>(&self, object: &'a Value, element: &'a Value) -> Amount<'a> {
         let found = self.find(object, element);
         let values = found.iter().filter_map(|it| it.value);
@@ -136,7 +139,7 @@ fn walk<'a>(segments: &[Segment], value: &'a Value, element: &'a Value, found: &
     match (segment, value) {
         (Segment::Key(name), _) => match value.get(name) {
             Some(inner) => walk(rest, inner, element, found),
-            // What is behind a missing list is no gap but no value at all.
+            // A missing list selects no values, whereas a missing field selects one missing value.
             None if rest.contains(&Segment::All) => {}
             None => found.push(Found { element, value: None }),
         },
@@ -169,12 +172,12 @@ impl<'a> Amount<'a> {
         }
     }
 
-    /// A text that is a number counts as one: some controllers write `observedGeneration: "3"`.
+    /// Converts a string, treating a numeric string as a number. Some controllers write `observedGeneration: "3"`.
     pub(super) fn read(text: Cow<'a, str>) -> Self {
         if text.is_empty() {
             return Self::Nothing;
         }
-        // Longer ones are hashes that happen to have no letter.
+        // A longer string of digits is probably a hash.
         let is_number = text.len() <= 15 && text.bytes().all(|byte| byte.is_ascii_digit() || b".-".contains(&byte));
         match text.parse::<f64>() {
             Ok(number) if is_number => Self::Number(number),
@@ -190,7 +193,7 @@ impl<'a> Amount<'a> {
         }
     }
 
-    /// `None` where a number and a text meet.
+    /// Compares two values. Returns `None` if one is a number and the other is a string.
     pub(super) fn compare(&self, other: &Self) -> Option<std::cmp::Ordering> {
         match (self, other) {
             (Self::Nothing, Self::Nothing) => Some(std::cmp::Ordering::Equal),

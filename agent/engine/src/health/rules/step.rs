@@ -10,7 +10,7 @@ use super::{
     place::Place,
 };
 
-/// A step of a rule.
+/// One step of a health rule: a single line or an `each` block.
 #[derive(Debug)]
 pub(super) enum Step {
     Line(Line),
@@ -23,25 +23,25 @@ pub(super) enum Step {
 pub(super) enum Elements {
     /// `status.conditions`. Tests see only the current condition.
     Conditions,
-    /// The values at a place. Tests see the `conditions` of the current element.
+    /// The values at a field path. Tests see the `conditions` of the current element.
     At(Place),
 }
 
 impl Step {
-    /// Parses `each condition`, `each PLACE` or a line.
+    /// Parses `each condition`, `each PATH` or a single line.
     pub(super) fn parse(line: &'static str) -> Result<Self, &'static str> {
         let elements = match line.trim().strip_prefix("each ") {
             None => return Line::parse(line).map(Self::Line),
             Some("condition") => Elements::Conditions,
             Some(place) => {
                 let place = Place::parse(place).filter(|place| !place.is_relative());
-                Elements::At(place.ok_or("`each` must be followed by `condition` or a place")?)
+                Elements::At(place.ok_or("`each` must be followed by `condition` or a field path")?)
             }
         };
         Ok(Self::Each(elements, Vec::new()))
     }
 
-    /// Returns the health if this step decides it.
+    /// Returns the health of the first line in this step that matches the object.
     pub(super) fn assess(&self, object: &Value) -> Option<Health> {
         let own = object.get("status").map(conditions_of).unwrap_or_default();
         let first = |lines: &[Line], scope: Scope<'_>| lines.iter().find_map(|line| line.assess(scope));

@@ -1,4 +1,4 @@
-//! Texts with places in braces: `{.status.ready} of {.spec.size} are ready`.
+//! Message templates with field paths in braces, such as `{.status.ready} of {.spec.size} are ready`.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ enum Piece {
 }
 
 impl Template {
-    /// `None` when a brace is not closed or holds no place.
+    /// Parses a template. Returns `None` if a brace is not closed or does not contain a valid field path.
     pub(super) fn parse(text: &'static str) -> Option<Self> {
         let mut pieces = Vec::new();
         let mut rest = text;
@@ -34,7 +34,8 @@ impl Template {
         Some(Self(pieces))
     }
 
-    /// A single place gives its value, so that numbers compare as numbers.
+    /// Evaluates the template for a comparison. A template that is a single field path keeps the field's type, so that
+    /// numbers compare numerically.
     pub(super) fn amount<'a>(&self, object: &'a Value, element: &'a Value) -> Amount<'a> {
         match &*self.0 {
             [Piece::Place(place)] => place.amount(object, element),
@@ -42,7 +43,7 @@ impl Template {
         }
     }
 
-    /// The text; what it takes from list elements is there for each of them.
+    /// Renders the template. A relative path expands to a comma-separated list with one value for each of `elements`.
     pub(super) fn fill(&self, object: &Value, elements: &[&Value]) -> String {
         let mut filled = String::new();
         for piece in &self.0 {

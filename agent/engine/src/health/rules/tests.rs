@@ -1,4 +1,4 @@
-//! Each form of test and message on small objects, and each rule of the files on objects of its kind.
+//! Tests of the rule syntax on small objects, and of every built-in rule on example objects.
 
 use std::{collections::BTreeSet, iter, ptr};
 
@@ -39,12 +39,15 @@ fn every_rule_tells_two_states_apart() {
     let names =
         lines.windows(2).filter(|pair| pair[0].starts_with(' ') && !pair[1].starts_with(' ')).map(|pair| pair[1]);
     for ((name, rule), states) in names.zip(&table.rules).zip(tried) {
-        // A rule of one line may have one answer to everything.
-        assert!(states.len() >= rule.steps.len().min(2), "{name}: two states are to be tried, not {states:?}");
+        // A rule with only one line may always return the same status.
+        assert!(
+            states.len() >= rule.steps.len().min(2),
+            "{name}: the examples must cover two statuses, but cover {states:?}"
+        );
     }
 }
 
-/// The state and message that one block of lines gives to an object.
+/// Asserts that a rule consisting of `lines` returns this status and message for the object.
 #[track_caller]
 fn check(lines: &'static str, object: &Value, status: HealthStatus, message: &str) {
     let text = format!("example.com Kiln\n{lines}");
@@ -55,7 +58,7 @@ fn check(lines: &'static str, object: &Value, status: HealthStatus, message: &st
 }
 
 #[test]
-fn conditions_are_told_by_type_status_and_reason() {
+fn conditions_are_matched_by_type_status_and_reason() {
     let kiln = |kind: &str, status: &str, reason: &str| json!({"status": {"conditions": [{"type": kind, "status": status, "reason": reason}]}});
     let lines = "  Hot(Cooling|Vent*)=False -> Suspended\n  Hot|Warm=True -> Healthy\n  Hot!=True -> Degraded\n  Cracked -> Unknown";
     check(lines, &kiln("Warm", "True", ""), HealthStatus::Healthy, "Warm: True");
@@ -77,7 +80,7 @@ fn the_first_line_wins_whatever_the_order_of_the_conditions() {
 }
 
 #[test]
-fn conditions_of_parts_are_found_where_they_are() {
+fn conditions_of_list_elements_are_matched() {
     let object = json!({"status": {"shelves": [
         {"name": "top", "conditions": [{"type": "Loaded", "status": "True"}]},
         {"name": "low", "conditions": [{"type": "Bent", "status": "True", "message": "the shelf is bent"}]}]}});
@@ -87,7 +90,7 @@ fn conditions_of_parts_are_found_where_they_are() {
 }
 
 #[test]
-fn fields_are_compared_with_words_and_with_each_other() {
+fn fields_are_compared_with_literals_and_with_each_other() {
     let object = json!({"metadata": {"labels": {"example.com/glaze": "celadon"}}, "spec": {"pots": 12, "paused": false},
         "status": {"phase": "Firing pots", "fired": 9, "cones": [{"at": 6, "max": 6}, {"at": 9, "max": 6}]}});
     check("  .status.phase=Cold|Firing* -> Progressing", &object, HealthStatus::Progressing, "phase: Firing pots");
@@ -118,7 +121,7 @@ fn fields_are_compared_with_words_and_with_each_other() {
 }
 
 #[test]
-fn what_speaks_of_an_older_generation_is_told_apart() {
+fn outdated_generations_are_detected() {
     let object = |observed: Value| {
         json!({"metadata": {"generation": 3}, "status": {"observedGeneration": observed,
             "conditions": [{"type": "Ready", "status": "True", "observedGeneration": 2}]}})
@@ -173,7 +176,7 @@ fn a_missing_field_differs_from_an_empty_one() {
 }
 
 #[test]
-fn places_fall_back_add_up_and_filter() {
+fn field_paths_support_fallbacks_sums_and_filters() {
     let object = json!({"status": {"old": "", "new": "b", "hot": 2, "cold": 3, "done": "2/2", "left": "1/2",
         "pots": {"a": "Fired", "b": "Wet", "c": "Fired"}, "queue": ["first", "last"]}});
     let lines =
@@ -196,7 +199,7 @@ fn an_exact_name_comes_before_a_pattern() {
 }
 
 #[test]
-fn mistakes_are_named_and_left_out() {
+fn invalid_lines_are_reported_and_skipped() {
     let text = "  -> Healthy\nexample.com\nexample.com Kiln\n  Ready\n  Ready -> Fine\n  Ready(Hot=True -> Healthy\n  .a[ -> Healthy\n  .a={b -> Healthy\n  -> Healthy\n    -> Unknown\n  each pot\nexample.com Kiln\n  -> Missing";
     let (table, mistakes) = Table::read(&[text]);
     let lines: Vec<&str> = mistakes.iter().map(|mistake| mistake.line.trim()).collect();

@@ -1,4 +1,5 @@
-//! Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs and Pods. New pods first, old ones go when the new are ready.
+//! Simulated controllers for Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs and Pods. A Deployment removes
+//! its old Pods once the new ones are ready.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -15,12 +16,12 @@ use super::super::{
 };
 use crate::action::Propagation;
 
-/// Whether a pod (or a template) never becomes ready.
+/// Returns whether a Pod or Pod template uses an image that never becomes ready.
 pub(super) fn is_bad(pod: &Value) -> bool {
     has_image(pod, BAD_IMAGE)
 }
 
-/// Whether a job never begins.
+/// Returns whether a Job uses an image that cannot be pulled, so that it never starts.
 pub(super) fn is_without_image(job: &Value) -> bool {
     at(job, &["spec", "template"]).is_some_and(|template| has_image(template, MISSING_IMAGE))
 }
@@ -30,7 +31,7 @@ fn has_image(pod: &Value, word: &str) -> bool {
     containers.into_iter().flatten().any(|container| text(container, &["image"]).contains(word))
 }
 
-/// The pod that a job would have.
+/// Returns a synthesized Pod for a Job.
 pub(super) fn pod_of_job(job: &Value) -> Value {
     let state = if is_without_image(job) {
         json!({"waiting": {"reason": "ImagePullBackOff", "message": "Back-off pulling image"}})
@@ -42,7 +43,7 @@ pub(super) fn pod_of_job(job: &Value) -> Value {
         "ownerReferences": [owner(job)]}, "status": {"phase": phase, "containerStatuses": [{"name": "main", "state": state}]}})
 }
 
-/// How long a ReplicaSet's rollout may take.
+/// Returns the progress deadline of the Deployment that owns the ReplicaSet.
 pub(super) fn deadline(cluster: &SimulatedCluster, replica_set: &Value) -> Millis {
     let owner = store::owner_uids(replica_set).first().map(|uid| (*uid).to_owned()).unwrap_or_default();
     let deployment =
@@ -111,7 +112,7 @@ fn deadline_of(cluster: &SimulatedCluster, deployment: &Value) -> Millis {
     seconds.map_or(cluster.delays.progress_deadline, Millis::from_secs)
 }
 
-/// The ReplicaSets of a Deployment.
+/// Returns the keys of a Deployment's ReplicaSets.
 fn sets_of(cluster: &SimulatedCluster, deployment: &Value) -> Vec<ResourceKey> {
     let dependents = cluster.store.dependents(deployment);
     dependents.into_iter().filter(|key| key.kind == "ReplicaSet").collect()
@@ -192,7 +193,7 @@ pub(super) fn job(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Va
     cluster.store.put_status(key, status)
 }
 
-/// When a finished job deletes itself (`ttlSecondsAfterFinished`).
+/// Returns the time at which a Job is deleted because of `ttlSecondsAfterFinished`.
 pub(super) fn leaves_at(cluster: &SimulatedCluster, job: &Value) -> Option<Millis> {
     let seconds = at(job, &["spec", "ttlSecondsAfterFinished"])?.as_u64()?;
     Some(cluster.store.born(job).plus(cluster.delays.job).plus(Millis::from_secs(seconds)))
@@ -202,7 +203,7 @@ fn has_failed(job: &Value) -> bool {
     at(job, &["status", "failed"]).is_some()
 }
 
-/// Makes the pods with these names, and deletes others of the owner and those of another revision.
+/// Creates the named Pods, and deletes the owner's Pods that have another name or revision.
 fn make_pods(cluster: &mut SimulatedCluster, set: &Value, names: &[String], revision: Option<&str>) -> bool {
     let mut changed = false;
     for key in cluster.store.dependents(set).into_iter().filter(|key| key.kind == "Pod") {
@@ -236,7 +237,7 @@ fn make_pods(cluster: &mut SimulatedCluster, set: &Value, names: &[String], revi
     changed
 }
 
-/// Ready and all pods of an owner.
+/// Returns the number of ready Pods and the total number of Pods of an owner.
 fn counts(cluster: &SimulatedCluster, owner: &ResourceKey) -> (u64, u64) {
     let Some(owner) = cluster.store.get(owner) else { return (0, 0) };
     let pods = cluster.store.dependents(owner).into_iter().filter(|key| key.kind == "Pod");
@@ -268,6 +269,6 @@ fn suffix(text: &str) -> String {
     hash
 }
 
-/// Pods of one workload; a simulated cluster has one node.
+/// The maximum number of Pods per workload, which is the capacity of the cluster's single node.
 const PODS_MAX: u64 = 110;
 const REVISION_LABEL: &str = "controller-revision-hash";
