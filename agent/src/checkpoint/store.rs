@@ -170,7 +170,7 @@ fn open_patiently(config: &sled::Config) -> sled::Result<sled::Db> {
     config.open()
 }
 
-/// The number of attempts to lock the database. They span 10 s, the time that the agent's Pod has to terminate.
+/// The number of attempts to lock the database. They span 10 s, so that the previous process has time to exit.
 const LOCK_ATTEMPTS: u32 = 40;
 const LOCK_WAIT: std::time::Duration = std::time::Duration::from_millis(250);
 
