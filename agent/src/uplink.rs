@@ -25,7 +25,7 @@ use windlass_protocol::{
 };
 use windlass_transport::{
     backoff::{Backoff, BackoffLimits},
-    endpoint::{ClientTls, Closed, Connection, Dialer},
+    endpoint::{ClientTls, Closed, Connection, DialError, Dialer},
 };
 
 use self::{
@@ -219,8 +219,8 @@ impl Uplink {
             for hub in round(&hubs, self.number(), prefer.take().as_deref(), avoid.as_deref()) {
                 self.writer.until(|writer| writer.role() == Role::Active).await;
                 // Use a short timeout at first, so that a dead hub does not delay trying the others.
-                let patience = if backoff.failures() == 0 && hubs.len() > 1 { FIRST_ATTEMPT } else { LATER_ATTEMPT };
-                let ended = self.session(dialer, &hub, record, patience).await;
+                let connect_timeout = if backoff.failures() == 0 && hubs.len() > 1 { FIRST_ATTEMPT } else { LATER_ATTEMPT };
+                let ended = self.session(dialer, &hub, record, connect_timeout).await;
                 next = self.judge(dialer, &hub, record, ended).await;
                 match next {
                     Next::Wait => continue,
@@ -378,14 +378,10 @@ impl Uplink {
         hubs
     }
 
-    async fn session(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord, patience: Duration) -> Ended {
-        let connection = match timeout(patience, connect(dialer, hub, record)).await {
-            Ok(Ok(connection)) => connection,
-            Ok(Err(error)) => return Ended::Failed { error, connected: false },
-            Err(_) => {
-                let error = anyhow::anyhow!("{hub} did not answer within {} s", patience.as_secs());
-                return Ended::Failed { error, connected: false };
-            }
+    async fn session(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord, connect_timeout: Duration) -> Ended {
+        let connection = match connect(dialer, hub, record, connect_timeout).await {
+            Ok(connection) => connection,
+            Err(error) => return Ended::Failed { error, connected: false },
         };
         session::run(self, &connection, hub, record).await
     }
@@ -404,11 +400,14 @@ fn is_silent(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| matches!(cause.downcast_ref::<Closed>(), Some(Closed::TimedOut)))
 }
 
-async fn connect(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::Result<Connection> {
+/// Connects to a hub with the agent's certificate, and fails if that takes longer than `within`.
+async fn connect(dialer: &Dialer, hub: &str, record: &IdentityRecord, within: Duration) -> anyhow::Result<Connection> {
     let Some((identity, bundle)) = record.identity()? else {
         anyhow::bail!("this agent has not enrolled yet");
     };
-    Ok(dialer.dial(hub, &ClientTls::enrolled(bundle, identity)).await?)
+    let tls = ClientTls::enrolled(bundle, identity);
+    let dialled = timeout(within, dialer.dial(hub, &tls)).await;
+    Ok(dialled.unwrap_or_else(|_| Err(DialError::NoResponse { address: hub.to_owned() }))?)
 }
 
 /// The range of the random increment above the newest known incarnation number. It keeps two standbys with slow clocks

@@ -47,6 +47,16 @@ pub enum DialError {
         /// The underlying error message.
         reason: String,
     },
+    /// The handshake timed out. The message names UDP, because a firewall often lets the same port through for TCP,
+    /// so a test with curl or nc succeeds.
+    #[error(
+        "cannot connect to {address}: timed out without a response over UDP (QUIC); check that the hub is running and \
+         that no firewall blocks UDP to this port, even if the port is reachable over TCP"
+    )]
+    NoResponse {
+        /// The dialled address, followed by the last IP address that was tried if that is known.
+        address: String,
+    },
     /// The handshake failed. [`Closed::Untrusted`] means that the server is not a trusted hub.
     #[error("cannot connect to {address} ({remote})")]
     Handshake {
@@ -155,7 +165,13 @@ impl Dialer {
             Ok(_) => host,
             Err(_) => "windlass.invalid",
         };
-        let failed = |source| DialError::Handshake { address: address.to_owned(), remote, source };
+        let failed = |source: Closed| {
+            if source == Closed::TimedOut {
+                DialError::NoResponse { address: format!("{address} ({remote})") }
+            } else {
+                DialError::Handshake { address: address.to_owned(), remote, source }
+            }
+        };
         let connecting = self
             .endpoint
             .connect_with(config, remote, name)

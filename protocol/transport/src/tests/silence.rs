@@ -94,3 +94,18 @@ async fn an_idle_connection_carries_only_pings_and_acknowledgements() {
         tokio::time::resume();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_handshake_timeout_names_udp_and_a_firewall() {
+    let world = World::new("fleet.example");
+    let unresponsive = UdpSocket::bind(loopback()).await.unwrap();
+    let address = unresponsive.local_addr().unwrap().to_string();
+    // With the short keep-alive, QUIC's idle timeout can expire before the dialer's own timeout.
+    for seconds in [1, 5] {
+        let dialer = Dialer::bind_to(loopback(), Tuning::pinging_after(Duration::from_secs(seconds))).unwrap();
+        let error = dialer.dial(&address, &world.enrolled()).await.unwrap_err();
+        assert!(matches!(error, crate::endpoint::DialError::NoResponse { .. }), "{error}");
+        let message = error.to_string();
+        assert!(message.contains(&address) && message.contains("UDP") && message.contains("firewall"), "{message}");
+    }
+}
