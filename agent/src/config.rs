@@ -322,8 +322,11 @@ impl Config {
     fn validate(&self) -> Result<(), ConfigError> {
         for hub in &self.hubs {
             let port = hub.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
-            if !matches!(port, Some(Ok(1..))) {
-                return Err(ConfigError::Invalid(format!("hub {hub:?} is not of the form HOST:PORT")));
+            if hub.contains('/') || !matches!(port, Some(Ok(1..))) {
+                return Err(ConfigError::Invalid(format!(
+                    "invalid hub address {hub:?}: expected HOST:PORT without a scheme or path, such as \
+                     hub.example.com:7443"
+                )));
             }
         }
         for (name, endpoint) in &self.endpoints {
@@ -428,5 +431,17 @@ mod tests {
     fn the_flags_are_consistent() {
         use clap::CommandFactory as _;
         Flags::command().debug_assert();
+    }
+
+    #[test]
+    fn a_hub_address_written_as_a_url_is_rejected() {
+        let with_hub = |hub: &str| load("", Flags { hubs: vec![hub.to_owned()], ..Flags::default() });
+        for hub in ["https://hub.example.com:7443", "https://hub.example.com", "hub.example.com:7443/"] {
+            let error = with_hub(hub).unwrap_err().to_string();
+            assert!(error.contains(hub) && error.contains("HOST:PORT"), "{error}");
+        }
+        for hub in ["hub.example.com:7443", "10.0.0.1:7443", "[::1]:7443"] {
+            assert_eq!(with_hub(hub).unwrap().hubs, [hub]);
+        }
     }
 }
