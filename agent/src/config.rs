@@ -144,9 +144,28 @@ pub enum ConfigError {
     Invalid(String),
 }
 
+/// The examples at the end of `--help`. Each command is on one line, so that a test can parse it.
+const EXAMPLES: &str = "\
+Examples:
+  # Enrol the cluster of the current kubeconfig context, using the values from `windlass cluster add`
+  windlass-agent --hub hub.example.com:7443 --token TOKEN --root-pin sha256:HEX --data ./agent
+
+  # Restart an agent that has already enrolled
+  windlass-agent --hub hub.example.com:7443 --data ./agent
+
+  # Run in a Pod and manage the Pod's own cluster
+  windlass-agent --in-cluster --hub hub.example.com:7443 --token-file /join/token --root-pin sha256:HEX
+
+  # Allow rollout checks to query Prometheus
+  windlass-agent --config agent.toml --endpoint prometheus=http://prometheus.monitoring:9090
+
+  # Check whether the agent is ready
+  windlass-agent --check-ready --data ./agent";
+
 /// The command-line flags and environment variables of `windlass-agent`.
 #[derive(Clone, Debug, Default, Parser)]
-#[command(name = "windlass-agent", version, about = "Applies what the Windlass hub assigns to this cluster")]
+#[command(name = "windlass-agent", version, about = "Sync a Kubernetes cluster with the Applications from a Windlass hub")]
+#[command(after_help = EXAMPLES)]
 pub struct Flags {
     /// Read settings from this TOML file; flags and environment variables override it.
     #[arg(long, env = "WINDLASS_AGENT_CONFIG", value_name = "FILE")]
@@ -442,6 +461,24 @@ mod tests {
         }
         for hub in ["hub.example.com:7443", "10.0.0.1:7443", "[::1]:7443"] {
             assert_eq!(with_hub(hub).unwrap().hubs, [hub]);
+        }
+    }
+
+    #[test]
+    fn every_example_in_the_help_is_valid() {
+        use clap::CommandFactory as _;
+        let mut command = Flags::command();
+        assert_eq!(command.get_subcommands().count(), 0, "a subcommand needs its own examples");
+        assert!(command.render_long_help().to_string().contains("Examples:"));
+        let lines = EXAMPLES.lines().skip(1).map(str::trim);
+        let examples: Vec<&str> = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        assert!(!examples.is_empty());
+        for example in examples {
+            assert!(example.starts_with("windlass-agent "), "{example}");
+            let filled_in = example.replace("HEX", &"0".repeat(64));
+            let flags = Flags::try_parse_from(filled_in.split_whitespace()).expect(example);
+            // The files that the examples name do not exist here.
+            load("", Flags { token_file: None, ..flags }).expect(example);
         }
     }
 }
