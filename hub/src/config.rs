@@ -335,8 +335,8 @@ fn read(path: &Path) -> Result<File, ConfigError> {
 fn check_addresses(name: &'static str, addresses: &[String]) -> Result<(), ConfigError> {
     for address in addresses {
         let port = address.rsplit_once(':').and_then(|(host, port)| (!host.is_empty()).then_some(port));
-        if port.is_none_or(|port| port.parse::<u16>().is_err()) {
-            let message = format!("{address:?} is no host:port, such as hub.example.com:7443");
+        if address.contains('/') || port.is_none_or(|port| port.parse::<u16>().is_err()) {
+            let message = format!("expected host:port without a scheme or path, such as hub.example.com:7443, but got {address:?}");
             return Err(ConfigError::Value { name, message });
         }
     }
@@ -366,6 +366,8 @@ mod tests {
         check("", &none, Err("--data DIR"));
         check("data = '/x'\ndta = 1", &none, Err("unknown field `dta`"));
         check("data = '/x'\nadvertise = ['hub']", &none, Err("host:port"));
+        check("data = '/x'\nadvertise = ['https://hub:7443']", &none, Err("without a scheme"));
+        check("data = '/x'\nadvertise_peers = 'https://hub:7444'", &none, Err("without a scheme"));
         check("data = '/x'\n[limits]\nwatches = 0", &none, Err("limits.watches"));
         check("data = '/x'\n[limits]\nwatches = 'many'", &none, Err("watches"));
         for (section, expect) in [
