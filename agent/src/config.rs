@@ -164,7 +164,11 @@ Examples:
 
 /// The command-line flags and environment variables of `windlass-agent`.
 #[derive(Clone, Debug, Default, Parser)]
-#[command(name = "windlass-agent", version, about = "Sync a Kubernetes cluster with the Applications from a Windlass hub")]
+#[command(
+    name = "windlass-agent",
+    version,
+    about = "Sync a Kubernetes cluster with the Applications from a Windlass hub"
+)]
 #[command(after_help = EXAMPLES)]
 pub struct Flags {
     /// Read settings from this TOML file; flags and environment variables override it.

@@ -219,7 +219,8 @@ impl Uplink {
             for hub in round(&hubs, self.number(), prefer.take().as_deref(), avoid.as_deref()) {
                 self.writer.until(|writer| writer.role() == Role::Active).await;
                 // Use a short timeout at first, so that a dead hub does not delay trying the others.
-                let connect_timeout = if backoff.failures() == 0 && hubs.len() > 1 { FIRST_ATTEMPT } else { LATER_ATTEMPT };
+                let connect_timeout =
+                    if backoff.failures() == 0 && hubs.len() > 1 { FIRST_ATTEMPT } else { LATER_ATTEMPT };
                 let ended = self.session(dialer, &hub, record, connect_timeout).await;
                 next = self.judge(dialer, &hub, record, ended).await;
                 match next {
@@ -378,7 +379,13 @@ impl Uplink {
         hubs
     }
 
-    async fn session(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord, connect_timeout: Duration) -> Ended {
+    async fn session(
+        &mut self,
+        dialer: &Dialer,
+        hub: &str,
+        record: &mut IdentityRecord,
+        connect_timeout: Duration,
+    ) -> Ended {
         let connection = match connect(dialer, hub, record, connect_timeout).await {
             Ok(connection) => connection,
             Err(error) => return Ended::Failed { error, connected: false },

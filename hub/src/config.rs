@@ -336,7 +336,9 @@ fn check_addresses(name: &'static str, addresses: &[String]) -> Result<(), Confi
     for address in addresses {
         let port = address.rsplit_once(':').and_then(|(host, port)| (!host.is_empty()).then_some(port));
         if address.contains('/') || port.is_none_or(|port| port.parse::<u16>().is_err()) {
-            let message = format!("expected host:port without a scheme or path, such as hub.example.com:7443, but got {address:?}");
+            let message = format!(
+                "expected host:port without a scheme or path, such as hub.example.com:7443, but got {address:?}"
+            );
             return Err(ConfigError::Value { name, message });
         }
     }

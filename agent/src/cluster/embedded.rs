@@ -221,7 +221,11 @@ impl ClusterPort for EmbeddedCluster {
             match simulated.cluster.perform(&Work::Apply(work)) {
                 Outcome::Applied(object) => Ok((*object).clone()),
                 Outcome::Failed(failure) => Err(translate(failure)),
-                Outcome::Observed(_) | Outcome::Done | Outcome::Deleting | Outcome::Gone => Err(ClusterError::Unreadable("the simulated cluster returned an unexpected result for a write".to_owned())),
+                Outcome::Observed(_) | Outcome::Done | Outcome::Deleting | Outcome::Gone => {
+                    Err(ClusterError::Unreadable(
+                        "the simulated cluster returned an unexpected result for a write".to_owned(),
+                    ))
+                }
             }
         }))
     }

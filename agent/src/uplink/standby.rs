@@ -169,8 +169,7 @@ impl Uplink {
 
 /// Sends a hello message with incarnation zero, which marks it as a probe, and returns the hub's first response.
 async fn probe(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::Result<HubControl> {
-    let connection =
-        connect(dialer, hub, record, FIRST_ATTEMPT).await?;
+    let connection = connect(dialer, hub, record, FIRST_ATTEMPT).await?;
     let (mut send, mut receive) = open(&connection, StreamOpen::Control).await?;
     // A hub reads the hello only after all streams of a session are open.
     let _streams = (open(&connection, StreamOpen::Blobs).await?, open(&connection, StreamOpen::Receipts).await?);
