@@ -1,4 +1,4 @@
-//! The functions that Argo CD adds to sprig for ApplicationSets.
+//! The template functions that Argo CD adds to Sprig for ApplicationSets.
 
 use windlass_protocol::yaml;
 
@@ -11,7 +11,7 @@ use crate::{
     sprig::{self, Entry, lowered, to_json},
 };
 
-/// All functions that a template of an ApplicationSet can call.
+/// Returns all functions available to an ApplicationSet's Go templates.
 pub(crate) fn functions() -> Functions {
     let mut functions = sprig::functions();
     sprig::add(&mut functions, TABLE);
@@ -26,16 +26,16 @@ const TABLE: &[Entry] = &[
     ("fromYamlArray", &[T], None, |call, a| from_yaml(call, a, Value::list(Vec::new()))),
 ];
 
-/// Bytes of a DNS subdomain.
+/// The maximum length of a DNS subdomain, in bytes.
 const SUBDOMAIN_MAX: usize = 253;
 
-/// Values in one YAML text, those of its aliases included.
+/// The maximum number of nodes that `fromYaml` parses, including expanded aliases.
 const YAML_NODES_MAX: usize = 100_000;
 
-/// Bytes of a slug, unless another length is given.
+/// The default maximum length of a `slugify` result, in bytes.
 const SLUG_MAX: usize = 50;
 
-/// A DNS subdomain out of any text.
+/// Implements `normalize`, which converts any string to a valid DNS subdomain.
 fn normalized(text: &str) -> String {
     let allowed = |next: char| next.is_ascii_lowercase() || next.is_ascii_digit() || matches!(next, '-' | '.');
     let name: String =
@@ -43,7 +43,7 @@ fn normalized(text: &str) -> String {
     name.trim_matches(['-', '.']).to_owned()
 }
 
-/// `slugify NAME`, `slugify LENGTH NAME`, `slugify LENGTH WHOLE_WORDS NAME`
+/// Implements `slugify NAME`, `slugify LENGTH NAME` and `slugify LENGTH WHOLE_WORDS NAME`.
 fn slugify(_: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let wrong = |value: &Value, wanted: &str| {
         let given = if value.is_nil() { "nil".into() } else { value.type_name() };
@@ -70,7 +70,7 @@ fn slugify(_: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     if !words || length == 0 || slug.len() <= length {
         return Ok(slug.into());
     }
-    // Up to the last dash that is within reach, else in the middle of the word.
+    // Cut at the last dash within the limit, or in the middle of a word if there is none.
     let end = slug.get(..=length).and_then(|start| start.rfind('-')).unwrap_or(length);
     Ok(slug.get(..end).unwrap_or_default().into())
 }
@@ -81,7 +81,8 @@ pub(crate) fn to_yaml(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value
     Ok(text.strip_suffix('\n').unwrap_or(&text).into())
 }
 
-/// Reads YAML that has to be of the type of `empty`, which is also what an empty text gives.
+/// Implements `fromYaml` and `fromYamlArray`. The document must have the same type as `empty`, which is returned for
+/// empty input.
 pub(crate) fn from_yaml(call: &Call<'_>, arguments: Arguments<'_>, empty: Value) -> Result<Value, Error> {
     let text = arguments.bytes(0);
     call.session.work(text.len() / 8)?;
@@ -89,9 +90,9 @@ pub(crate) fn from_yaml(call: &Call<'_>, arguments: Arguments<'_>, empty: Value)
     let options = yaml::Options { duplicates: yaml::DuplicateKeys::LastWins, limits, ..yaml::Options::default() };
     let documents = yaml::values(text, &options);
     let documents = documents.map_err(|error| format!("error converting YAML to JSON: {}", error.in_go_words()))?;
-    // Go reads the first document and no more.
+    // Go reads only the first document.
     let json = documents.into_iter().next().map(|document| document.value).unwrap_or_default();
-    // A short text can stand for many values by its aliases.
+    // Aliases can expand a short document into many values, so charge for each node.
     call.session.work(count(&json))?;
     let value = Value::from_json(&json)?;
     if value.is_nil() {

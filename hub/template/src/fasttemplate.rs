@@ -1,6 +1,6 @@
-//! Plain tags, as `valyala/fasttemplate` renders them for Argo CD (`applicationset/utils`, `Render.Replace`).
+//! Substitutes `{{name}}` tags as Argo CD does with `valyala/fasttemplate` (`applicationset/utils`, `Render.Replace`).
 //!
-//! One pass, never a second one over inserted text: a parameter whose text holds `{{x}}` inserts that text and nothing more.
+//! There is only one pass: a `{{x}}` inside a parameter's value is inserted literally and not expanded.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use crate::{Budget, Params, TemplateErrorKind};
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
 
-/// Replaces every tag that names a parameter; borrowed when the text holds no tag.
+/// Replaces every tag that names a parameter with its value. Returns `text` borrowed if it has no tags.
 pub(crate) fn render<'a>(
     text: &'a str,
     params: &Params,
@@ -38,8 +38,8 @@ pub(crate) fn render<'a>(
     Ok(Cow::Owned(output))
 }
 
-/// Argo CD's own test, the regular expression `.*{{.*}}.*`: an opening and a closing mark on one line. A text without such a
-/// line is left alone even when it holds a lone `{{`.
+/// Returns whether some line has `{{` followed by `}}`, like Argo CD's regular expression `.*{{.*}}.*`. Other strings
+/// are left unchanged, even if they contain a lone `{{`.
 fn is_templated(text: &str) -> bool {
     text.lines().any(|line| line.split_once(OPEN).is_some_and(|(_, after)| after.contains(CLOSE)))
 }

@@ -1,15 +1,16 @@
-//! Nested JSON to dotted parameters, as `jeremywohl/flatten` (dot style) and Go's `%v` do it for Argo CD, with one
-//! difference: whole numbers print as whole numbers (Go prints 1000000 as `1e+06`, which no
-//! port or count of replicas takes).
+//! Flattens nested JSON into dotted parameter names, as Argo CD does with `jeremywohl/flatten` and Go's `%v`.
+//!
+//! The one difference is that integers are printed in full. Go prints 1000000 as `1e+06`, which is invalid as a port or
+//! replica count.
 
 use serde_json::{Number, Value};
 
 use crate::{Params, go::format_float};
 
-/// Adds the leaves of a value under dotted names: `{"a": {"b": [1, 2]}}` gives `a.b.0` and `a.b.1`.
+/// Adds each scalar in `value` to `params` under a dotted name: `{"a": {"b": [1, 2]}}` yields `a.b.0` and `a.b.1`.
 ///
-/// Empty maps and lists give nothing. A lone scalar needs a prefix to be named by; without one it gives nothing. The recursion
-/// is as deep as the value: parsers bound it.
+/// Empty maps and lists add nothing, and neither does a top-level scalar without a `prefix`. The recursion depth equals
+/// the value's depth, which the parsers limit.
 pub fn flatten(prefix: &str, value: &Value, params: &mut Params) {
     let name = |key: &str| if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") };
     match value {
@@ -40,13 +41,13 @@ fn scalar_text(value: &Value) -> String {
     }
 }
 
-/// A number as text: whole numbers in full, others as Go's `%v` prints a float64.
+/// Formats a JSON number: integers in full, and other numbers as Go's `%v` prints a `float64`.
 #[must_use]
 pub fn number_text(number: &Number) -> String {
     if number.is_i64() || number.is_u64() {
         return number.to_string();
     }
     let value = number.as_f64().unwrap_or_default();
-    // Above 2^53 a float says nothing about its last digits; up to 1e21 the digits are still readable, as in JavaScript.
+    // The last digits of a float above 2^53 are imprecise, but like JavaScript, print integers in full up to 1e21.
     if value.fract() == 0.0 && value.abs() < 1e21 { format!("{value:.0}") } else { format_float(value, 'g', None) }
 }

@@ -1,9 +1,9 @@
-//! Go's `text/template`: the same language, the same results, the same messages.
+//! An implementation of Go's `text/template` with the same syntax, results and error messages.
 //!
-//! A set of [`Templates`] is bound to its [`Functions`] when a text is parsed, and is cheap to clone: a clone can parse more
-//! texts without the original knowing (`tpl` of charts). A [`Session`] is one rendering: all templates that run in it share
-//! its limits. [`Value`]s may be [`Object`]s with methods (`.Files.Get`, `.Capabilities.APIVersions.Has`), and a function is
-//! any closure, which may keep what it needs and call back into the set through [`Call`].
+//! A set of [`Templates`] binds its [`Functions`] at parse time. It is cheap to clone, and a clone can parse more
+//! templates without affecting the original, as Helm's `tpl` requires. A [`Session`] is one rendering, whose limits all
+//! its templates share. A [`Value`] can be an [`Object`] with methods (`.Files.Get`, `.Capabilities.APIVersions.Has`).
+//! A function is any closure, and can call back into the template set through [`Call`].
 //!
 //! ```
 //! use windlass_template::{Limits, go::{Session, Templates, Value, builtins}};
@@ -16,8 +16,8 @@
 //! # Ok::<(), windlass_template::go::Error>(())
 //! ```
 //!
-//! What differs from Go, on purpose: complex numbers and channels do not exist, a slice cannot grow behind its end, pointers
-//! do not print, and everything is bounded.
+//! Intentional differences from Go: there are no complex numbers or channels, a slice cannot be extended past its
+//! length, pointers cannot be printed, and all resource use is limited.
 
 mod builtin;
 mod call;
@@ -57,16 +57,16 @@ pub(crate) use self::{
     value::{NESTING_MAX, too_deep},
 };
 
-/// Why a template could not be parsed or run.
+/// An error parsing or executing a Go template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// What Go would say, with the template's name, line and column.
+    /// A syntax or execution error with Go's message, including the template's name, line and column.
     #[error("{0}")]
     Template(String),
-    /// The template asks for too much.
+    /// The template exceeded a resource limit.
     #[error("the template exceeds the limit of {limit} {name}")]
     Limit {
-        /// What was counted.
+        /// The unit of the exceeded limit, such as "steps" or "bytes".
         name: &'static str,
         limit: usize,
     },
@@ -84,43 +84,43 @@ impl From<&str> for Error {
     }
 }
 
-/// What a key gives that a map lacks: the option `missingkey`.
+/// Go's `missingkey` option: the result of looking up a key that a map does not contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missing {
-    /// `default` or `invalid`: no value, which has no fields either and prints `<no value>`.
+    /// `default` or `invalid`: the result is Go's invalid value, which has no fields and prints as `<no value>`.
     #[default]
     Default,
-    /// `zero`: the zero value of the map's type, which is `nil` for JSON.
+    /// `zero`: the result is the zero value of the map's element type, which is `nil` for JSON data.
     Zero,
     /// `error`: the template fails.
     Error,
 }
 
-/// Texts with the templates in them, found by their length first.
+/// A cache of parsed templates by source text. The key starts with the text's length, which makes comparisons fast.
 #[derive(Debug, Default)]
 pub struct Known<'t>(BTreeMap<(usize, &'t str), Vec<Arc<Tree>>>);
 
-/// Named templates that can run each other.
+/// A set of named Go templates that can invoke each other.
 #[derive(Clone, Debug)]
 pub struct Templates {
     functions: Arc<Functions>,
     missing: Missing,
-    /// What clones have in common, and what this one has parsed itself: a clone costs little, however many templates there are.
+    /// The templates shared with clones of this set. Later templates go into `own`, so cloning stays cheap.
     shared: Arc<BTreeMap<Arc<str>, Arc<Tree>>>,
     own: BTreeMap<Arc<str>, Arc<Tree>>,
 }
 
 impl Templates {
-    /// An empty set.
+    /// Creates an empty template set that uses `functions`.
     #[must_use]
     pub fn new(functions: impl Into<Arc<Functions>>) -> Self {
         Self { functions: functions.into(), missing: Missing::default(), shared: Arc::default(), own: BTreeMap::new() }
     }
 
-    /// Sets an option as Go names it, such as `missingkey=error`.
+    /// Sets a Go template option, such as `missingkey=error`.
     ///
     /// # Errors
-    /// When there is no such option.
+    /// The option is unknown.
     pub fn option(&mut self, option: &str) -> Result<(), Error> {
         self.missing = match option {
             "missingkey=default" | "missingkey=invalid" => Missing::Default,
@@ -131,20 +131,20 @@ impl Templates {
         Ok(())
     }
 
-    /// Adds a text under a name, and all templates that it defines. A template of the same name is replaced, unless the new one
-    /// is empty.
+    /// Parses `text` as the template `name` and adds it with all the templates that it defines. A new template replaces
+    /// an existing one of the same name, unless the new one is empty.
     ///
     /// # Errors
-    /// [`Error::Template`] with the line of a mistake; the set is unchanged then.
+    /// Returns [`Error::Template`] with the line of a syntax error. The set is then unchanged.
     pub fn parse(&mut self, name: &str, text: &str) -> Result<(), Error> {
         parse::parse(name, text, &self.functions)?.into_iter().for_each(|tree| self.add(Arc::new(tree)));
         Ok(())
     }
 
-    /// The same for many texts, of which equal ones are parsed once: `known` holds those until now.
+    /// Like [`Self::parse`], but uses the cache `known` so that identical texts are parsed only once.
     ///
     /// # Errors
-    /// As [`Self::parse`].
+    /// Fails like [`Self::parse`].
     pub fn parse_among<'t>(&mut self, name: &str, text: &'t str, known: &mut Known<'t>) -> Result<(), Error> {
         let key = (text.len(), text);
         if let Some(trees) = known.0.get(&key) {
@@ -153,7 +153,7 @@ impl Templates {
             return Ok(());
         }
         let trees = parse::parse(name, text, &self.functions)?;
-        // A definition may have taken the name of its text.
+        // Do not cache the result if a `define` has replaced the text's own template by reusing its name.
         let is_movable = trees.iter().any(|tree| tree.is_text);
         let trees: Vec<Arc<Tree>> = trees.into_iter().map(Arc::new).collect();
         trees.iter().for_each(|tree| self.add(Arc::clone(tree)));
@@ -169,13 +169,14 @@ impl Templates {
         }
     }
 
-    /// Makes clones cheap from here on: to be called once everything is parsed that they have in common.
+    /// Moves all parsed templates into shared storage, which makes later clones cheap. Call it after parsing the common
+    /// templates.
     pub fn share(&mut self) {
         let own = std::mem::take(&mut self.own);
         Arc::make_mut(&mut self.shared).extend(own);
     }
 
-    /// Whether there is a template of that name.
+    /// Returns whether the set has a template called `name`.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
         self.tree(name).is_some()
@@ -185,15 +186,15 @@ impl Templates {
         self.own.get(name).or_else(|| self.shared.get(name)).map(AsRef::as_ref)
     }
 
-    /// Runs a template and gives its text. `data` is what `.` and `$` are.
+    /// Executes the template `name` with `data` as `.` and `$`, and returns its output.
     ///
     /// # Errors
-    /// [`Error::Template`] in Go's words, [`Error::Limit`] when the session's limits are met.
+    /// Returns [`Error::Template`] with Go's message, or [`Error::Limit`] if a limit of the session is exceeded.
     pub fn execute(&self, name: &str, data: &Value, session: &Session) -> Result<Text, Error> {
         self.run(name, data, session).map(Text::from)
     }
 
-    /// The same as bytes that nobody shares.
+    /// Like [`Self::execute`], but returns the output as owned bytes.
     pub(crate) fn run(&self, name: &str, data: &Value, session: &Session) -> Result<Vec<u8>, Error> {
         match self.tree(name) {
             Some(tree) => execute::execute(self, tree, data, session),

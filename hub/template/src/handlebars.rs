@@ -1,11 +1,12 @@
-//! Handlebars blocks in a template that is not a Go template: `{{#if (eq a "b")}} … {{else if …}} … {{else}} … {{/if}}`.
+//! Renders Handlebars blocks in templates that are not Go templates: `{{#if (eq a "b")}} … {{else if …}} … {{else}} …
+//! {{/if}}`.
 //!
-//! Only `if` is known, and only when every condition of the block is a name or `eq`, `ne`, `and`, `or`, `not` over names and
-//! literals, and every name is a parameter of this Application. Everything else that begins with `{{#`, and all that it
-//! encloses, stays as it is written: Helm values and patches carry other tools' templates.
+//! Only `if` is supported. Each condition must be a parameter name, or `eq`, `ne`, `and`, `or` or `not` applied to
+//! parameter names and literals. Any other `{{#` block is left unchanged with its content, because Helm values and
+//! patches can contain templates for other tools.
 //!
-//! A line that holds nothing but a block tag vanishes, as in Handlebars. Of a parameter, the texts ``, `false`, `0` and
-//! `<nil>` count as false: parameters are texts, and these are what false values flatten to.
+//! As in Handlebars, a line that contains only a block tag is removed. Parameters are strings, so the empty string,
+//! `false`, `0` and `<nil>` are treated as false.
 
 mod condition;
 
@@ -14,10 +15,11 @@ use std::{borrow::Cow, ops::Range};
 use self::condition::Condition;
 use crate::{Budget, Params, TemplateErrorKind};
 
-/// Blocks inside blocks; the rendering recurses this deep.
+/// The maximum nesting depth of Handlebars blocks, which bounds recursion.
 const DEPTH: usize = 32;
 
-/// Chooses the branches of all blocks; plain tags are left for the next pass. Borrowed when there is no block.
+/// Replaces each supported block with its selected branch, leaving plain tags for the next pass. Returns `text`
+/// borrowed if it has no such block.
 pub(crate) fn render<'a>(
     text: &'a str,
     params: &Params,
@@ -37,11 +39,11 @@ pub(crate) fn render<'a>(
     Ok(Cow::Owned(output))
 }
 
-/// A tag that opens, splits or closes a block.
+/// A Handlebars tag that opens, splits or closes a block.
 struct Tag<'a> {
-    /// The bytes of the tag, or of its whole line when it stands alone on it.
+    /// The byte range to remove: the whole line if the tag is alone on it, otherwise just the tag.
     outer: Range<usize>,
-    /// The bytes of the tag.
+    /// The byte range of the tag itself.
     inner: Range<usize>,
     kind: Kind<'a>,
 }
@@ -54,7 +56,7 @@ enum Kind<'a> {
     },
     ElseIf(&'a str),
     Else,
-    /// `{{else unless …}}` and its kin: the block is not ours.
+    /// An unsupported tag such as `{{else unless …}}`, which leaves the whole block unrendered.
     ElseOther,
     Close(&'a str),
 }
@@ -103,7 +105,7 @@ fn classify(content: &str) -> Option<Kind<'_>> {
     }
 }
 
-/// The tag's whole line with its end, if nothing but blanks stands beside the tag; the tag itself otherwise.
+/// Returns the range of the tag's line, including the newline, if the tag is alone on it. Otherwise returns `tag`.
 fn line_of(text: &str, tag: Range<usize>) -> Range<usize> {
     let is_blank = |part: &str| part.bytes().all(|byte| byte == b' ' || byte == b'\t');
     let before = text.get(..tag.start).unwrap_or_default();
@@ -117,24 +119,24 @@ fn line_of(text: &str, tag: Range<usize>) -> Range<usize> {
     if is_blank(before.get(line_start..).unwrap_or_default()) && is_blank(rest) { line_start..end } else { tag }
 }
 
-/// An opening tag with its partners, as indexes of tags.
+/// A matched Handlebars block, described by indexes into the list of tags.
 struct Block {
     close: usize,
-    /// The branches, when the block is ours. A branch starts at the tag named first.
+    /// The opening tag index and the condition of each branch, or `None` if the block is left unrendered.
     branches: Option<Vec<(usize, Option<Condition>)>>,
 }
 
-/// An opening tag whose partner has not come yet.
+/// A block whose closing tag has not been reached yet.
 struct Pending<'a> {
     tag: usize,
     name: &'a str,
     branches: Option<Vec<(usize, Option<Condition>)>>,
-    /// `{{else}}` has been seen.
+    /// Whether the block's final `{{else}}` has been reached.
     last: bool,
     problem: Option<&'static str>,
 }
 
-/// The block that each opening tag begins, in the places of the tags.
+/// Matches opening and closing tags. Returns one entry per tag, which is `Some` for a tag that opens a block.
 fn pair(text: &str, tags: &[Tag<'_>], params: &Params) -> Result<Vec<Option<Block>>, TemplateErrorKind> {
     let mut blocks: Vec<Option<Block>> = tags.iter().map(|_| None).collect();
     let mut stack: Vec<Pending<'_>> = Vec::new();
@@ -164,7 +166,7 @@ fn pair(text: &str, tags: &[Tag<'_>], params: &Params) -> Result<Vec<Option<Bloc
                 let inner = stack.split_off(at);
                 let mut inner = inner.into_iter();
                 let Some(open) = inner.next() else { continue };
-                // What was opened inside and never closed is an error if it could have been rendered.
+                // An unclosed inner block is an error if it is a supported one.
                 inner.try_for_each(|unclosed| check_unclosed(text, tags, &unclosed))?;
                 if let (Some(problem), Some(_)) = (open.problem, &open.branches) {
                     return Err(block_error(text, tags, open.tag, problem));
@@ -191,7 +193,7 @@ fn split(open: Option<&mut Pending<'_>>, index: usize, condition: Option<&str>, 
             branches.push((index, None));
         }
         Some(Some(condition)) => branches.push((index, Some(condition))),
-        // One condition that is not ours makes the whole block not ours.
+        // One unsupported condition leaves the whole block unrendered.
         Some(None) => open.branches = None,
     }
 }
@@ -214,7 +216,7 @@ struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
-    /// Appends the bytes of `text`, in which the blocks among `tags` are replaced by their chosen branches.
+    /// Appends the source range `text` to `output`, replacing each block in `tags` with its selected branch.
     fn walk(&self, tags: Range<usize>, text: Range<usize>, output: &mut String) {
         let mut copied = text.start;
         let mut index = tags.start;
@@ -228,7 +230,7 @@ impl Renderer<'_> {
                 copied = self.outer(block.close).end;
                 self.choose(branches, block.close, output);
             }
-            // Of a block that is not ours, everything inside is copied as it stands.
+            // An unsupported block is copied unchanged, including its content.
             index = block.close + 1;
         }
         output.push_str(self.text.get(copied..text.end).unwrap_or_default());

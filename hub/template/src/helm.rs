@@ -1,6 +1,6 @@
-//! The functions that Helm adds to sprig for the templates of charts.
+//! The template functions that Helm adds to Sprig for charts.
 //!
-//! What would ask a cluster or a name server finds nothing (`lookup`, `getHostByName`), as with `helm template`.
+//! As with `helm template`, `lookup` and `getHostByName` query nothing and return empty results.
 
 mod json;
 mod toml;
@@ -17,16 +17,17 @@ use crate::{
     sprig::{self, Entry, to_json},
 };
 
-/// The name of the template that Helm parses all others from: messages carry it.
+/// The name of Helm's root template, which appears in error messages.
 pub const ROOT: &str = "gotpl";
 
-/// What `required` and `fail` put around their message, so that it can be found in that of the template.
+/// The start and end markers that `required` and `fail` put around their message, so that it can be extracted from the
+/// template error.
 pub const TOLD: [&str; 2] = ["HELM_ERR_START", "HELM_ERR_END"];
 
-/// What Go prints where nothing is; Helm takes it away again.
+/// The text that Go prints for an absent value. Helm removes it from the output.
 const NO_VALUE: &[u8] = b"<no value>";
 
-/// All functions that the templates of a chart can call.
+/// Returns all functions available to chart templates.
 #[must_use]
 pub fn functions() -> Functions {
     let mut functions = sprig::functions();
@@ -53,7 +54,7 @@ const TABLE: &[Entry] = &[
     ("fromToml", &[T], None, |call, a| or_error(toml::read(call, a.bytes(0)), error_map)),
 ];
 
-/// A text without Go's sign for nothing.
+/// Removes every `<no value>` from `text`, as Helm does.
 #[must_use]
 pub fn without_no_value(text: Vec<u8>) -> Vec<u8> {
     let Some(first) = find(&text, 0) else { return text };
@@ -90,7 +91,7 @@ fn include(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 
 fn tpl(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let bytes = arguments.bytes(0);
-    // Most texts that charts pass through here are none.
+    // Fast path: most strings passed to `tpl` contain no template actions.
     if !bytes.windows(2).any(|window| window == b"{{") {
         return Ok(without_no_value(bytes.to_vec()).into());
     }
@@ -130,7 +131,7 @@ fn or_empty(result: Result<Value, Error>) -> Result<Value, Error> {
     or_error(result, |_| "".into())
 }
 
-/// What templates get instead of an error; a limit stays one.
+/// Converts a function's error into the value `instead(message)`, as Helm does. Limit errors are passed on.
 fn or_error(result: Result<Value, Error>, instead: fn(&str) -> Value) -> Result<Value, Error> {
     match result {
         Err(Error::Template(message)) => Ok(instead(&message)),
@@ -146,7 +147,7 @@ fn error_list(message: &str) -> Value {
     Value::list(vec![message.into()])
 }
 
-/// `[]` for a value of another type, in the words of Go's JSON.
+/// Returns Go's JSON error for decoding `value` into the type of `wanted`.
 fn mismatch(value: &Value, wanted: &Value) -> Error {
     let given = match value {
         Value::Map(_) => "object",
@@ -158,7 +159,7 @@ fn mismatch(value: &Value, wanted: &Value) -> Error {
     format!("json: cannot unmarshal {given} into Go value of type {}", wanted.type_name()).into()
 }
 
-/// A text of a template; only what is read by others has to be UTF-8.
+/// Converts template bytes to a `String` for parsers that require UTF-8, replacing invalid bytes.
 fn utf8(bytes: &[u8]) -> String {
     lossy(bytes).into_owned()
 }

@@ -1,17 +1,18 @@
-//! Templating of ApplicationSets: Go templates, fasttemplate as Argo CD uses it, Handlebars blocks, and flat parameters.
+//! Template engines for ApplicationSets and Helm charts: Go templates, Argo CD's fasttemplate syntax and Handlebars
+//! `if` blocks.
 //!
-//! Argo CD's default templating knows flat parameters of text. A tag `{{ name }}` becomes the parameter's text, blanks around
-//! the name do not count, and a tag that is no parameter stays exactly as it was written, since Helm values and patches may
-//! carry other tools' templates. Keys of maps are rendered as values are. Templates are JSON trees here and every text is
-//! rendered on its own, so that no parameter can break out of its text: there is nothing to escape.
+//! Argo CD's default templating uses flat string parameters. A tag `{{ name }}` is replaced with the parameter's value,
+//! ignoring spaces around the name. A tag that names no parameter is left unchanged, because Helm values and patches
+//! can contain templates for other tools. Map keys are rendered like values. A template is a JSON tree whose strings
+//! are rendered separately, so a parameter cannot break out of its string and needs no escaping.
 //!
-//! `{{#if (eq a "b")}}` blocks are an addition, since many write them although Argo CD leaves them as they are: see
-//! `handlebars.rs`.
+//! `{{#if (eq a "b")}}` blocks are a Windlass extension, because many users write them although Argo CD leaves them
+//! unchanged. See `handlebars.rs`.
 //!
-//! With `goTemplate: true` every text is a Go template over nested parameters instead: [`GoTemplate`], on the engine in [`go`].
-//! Charts are rendered by the same engine, with the functions of [`helm`].
+//! With `goTemplate: true`, every string is a Go template over nested parameters. See [`GoTemplate`] and the engine in
+//! [`go`]. Helm charts use the same engine with the functions in [`helm`].
 //!
-//! This crate never reads a file, a clock or the environment, and never panics on a template or a parameter.
+//! This crate never reads a file, a clock or the environment, and never panics on a template or parameter.
 
 mod argo;
 mod fasttemplate;
@@ -31,17 +32,18 @@ pub use self::{
     tree::GoTemplate,
 };
 
-/// Parameters of one generated Application: dotted names and texts.
+/// The parameters of one generated Application, as string values by dotted name.
 pub type Params = BTreeMap<String, String>;
 
-/// Bounds on the rendering of one template.
+/// The resource limits for rendering one template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of text in the result, all texts and keys together. An API object may have 1 MiB, so no more can be useful.
+    /// The maximum total size of all rendered strings and keys, in bytes. The default matches the 1 MiB limit of an API
+    /// object.
     pub output_bytes: usize,
-    /// Levels of JSON nesting: the recursion is bounded by it. Kubernetes itself stops at about a hundred.
+    /// The maximum JSON nesting depth, which bounds recursion. Kubernetes itself allows about a hundred levels.
     pub depth: usize,
-    /// Tags and JSON nodes visited.
+    /// The maximum number of work steps, such as tags and JSON nodes visited.
     pub steps: usize,
 }
 
@@ -51,10 +53,11 @@ impl Default for Limits {
     }
 }
 
-/// A template could not be rendered.
+/// An error rendering an ApplicationSet template, with the path of the failing field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TemplateError {
-    /// Path of the text inside the template, such as `spec.source.kustomize.patches[0].patch`; empty for a lone text.
+    /// The path of the failing string, such as `spec.source.kustomize.patches[0].patch`. Empty if a single string was
+    /// rendered.
     pub path: String,
     pub kind: TemplateErrorKind,
 }
@@ -67,61 +70,61 @@ impl fmt::Display for TemplateError {
 
 impl std::error::Error for TemplateError {}
 
-/// What is wrong with a template.
+/// The cause of a template error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateErrorKind {
-    /// `{{` without `}}`, in a text that has other tags; Argo CD refuses it as well.
+    /// A `{{` has no closing `}}` in a string that has other tags. Argo CD rejects this too.
     #[error("cannot find the end tag \"}}}}\" of a tag that starts with {near:?}")]
     Unclosed {
-        /// The beginning of the tag.
+        /// The start of the unclosed tag's content.
         near: String,
     },
-    /// A Handlebars block that could be rendered is never closed, or its parts are out of order.
+    /// A supported Handlebars block is never closed, or its branches are out of order.
     #[error("the block {tag} {problem}")]
     Block {
         /// The tag that opens the block.
         tag: String,
-        /// What is wrong with it.
+        /// A description of the problem, such as "is never closed".
         problem: &'static str,
     },
-    /// A Go template is malformed or failed; the message is Go's.
+    /// A Go template failed to parse or execute.
     #[error("{message}")]
     Go {
-        /// Template, line, column and cause.
+        /// Go's error message, with the template name, line, column and cause.
         message: String,
     },
-    /// A bound of [`Limits`].
+    /// One of the [`Limits`] was exceeded.
     #[error("the template exceeds the limit of {limit} {name}")]
     Limit {
-        /// What was counted.
+        /// The unit of the exceeded limit, such as "steps" or "bytes".
         name: &'static str,
         limit: usize,
     },
-    /// Two keys of a map are the same once rendered.
-    #[error("the keys of a map are no longer distinct: {key:?} appears twice")]
+    /// Two keys of a map rendered to the same string.
+    #[error("two keys of a map render to the same string: {key:?} appears twice")]
     DuplicateKey { key: String },
 }
 
-/// Renders every text and every map key of a template.
+/// Renders every string and map key in `template` with the given parameters.
 ///
 /// # Errors
-/// [`TemplateError`] with the path of the first text that cannot be rendered, or where a limit was met.
+/// Returns [`TemplateError`] with the path of the first string that fails to render or exceeds a limit.
 pub fn render_value(template: &Value, params: &Params, limits: &Limits) -> Result<Value, TemplateError> {
     let mut budget = Budget::new(limits);
     let mut path = Vec::new();
     render_node(template, params, &mut budget, &mut path).map_err(|kind| TemplateError { path: path_text(&path), kind })
 }
 
-/// Renders one text with the default [`Limits`].
+/// Renders one string with the default [`Limits`].
 ///
 /// # Errors
-/// [`TemplateError`] without a path.
+/// Returns [`TemplateError`] with an empty path.
 pub fn render_str(text: &str, params: &Params) -> Result<String, TemplateError> {
     let mut budget = Budget::new(&Limits::default());
     render_text(text, params, &mut budget).map_err(|kind| TemplateError { path: String::new(), kind })
 }
 
-/// One step of a path inside a template.
+/// One segment of a field path in a template: a map key or a list index.
 enum Step<'a> {
     Key(&'a str),
     Index(usize),
@@ -142,7 +145,7 @@ fn path_text(path: &[Step<'_>]) -> String {
     text
 }
 
-/// On an error, `path` is left at the text that failed.
+/// Renders one JSON node recursively. On error, `path` points to the string that failed.
 fn render_node<'a>(
     node: &'a Value,
     params: &Params,
@@ -166,7 +169,7 @@ fn render_node<'a>(
         }
         Value::Object(map) => {
             let mut rendered = Map::new();
-            // Argo CD leaves out what is null.
+            // Argo CD omits null fields.
             for (key, value) in map.iter().filter(|(_, value)| !value.is_null()) {
                 path.push(Step::Key(key));
                 let value = render_node(value, params, budget, path)?;
@@ -183,7 +186,8 @@ fn render_node<'a>(
     }
 }
 
-/// Blocks come first: inside a block `{{else}}` and `{{/if}}` would look like parameters.
+/// Renders one string. Handlebars blocks are resolved first, because `{{else}}` and `{{/if}}` would otherwise look like
+/// parameters.
 fn render_text(text: &str, params: &Params, budget: &mut Budget) -> Result<String, TemplateErrorKind> {
     let rendered = if text.contains("{{") {
         let chosen = handlebars::render(text, params, budget)?;
@@ -198,7 +202,7 @@ fn render_text(text: &str, params: &Params, budget: &mut Budget) -> Result<Strin
     Ok(rendered)
 }
 
-/// What is left of the [`Limits`].
+/// The steps and output bytes used so far, checked against the [`Limits`].
 #[derive(Debug)]
 pub(crate) struct Budget {
     limits: Limits,
@@ -211,20 +215,21 @@ impl Budget {
         Self { limits: *limits, bytes: 0, steps: 0 }
     }
 
-    /// Counts a visited tag or node.
+    /// Charges one step for a visited tag or node.
     pub(crate) fn step(&mut self) -> Result<(), TemplateErrorKind> {
         self.steps = self.steps.saturating_add(1);
         let limit = self.limits.steps;
         if self.steps > limit { Err(TemplateErrorKind::Limit { name: "steps", limit }) } else { Ok(()) }
     }
 
-    /// Counts bytes of the result.
+    /// Adds `bytes` to the output size and checks the limit.
     fn output(&mut self, bytes: usize) -> Result<(), TemplateErrorKind> {
         self.bytes = self.bytes.saturating_add(bytes);
         self.fits(0)
     }
 
-    /// Whether a text of this length would still fit, so that it need not be built to the end to be refused.
+    /// Checks that `bytes` more bytes would fit the output limit, so that an oversized string fails before it is
+    /// complete.
     pub(crate) fn fits(&self, bytes: usize) -> Result<(), TemplateErrorKind> {
         let limit = self.limits.output_bytes;
         let fits = self.bytes.saturating_add(bytes) <= limit;

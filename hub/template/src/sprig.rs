@@ -1,9 +1,9 @@
-//! The functions of sprig 3, as Argo CD and Helm know them, with sprig's results and messages.
+//! The Sprig 3 functions available in Argo CD and Helm, with Sprig's results and error messages.
 //!
-//! Without `env`, `expandenv` and `getHostByName`, which read the world. Those that need the time or chance take both from
-//! the [`Session`](crate::go::Session) and fail without them.
+//! `env`, `expandenv` and `getHostByName` are omitted because they access the environment. Functions that need the time
+//! or random values get them from the [`Session`](crate::go::Session), and fail if it has none.
 //!
-//! Differences: `keys` and `values` come in the order of the keys, where Go has none; the local time zone is UTC.
+//! Unlike in Sprig, `keys` and `values` return their results in key order, and the local time zone is always UTC.
 
 mod case;
 mod certificates;
@@ -32,7 +32,7 @@ pub(crate) use self::{
     json::{from_json_text, to_json},
 };
 
-/// The functions of Go's `text/template` and of sprig.
+/// Returns the built-in functions of Go's `text/template` together with Sprig's.
 #[must_use]
 pub fn functions() -> Functions {
     let mut functions = builtins();
@@ -59,7 +59,7 @@ pub fn functions() -> Functions {
     functions
 }
 
-/// A function: its name, the types of its parameters, that of any number of further ones, and what it does.
+/// A function table entry: name, required parameter types, variadic parameter type and implementation.
 pub(crate) type Entry = (&'static str, &'static [Type], Option<Type>, Run);
 
 type Run = fn(&Call<'_>, Arguments<'_>) -> Result<Value, Error>;
@@ -70,19 +70,19 @@ pub(crate) fn add(functions: &mut Functions, table: &'static [Entry]) {
     }
 }
 
-/// What Go says where `nil` is used as if it were something.
+/// Go's panic message for dereferencing `nil`.
 const NIL_POINTER: &str = "runtime error: invalid memory address or nil pointer dereference";
 
 fn ok(value: impl Into<Value>) -> Result<Value, Error> {
     Ok(value.into())
 }
 
-/// An `int`.
+/// Creates a Go `int` value.
 fn int(value: i64) -> Value {
     Value::Int(value, Width::Int)
 }
 
-/// `%v`, which is also what sprig makes of any value that has to be a text.
+/// Formats `value` like `%v`, which is how Sprig converts any value to a string.
 fn shown(call: &Call<'_>, value: &Value) -> Result<Vec<u8>, Error> {
     match value {
         Value::Text(text) => Ok(text.bytes().to_vec()),

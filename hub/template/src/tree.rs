@@ -1,4 +1,5 @@
-//! `goTemplate: true`: a JSON tree in which every text and every key of a map is a Go template of its own, as Argo CD has it.
+//! Renders ApplicationSet templates with `goTemplate: true`. As in Argo CD, every string and map key is a separate Go
+//! template.
 
 use std::sync::{Arc, LazyLock};
 
@@ -10,13 +11,13 @@ use crate::{
     path_text,
 };
 
-/// A JSON tree whose texts and map keys are Go templates, parsed once, rendered many times.
+/// A JSON tree whose strings and map keys are Go templates. It is parsed once and can be rendered many times.
 ///
-/// Argo CD's functions are there: those of Go, sprig without `env`, `expandenv` and `getHostByName`, and `normalize`, `slugify`,
-/// `toYaml`, `fromYaml` and `fromYamlArray`. A key of a map whose value is `null` vanishes, as it does in Argo CD.
+/// The functions are Argo CD's: Go's built-ins, Sprig without `env`, `expandenv` and `getHostByName`, and `normalize`,
+/// `slugify`, `toYaml`, `fromYaml` and `fromYamlArray`. As in Argo CD, map entries with a `null` value are dropped.
 ///
-/// Rendering is pure. Functions that need the time or chance (`now`, `randAlpha`, `uuidv4`) fail unless [`Self::under`] says
-/// what they are to use.
+/// Rendering is deterministic. Functions that need the time or random values (`now`, `randAlpha`, `uuidv4`) fail unless
+/// [`Self::under`] supplies them.
 #[derive(Clone, Debug)]
 pub struct GoTemplate {
     root: Arc<Node>,
@@ -25,7 +26,7 @@ pub struct GoTemplate {
 
 #[derive(Debug)]
 enum Node {
-    /// `null`, a truth value or a number.
+    /// A null, boolean or number.
     Scalar(Value),
     Text(Text),
     List(Vec<Self>),
@@ -38,14 +39,14 @@ enum Text {
     Template { text: String, templates: Templates },
 }
 
-/// Argo CD parses every text under this name, so its messages begin with `template: :1:2:`.
+/// The name under which Argo CD parses every string. It is empty, so error messages start with `template: :1:2:`.
 const NAME: &str = "";
 
 impl GoTemplate {
-    /// Parses all texts of a tree. `options` is `goTemplateOptions`, such as `missingkey=error`.
+    /// Parses every string in `template`. `options` are the `goTemplateOptions`, such as `missingkey=error`.
     ///
     /// # Errors
-    /// [`TemplateError`] with the path of the first text that is no template, or an option that does not exist.
+    /// Returns [`TemplateError`] for an unknown option, or with the path of the first string that fails to parse.
     pub fn parse(template: &Value, options: &[String]) -> Result<Self, TemplateError> {
         static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(argo::functions()));
         let mut templates = Templates::new(Arc::clone(&FUNCTIONS));
@@ -58,31 +59,32 @@ impl GoTemplate {
         Ok(Self { root: Arc::new(root), circumstances: None })
     }
 
-    /// The same template with a time and a seed for the functions that need them. Whoever renders again to compare has to give
-    /// the same ones again.
+    /// Returns this template with a current time and random seed for the functions that need them. Pass the same values
+    /// again to reproduce a rendering.
     #[must_use]
     pub fn under(&self, circumstances: Circumstances) -> Self {
         Self { root: Arc::clone(&self.root), circumstances: Some(circumstances) }
     }
 
-    /// Renders the tree. `params` is what `.` is in every text; a text that changes it (`set`) does so for those that follow.
+    /// Renders the tree with `params` as `.` in every string. Changes that one string makes with `set` are visible to
+    /// later strings.
     ///
     /// # Errors
-    /// [`TemplateError`] with the path of the first text that fails, or where a limit was met.
+    /// Returns [`TemplateError`] with the path of the first string that fails or exceeds a limit.
     pub fn render(&self, params: &Value, limits: &Limits) -> Result<Value, TemplateError> {
         let data = go::Value::from_json(params);
         self.render_data(&data.map_err(|error| TemplateError { path: String::new(), kind: error.into() })?, limits)
     }
 
-    /// As [`Self::render`], over values that have types which JSON does not know.
+    /// Like [`Self::render`], but takes Go values, which can have types that JSON lacks.
     ///
     /// # Errors
-    /// [`TemplateError`] with the path of the first text that fails, or where a limit was met.
+    /// Returns [`TemplateError`] with the path of the first string that fails or exceeds a limit.
     pub fn render_data(&self, data: &go::Value, limits: &Limits) -> Result<Value, TemplateError> {
         self.render_counted(data, limits).0
     }
 
-    /// As [`Self::render_data`], with the steps that it took, whether it failed or not.
+    /// Like [`Self::render_data`], but also returns the number of steps used, even if rendering failed.
     pub fn render_counted(&self, data: &go::Value, limits: &Limits) -> (Result<Value, TemplateError>, usize) {
         let session = Session::new(limits, self.circumstances);
         let mut path = Vec::new();
@@ -90,10 +92,11 @@ impl GoTemplate {
         (rendered.map_err(|kind| TemplateError { path: path_text(&path), kind }), session.steps())
     }
 
-    /// Renders one text: `templatePatch`, a value of `values`, `elementsYaml`, a selector of a nested generator.
+    /// Renders a single Go template string, such as `templatePatch`, an entry of `values`, `elementsYaml` or a nested
+    /// generator's selector.
     ///
     /// # Errors
-    /// [`TemplateError`] without a path.
+    /// Returns [`TemplateError`] with an empty path.
     pub fn render_text(
         text: &str,
         params: &Value,
@@ -102,13 +105,13 @@ impl GoTemplate {
     ) -> Result<String, TemplateError> {
         match Self::parse(&Value::from(text), options)?.render(params, limits)? {
             Value::String(text) => Ok(text),
-            // A text never gives anything else.
+            // Unreachable: a string always renders to a string.
             other => Ok(other.to_string()),
         }
     }
 }
 
-/// On an error, `path` is left at the text that failed.
+/// Parses one JSON node recursively. On error, `path` points to the string that failed.
 fn parse_node<'a>(node: &'a Value, set: &Templates, path: &mut Vec<Step<'a>>) -> Result<Node, TemplateErrorKind> {
     let limit = Limits::default().depth;
     if path.len() > limit {
@@ -147,7 +150,7 @@ fn parse_text(text: &str, set: &Templates) -> Result<Text, TemplateErrorKind> {
     Ok(Text::Template { text: text.to_owned(), templates })
 }
 
-/// On an error, `path` is left at the text that failed.
+/// Renders one node recursively. On error, `path` points to the string that failed.
 fn render_node<'a>(
     node: &'a Node,
     data: &go::Value,

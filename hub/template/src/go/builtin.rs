@@ -1,4 +1,4 @@
-//! The functions of `text/template` itself.
+//! The built-in functions of Go's `text/template`.
 
 use super::{
     Call, Error,
@@ -16,7 +16,7 @@ const TWO: Signature = Signature { fixed: &[Type::Reflected, Type::Reflected], r
 const ONE_AND_MORE: Signature = Signature { fixed: &[Type::Reflected], rest: Some(Type::Reflected) };
 const ANY_NUMBER: Signature = Signature { fixed: &[], rest: Some(Type::Any) };
 
-/// `and` to `urlquery`, as every template of Go knows them.
+/// Returns the functions that every Go template has, such as `and`, `index`, `printf` and `urlquery`.
 #[must_use]
 pub fn builtins() -> Functions {
     let mut functions = Functions::default();
@@ -101,7 +101,7 @@ fn index(arguments: Arguments<'_>) -> Result<Value, Error> {
     Ok(item)
 }
 
-/// Go lets a slice grow into memory behind its end that happens to be there; here a slice ends where it ends.
+/// Implements the built-in `slice`. Unlike Go, it cannot extend a slice past its length into spare capacity.
 fn slice(arguments: Arguments<'_>) -> Result<Value, Error> {
     let item = arguments.at(0);
     let indexes = arguments.from(1);
@@ -137,7 +137,7 @@ fn slice(arguments: Arguments<'_>) -> Result<Value, Error> {
     })
 }
 
-/// What comparisons tell apart.
+/// Returns a code for the value's basic kind in Go's comparison functions, or `None` for other kinds.
 fn basic_kind(value: &Value) -> Option<u8> {
     Some(match value {
         Value::Bool(_) => 0,
@@ -186,7 +186,7 @@ fn equals(call: &Call<'_>, first: &Value, other: &Value) -> Result<bool, Error> 
     }
 }
 
-/// `nil`, or a slice or map that was never made.
+/// Returns whether `value` is `nil`, a nil slice or a nil map.
 fn is_none(value: &Value) -> bool {
     match value {
         Value::List(list) => list.is_none(),
@@ -215,7 +215,7 @@ fn less_or_equal(call: &Call<'_>, arguments: Arguments<'_>) -> Result<bool, Erro
     Ok(less(arguments.at(0), arguments.at(1))? || equals_any(call, arguments)?)
 }
 
-/// Prints all arguments and escapes the text.
+/// Formats the arguments like `print` and applies `escape` to the result.
 fn escape(call: &Call<'_>, arguments: Arguments<'_>, escape: fn(&[u8]) -> Vec<u8>) -> Result<Value, Error> {
     let shown = |value: &Value| if value.is_nil() { "<no value>".into() } else { value.clone() };
     let bytes = match arguments.all() {
@@ -261,7 +261,7 @@ fn js(bytes: &[u8]) -> Vec<u8> {
     output.into_bytes()
 }
 
-/// Go's `url.QueryEscape`.
+/// Escapes a URL query component like Go's `url.QueryEscape`.
 pub(super) fn url_query(bytes: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(bytes.len());
     for byte in bytes {

@@ -1,4 +1,4 @@
-//! Calls of functions and methods: the number and the types of arguments, with Go's messages.
+//! Calls template functions and methods, checking the number and types of arguments with Go's error messages.
 
 use std::rc::Rc;
 
@@ -15,36 +15,36 @@ use super::{
     value::{Element, List, Map, NESTING_MAX, Object, Value, Width, too_deep},
 };
 
-/// Where a function is called from: what it may ask for besides its arguments.
+/// The context passed to a template function in addition to its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'c> {
-    /// The limits, the time and the chance of this rendering.
+    /// The limits, current time and random source of this rendering.
     pub session: &'c Session,
-    /// The templates of the set that calls.
+    /// The template set that the calling template belongs to.
     pub templates: &'c Templates,
 }
 
 impl Call<'_> {
-    /// Runs a template of the set and gives its text: what charts call `include`.
+    /// Executes the template `name` and returns its output, like Helm's `include`.
     ///
     /// # Errors
-    /// As [`Templates::execute`].
+    /// Fails like [`Templates::execute`].
     pub fn include(&self, name: &str, data: &Value) -> Result<Text, Error> {
         self.templates.execute(name, data, self.session)
     }
 
-    /// `print`: values as `fmt.Sprint` writes them.
+    /// Formats `values` like Go's `fmt.Sprint`.
     ///
     /// # Errors
-    /// [`Error::Limit`] when the text gets too long or a value is nested too deeply.
+    /// Returns [`Error::Limit`] if the output is too long or a value is nested too deeply.
     pub fn print(&self, values: &[Value]) -> Result<Vec<u8>, Error> {
         format::print(values, self.session)
     }
 
-    /// `printf`: values as `fmt.Sprintf` writes them.
+    /// Formats `values` like Go's `fmt.Sprintf`.
     ///
     /// # Errors
-    /// As [`Self::print`].
+    /// Fails like [`Self::print`].
     pub fn format(&self, format: &str, values: &[Value]) -> Result<Vec<u8>, Error> {
         printf(format.as_bytes(), values, self.session)
     }
@@ -55,7 +55,7 @@ impl<'t> Executor<'t> {
         Call { session: self.session, templates: self.templates }
     }
 
-    /// Calls a function. `node` is what an error of the function itself names.
+    /// Calls a template function. If the function itself fails, the error points to `node`.
     pub(super) fn function(
         &mut self,
         dot: &Held,
@@ -132,7 +132,7 @@ impl<'t> Executor<'t> {
         Ok(())
     }
 
-    /// `and` and `or`: the first argument that decides, else the last one.
+    /// Evaluates `and` or `or`. Returns the first argument whose truth value is `wanted`, or else the last argument.
     fn short_circuit(
         &mut self,
         dot: &Held,
@@ -194,7 +194,7 @@ impl<'t> Executor<'t> {
         self.validate(value, declared)
     }
 
-    /// A literal takes the type of its parameter.
+    /// Converts a literal argument to the parameter's `declared` type.
     fn literal(&self, declared: Type, term: &Term) -> Result<Value, Error> {
         let shown = || self.parsed().shown(term);
         let expected = match (declared, &term.kind) {
@@ -206,7 +206,7 @@ impl<'t> Executor<'t> {
                 match (declared, number.int, number.unsigned) {
                     (Type::Int, Some(int), _) => return Ok(Value::Int(int, Width::Int)),
                     (Type::Uint32, _, Some(unsigned)) => {
-                        // Go cuts off what does not fit.
+                        // Go truncates values that do not fit.
                         let low = unsigned & u64::from(u32::MAX);
                         return Ok(Value::Int(i64::try_from(low).unwrap_or_default(), Width::Int64));
                     }
@@ -227,7 +227,7 @@ impl<'t> Executor<'t> {
         self.fail(format!("expected {expected}; found {}", shown()))
     }
 
-    /// Whether a value may be given for a parameter, and as what.
+    /// Checks that an argument is assignable to the parameter's `declared` type, and converts it if necessary.
     fn validate(&self, held: Held, declared: Type) -> Result<Value, Error> {
         let value = held.value;
         let fits = match (declared, &value) {
@@ -244,7 +244,7 @@ impl<'t> Executor<'t> {
             (Type::List, Value::List(list)) => list.element() == Element::Any,
             (Type::Map, Value::Map(map)) => map.element() == Element::Any,
             (Type::Named(name), Value::Object(object)) => object.type_name() == name,
-            // A named map or slice type can be given for its plain one.
+            // A named map or slice type is assignable to its underlying type.
             (Type::List | Type::Map, Value::Object(object)) if !object.is_struct() => {
                 return self.validate(object.plain().into(), declared);
             }

@@ -1,4 +1,4 @@
-//! What a map holds, in the order of the keys.
+//! The storage of a template map, sorted by key.
 
 use std::{
     collections::{BTreeMap, btree_map},
@@ -7,11 +7,11 @@ use std::{
 
 use super::{text::Text, value::Value};
 
-/// Entries that lie in one list. Nearly all maps of charts have fewer: they are made, copied and ended at once, and what is
-/// looked up is told apart by its length first. Larger ones are trees, so that no change gets slow.
+/// The maximum number of entries stored in a sorted vector. Almost all maps in charts are this small, and a vector is
+/// faster to create, copy, search and drop. Larger maps use a B-tree to keep updates fast.
 const FEW: usize = 64;
 
-/// Keys with their values, in the order of the keys.
+/// The key-value pairs of a template map, sorted by key.
 #[derive(Clone, Debug)]
 pub struct Entries(Kept);
 
@@ -49,7 +49,7 @@ impl Entries {
         }
     }
 
-    /// Sets a key, and gives the value that it had.
+    /// Sets `key` and returns its previous value.
     pub fn insert(&mut self, key: Text, value: Value) -> Option<Value> {
         match &mut self.0 {
             Kept::Few(list) => match list.binary_search_by(|(known, _)| known.cmp(&key)) {
@@ -66,7 +66,7 @@ impl Entries {
         }
     }
 
-    /// Removes a key, and gives the value that it had.
+    /// Removes `key` and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<Value> {
         match &mut self.0 {
             Kept::Few(list) => {
@@ -94,7 +94,7 @@ impl Entries {
     }
 }
 
-/// Of equal keys, the last one counts.
+/// For duplicate keys, the last value wins.
 impl FromIterator<(Text, Value)> for Entries {
     fn from_iter<I: IntoIterator<Item = (Text, Value)>>(entries: I) -> Self {
         let list: Vec<(Text, Value)> = entries.into_iter().collect();
@@ -122,7 +122,7 @@ impl<'e> IntoIterator for &'e Entries {
     }
 }
 
-/// The entries of a map, in the order of their keys.
+/// An iterator over the entries of a template map, in key order.
 #[derive(Clone, Debug)]
 pub struct Iter<'e>(Inner<'e>);
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_equal_keys_counts() {
+    fn last_duplicate_key_wins() {
         let entries = Entries::from([("b", 1), ("a", 2), ("b", 3)].map(|(key, value)| (key.into(), Value::int(value))));
         let shown: Vec<String> = entries.iter().map(|(key, value)| format!("{key:?} {value:?}")).collect();
         assert_eq!(shown, ["\"a\" Int(2, Int)", "\"b\" Int(3, Int)"]);

@@ -1,4 +1,5 @@
-//! Runs a tree, as Go's `text/template` does, with the same messages: each names the node that was looked at last.
+//! Executes a parsed template like Go's `text/template`. Errors have Go's wording and name the node that was evaluated
+//! last.
 
 use super::{
     Error, Missing, Templates,
@@ -11,11 +12,12 @@ use super::{
     value::{Element, List, Map, Value, Width},
 };
 
-/// Room for what most templates print, and for their variables: charts call hundreds of small ones.
+/// The initial capacity of a template's output buffer, in bytes. It fits most templates, of which charts execute
+/// hundreds.
 const OUTPUT: usize = 256;
 const VARIABLES: usize = 4;
 
-/// Runs one template of a set.
+/// Executes one template of a set and returns its output.
 pub(super) fn execute(templates: &Templates, tree: &Tree, data: &Value, session: &Session) -> Result<Vec<u8>, Error> {
     let dot = Held::from(data.clone());
     let mut variables = Vec::with_capacity(VARIABLES);
@@ -27,7 +29,7 @@ pub(super) fn execute(templates: &Templates, tree: &Tree, data: &Value, session:
     Ok(executor.output)
 }
 
-/// A value and whether it is held by an interface: messages of Go depend on it.
+/// A template value and whether Go would store it in an `interface {}`, which affects error messages.
 #[derive(Clone, Debug)]
 pub(super) struct Held {
     pub(super) value: Value,
@@ -35,7 +37,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// What a pipeline gives on: the value inside of the interface.
+    /// Unwraps the value from its interface, as Go does between pipeline stages.
     fn unboxed(self) -> Self {
         match self.value {
             Value::Nil => Self::from(Value::Missing),
@@ -43,7 +45,7 @@ impl Held {
         }
     }
 
-    /// An element of a list or map.
+    /// Wraps an element of a list or map whose declared element type is `element`.
     fn element(value: Value, element: Element) -> Self {
         Self { value, boxed: element == Element::Any }
     }
@@ -55,7 +57,7 @@ impl From<Value> for Held {
     }
 }
 
-/// The node that an error names.
+/// The syntax node being evaluated, which an execution error reports.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum At<'t> {
     Nothing,
@@ -65,7 +67,7 @@ pub(super) enum At<'t> {
     Invocation(&'t Invocation),
 }
 
-/// How a list of statements ended.
+/// The control flow after a statement: go on to the next one, `break` or `continue`.
 enum Flow {
     Next,
     Break,
@@ -77,19 +79,19 @@ pub(super) struct Executor<'t> {
     pub(super) session: &'t Session,
     tree: &'t Tree,
     pub(super) at: At<'t>,
-    /// All variables, the innermost last; those before `base` belong to the templates that called this one.
+    /// The variable stack, innermost last. Entries before `base` belong to calling templates.
     variables: Vec<(&'t str, Held)>,
     base: usize,
     output: Vec<u8>,
 }
 
 impl<'t> Executor<'t> {
-    /// What the nodes of the template under way refer to.
+    /// Returns the source text and node lists of the template being executed.
     pub(super) fn parsed(&self) -> &'t Parsed {
         &self.tree.parsed
     }
 
-    /// An error at the current node, in Go's words.
+    /// Returns an execution error at the current node, in Go's format.
     pub(super) fn fail<T>(&self, message: impl AsRef<str>) -> Result<T, Error> {
         let parsed = self.parsed();
         let (position, context) = match self.at {
@@ -186,7 +188,7 @@ impl<'t> Executor<'t> {
                 self.iterate(range, elements.map(|(index, value)| (Value::int(index), boxed(value))))?
             }
             Value::Map(map) => {
-                // A copy, since the body may change the map.
+                // Copy the entries, because the loop body may modify the map.
                 let entries: Vec<(Text, Value)> =
                     map.entries().iter().map(|(key, value)| (key.clone(), value.clone())).collect();
                 self.session.work(entries.len())?;
@@ -205,7 +207,7 @@ impl<'t> Executor<'t> {
         Ok(if matches!(flow, Flow::Break) { Flow::Next } else { flow })
     }
 
-    /// Runs the body for each element; true when there was none.
+    /// Executes the `range` body for each element. Returns `true` if there were no elements.
     fn iterate(&mut self, range: &'t Range, elements: impl Iterator<Item = (Value, Held)>) -> Result<bool, Error> {
         let mark = self.variables.len();
         let parsed = self.parsed();
@@ -231,7 +233,8 @@ impl<'t> Executor<'t> {
         Ok(empty)
     }
 
-    /// Sets a variable of a range: a declared one is found by its place from the end.
+    /// Sets a `range` loop variable. A newly declared variable is located by `place`, its distance from the top of the
+    /// stack.
     fn set_element(&mut self, range: &'t Range, name: &'t str, place: usize, value: Held) -> Result<(), Error> {
         if range.pipe.assigns {
             return self.assign(name, value);
@@ -328,7 +331,7 @@ impl<'t> Executor<'t> {
         self.fail(format!("can't give argument to non-function {}", self.parsed().shown(term)))
     }
 
-    /// A literal where any type may stand.
+    /// Evaluates a literal whose type is not constrained by a parameter.
     pub(super) fn constant(&self, term: &Term) -> Result<Value, Error> {
         match &term.kind {
             TermKind::Bool(value) => Ok(Value::Bool(*value)),
@@ -356,7 +359,8 @@ impl<'t> Executor<'t> {
         }
     }
 
-    /// A field of dot, a variable with or without fields, or fields of a pipeline; the last field may be a method.
+    /// Evaluates a field chain on dot, on a variable or on a pipeline, or a plain variable. The last field may be a
+    /// method.
     pub(super) fn fields(
         &mut self,
         dot: &Held,
@@ -401,7 +405,7 @@ impl<'t> Executor<'t> {
         Ok(receiver.clone())
     }
 
-    /// What a chain of fields starts with.
+    /// Evaluates the term that a field chain starts from.
     fn base(&mut self, dot: &Held, term: &'t Term) -> Result<Held, Error> {
         self.at = At::Term(term);
         match &term.kind {
@@ -468,7 +472,7 @@ impl<'t> Executor<'t> {
     }
 }
 
-/// What Go puts where a map has no entry.
+/// Returns Go's zero value for the element type, which is the result for a missing map key.
 pub(super) fn zero(element: Element) -> Value {
     match element {
         Element::Any => Value::Nil,

@@ -1,10 +1,10 @@
-//! Floats as text, as Go's `strconv.FormatFloat` writes them.
+//! Formats floats like Go's `strconv.FormatFloat`.
 
-/// Digits behind the point that a float can have at most; what a precision asks for beyond is zeros.
+/// An upper bound on the fractional digits of a `f64`. Any further requested precision is filled with zeros.
 const FRACTION_MAX: usize = 1_100;
 
-/// A float in the notation of `verb`: `e`, `E`, `f`, `g`, `G`, `b`, `x` or `X`. Without a precision it has as many digits as
-/// tell it from all other floats.
+/// Formats a float in the notation of `verb`: `e`, `E`, `f`, `g`, `G`, `b`, `x` or `X`. Without a precision, it uses
+/// the fewest digits that identify the value uniquely.
 pub(crate) fn format_float(value: f64, verb: char, precision: Option<usize>) -> String {
     if value.is_nan() {
         return "NaN".to_owned();
@@ -37,7 +37,7 @@ fn exponential(value: f64, precision: Option<usize>) -> String {
     push_exponent(digits, 'e', exponent)
 }
 
-/// Digits with a point behind the first one, and the exponent.
+/// Returns the mantissa digits and the decimal exponent of `value` in scientific notation.
 fn scientific(value: f64, precision: Option<usize>) -> (String, i32) {
     let text = match precision {
         None => format!("{value:e}"),
@@ -47,7 +47,7 @@ fn scientific(value: f64, precision: Option<usize>) -> (String, i32) {
     (digits.to_owned(), exponent.parse().unwrap_or_default())
 }
 
-/// Go writes a sign and two digits at least.
+/// Appends an exponent in Go's format, with a sign and at least two digits.
 fn push_exponent(mut digits: String, letter: char, exponent: i32) -> String {
     let sign = if exponent < 0 { '-' } else { '+' };
     digits.push_str(&format!("{letter}{sign}{:02}", exponent.unsigned_abs()));
@@ -60,7 +60,7 @@ fn general(value: f64, precision: Option<usize>) -> String {
     let digits = if digits.contains('.') { digits.trim_end_matches('0').trim_end_matches('.') } else { &digits };
     let count = digits.bytes().filter(u8::is_ascii_digit).count();
     let count = i32::try_from(count).unwrap_or(i32::MAX);
-    // Without a precision, exponents begin at 1e+06.
+    // Without a precision, scientific notation starts at 1e+06.
     let limit = match significant.map(|digits| i32::try_from(digits).unwrap_or(i32::MAX)) {
         None => 6,
         Some(limit) if limit > count && count > exponent => count,
@@ -75,7 +75,7 @@ fn general(value: f64, precision: Option<usize>) -> String {
 
 const FRACTION_BITS: u32 = 52;
 
-/// The sign, the 53 bits of the mantissa and the exponent of its last bit.
+/// Splits a float into its sign, its 53-bit mantissa and the binary exponent of the mantissa's lowest bit.
 fn parts(value: f64) -> (&'static str, u64, i32) {
     let bits = value.to_bits();
     let fraction = bits & ((1 << FRACTION_BITS) - 1);
@@ -96,7 +96,7 @@ fn hexadecimal(value: f64, precision: Option<usize>) -> String {
         let zeros = precision.filter(|precision| *precision > 0).map(|precision| format!(".{}", "0".repeat(precision)));
         return format!("{sign}0x0{}p+00", zeros.unwrap_or_default());
     }
-    // The first digit is 1, with 60 bits behind it.
+    // Normalize the mantissa to a leading 1 followed by 60 bits.
     let shift = mantissa.leading_zeros() - 3;
     let mut exponent = last + 60 - i32::try_from(shift).unwrap_or_default();
     mantissa <<= shift;

@@ -1,4 +1,4 @@
-//! Values as text, as Go's `fmt` prints them.
+//! Formats template values like Go's `fmt` package.
 
 use super::{
     Error,
@@ -9,12 +9,12 @@ use super::{
     value::{NESTING_MAX, Value, Width, too_deep},
 };
 
-/// What `{{ value }}` writes.
+/// Formats `value` as the action `{{ value }}` prints it.
 pub(super) fn display(value: &Value, session: &Session) -> Result<Vec<u8>, Error> {
     print(std::slice::from_ref(value), session)
 }
 
-/// `print`: a blank stands between two values of which neither is a text.
+/// Implements `print`, which puts a space between two adjacent values if neither is a string.
 pub(super) fn print(values: &[Value], session: &Session) -> Result<Vec<u8>, Error> {
     let mut printer = Printer::new(session);
     let mut after_text = true;
@@ -29,7 +29,7 @@ pub(super) fn print(values: &[Value], session: &Session) -> Result<Vec<u8>, Erro
     printer.finish()
 }
 
-/// `println`: a blank stands between all values.
+/// Implements `println`, which separates all values with spaces and appends a newline.
 pub(super) fn print_line(values: &[Value], session: &Session) -> Result<Vec<u8>, Error> {
     let mut printer = Printer::new(session);
     for (index, value) in values.iter().enumerate() {
@@ -42,7 +42,7 @@ pub(super) fn print_line(values: &[Value], session: &Session) -> Result<Vec<u8>,
     printer.finish()
 }
 
-/// What stands between `%` and the verb.
+/// The flags, width and precision of a `printf` directive.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Flags {
     pub(super) width: Option<usize>,
@@ -52,12 +52,12 @@ pub(super) struct Flags {
     pub(super) sharp: bool,
     pub(super) space: bool,
     pub(super) zero: bool,
-    /// `%+v` and `%#v`, which the values inside of a value see as well.
+    /// Whether the directive is `%+v`. Like `%#v`, it also applies to nested values.
     pub(super) plus_value: bool,
     pub(super) sharp_value: bool,
 }
 
-/// A text under construction.
+/// An output buffer that formats values like Go's `fmt` and enforces the session's limits.
 pub(super) struct Printer<'s> {
     session: &'s Session,
     output: Vec<u8>,
@@ -70,7 +70,7 @@ impl<'s> Printer<'s> {
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        // Only the length: what the text costs is counted once, at its end.
+        // Check only the length here. `finish` charges the cost once.
         self.session.fits(self.output.len().saturating_add(bytes.len()))?;
         self.output.extend_from_slice(bytes);
         Ok(())
@@ -88,7 +88,7 @@ impl<'s> Printer<'s> {
         Ok(())
     }
 
-    /// Fills up to the width, which counts characters.
+    /// Writes `bytes` padded to the directive's width, which is measured in characters.
     fn pad(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let Some(width) = self.flags.width else { return self.write(bytes) };
         let length: usize = chunks(bytes)
@@ -105,7 +105,7 @@ impl<'s> Printer<'s> {
         if self.flags.minus { self.fill(missing) } else { Ok(()) }
     }
 
-    /// Signs and prefixes stand before zeros, so these are no part of the filling.
+    /// Writes `bytes` padded with spaces, even if the `0` flag is set, because zeros must not precede a sign or prefix.
     fn pad_with_blanks(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let zero = std::mem::take(&mut self.flags.zero);
         self.pad(bytes)?;
@@ -189,7 +189,7 @@ impl<'s> Printer<'s> {
         }
     }
 
-    /// The fields of a struct; they come in the order of their names, not of their declaration.
+    /// Writes the fields of a struct. Unlike in Go, they are in name order instead of declaration order.
     fn structure(&mut self, fields: &Value, verb: char, level: usize) -> Result<(), Error> {
         let Value::Map(fields) = fields else { return self.value(fields, verb, level + 1) };
         self.write(b"{")?;
@@ -204,7 +204,7 @@ impl<'s> Printer<'s> {
         self.write(b"}")
     }
 
-    /// `%!d(string=hi)`
+    /// Writes Go's marker for a verb that does not fit the value, such as `%!d(string=hi)`.
     fn bad_verb(&mut self, value: &Value, verb: char) -> Result<(), Error> {
         self.write(format!("%!{verb}(").as_bytes())?;
         if value.is_nil() {
@@ -247,7 +247,7 @@ impl<'s> Printer<'s> {
         }
     }
 
-    /// Precision and filling zeros stand between the prefix and the digits.
+    /// Writes an integer's sign, base prefix and digits, with any zero padding between the prefix and the digits.
     fn digits(&mut self, number: i64, mut digits: String, prefix: &str) -> Result<(), Error> {
         let flags = self.flags;
         let sign = match number {
@@ -301,7 +301,7 @@ impl<'s> Printer<'s> {
         if !number.is_finite() {
             let shown = if number.is_nan() { self.flags.space || self.flags.plus } else { true };
             let sign = if shown { sign.to_string() } else { String::new() };
-            // Go shows the sign of infinity always, as its number has it.
+            // Go always prints the sign of an infinity.
             return self.pad_with_blanks([sign, text].concat().as_bytes());
         }
         if self.flags.sharp && verb != 'b' {
@@ -319,7 +319,7 @@ impl<'s> Printer<'s> {
         self.pad(signed.as_bytes())
     }
 
-    /// A plain text, cut to the precision, which counts characters.
+    /// Writes a string, truncated to the precision in characters.
     fn text(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let cut = self.cut(bytes);
         self.pad(cut)
@@ -379,7 +379,8 @@ impl<'s> Printer<'s> {
     }
 }
 
-/// `%#g` and the like: a point always, and all digits of the precision.
+/// Applies the `#` flag to a formatted float: always include a decimal point, and keep trailing zeros up to the
+/// precision.
 fn with_point(text: &str, notation: char, precision: Option<usize>) -> String {
     let mark = if matches!(notation, 'x' | 'X') { ['p', 'P'] } else { ['e', 'E'] };
     let (number, tail) = text.split_at(text.find(mark).unwrap_or(text.len()));
@@ -390,7 +391,7 @@ fn with_point(text: &str, notation: char, precision: Option<usize>) -> String {
     [number, point, &"0".repeat(missing), tail].concat()
 }
 
-/// Whether a text can stand between backquotes as it is.
+/// Returns whether the string can be written unchanged as a Go raw string literal.
 fn can_backquote(bytes: &[u8]) -> bool {
     let fine = |next: char| next != '`' && next != '\u{feff}' && next != '\u{7f}' && (next >= ' ' || next == '\t');
     str::from_utf8(bytes).is_ok_and(|text| text.chars().all(fine))

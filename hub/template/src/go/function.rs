@@ -1,4 +1,4 @@
-//! Functions that templates can call, and what they take.
+//! Template functions, their signatures and their arguments.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
@@ -8,28 +8,28 @@ use super::{
     value::{Map, Value},
 };
 
-/// The Go type that a parameter is declared as: it decides which values are refused, and with which words.
+/// The declared Go type of a function parameter. It determines which arguments are rejected and the error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
-    /// `interface {}`
+    /// Go's `interface {}`, which accepts any value.
     Any,
-    /// `reflect.Value`, of the functions that are built into the engine.
+    /// Go's `reflect.Value`, used by the built-in functions.
     Reflected,
-    /// `bool`
+    /// Go's `bool`.
     Bool,
-    /// `int`
+    /// Go's `int`.
     Int,
-    /// `uint32`, which only a literal can be.
+    /// Go's `uint32`, which accepts only literals.
     Uint32,
-    /// `float64`
+    /// Go's `float64`.
     Float,
-    /// `string`
+    /// Go's `string`.
     Text,
-    /// `[]interface {}`
+    /// Go's `[]interface {}`.
     List,
-    /// `map[string]interface {}`
+    /// Go's `map[string]interface {}`.
     Map,
-    /// An object of that type name.
+    /// An object with the given Go type name.
     Named(&'static str),
 }
 
@@ -50,40 +50,40 @@ impl Type {
     }
 }
 
-/// Parameters of a function or method.
+/// The parameter types of a template function or method.
 #[derive(Clone, Copy, Debug)]
 pub struct Signature {
-    /// Those that must be given.
+    /// The types of the required parameters.
     pub fixed: &'static [Type],
-    /// The type of any number of further ones.
+    /// The type of the variadic parameter, if there is one.
     pub rest: Option<Type>,
 }
 
 impl Signature {
-    /// The type of a parameter by its index.
+    /// Returns the type of the parameter at `index`.
     pub(super) fn at(&self, index: usize) -> Option<Type> {
         self.fixed.get(index).copied().or(self.rest)
     }
 }
 
-/// What a function is called with: values of the types of its [`Signature`].
+/// The arguments of a template function call, already checked against its [`Signature`].
 #[derive(Clone, Copy, Debug)]
 pub struct Arguments<'a>(pub(super) &'a [Value]);
 
 impl<'a> Arguments<'a> {
-    /// For a call out of Rust code.
+    /// Wraps a slice of values, for calling a template function from Rust.
     #[must_use]
     pub fn new(arguments: &'a [Value]) -> Self {
         Self(arguments)
     }
 
-    /// All of them.
+    /// Returns all arguments.
     #[must_use]
     pub fn all(self) -> &'a [Value] {
         self.0
     }
 
-    /// Those from an index on.
+    /// Returns the arguments starting at `index`.
     #[must_use]
     pub fn from(self, index: usize) -> &'a [Value] {
         self.0.get(index..).unwrap_or_default()
@@ -100,26 +100,26 @@ impl<'a> Arguments<'a> {
         lossy(self.bytes(index))
     }
 
-    /// The bytes of the text at an index.
+    /// Returns the bytes of the string argument at `index`, or an empty slice if it is not a string.
     #[must_use]
     pub fn bytes(self, index: usize) -> &'a [u8] {
         if let Value::Text(text) = self.at(index) { text.bytes() } else { &[] }
     }
 
-    /// The whole number at an index.
+    /// Returns the integer argument at `index`, or 0 if it is not an integer.
     #[must_use]
     pub fn int(self, index: usize) -> i64 {
         if let Value::Int(value, _) = self.at(index) { *value } else { 0 }
     }
 
-    /// The map at an index, unless it was never made.
+    /// Returns the map argument at `index`, or `None` if it is a nil map or not a map.
     #[must_use]
     pub fn map(self, index: usize) -> Option<&'a Map> {
         if let Value::Map(map) = self.at(index) { Some(map).filter(|map| !map.is_none()) } else { None }
     }
 }
 
-/// The code of a function.
+/// The Rust implementation of a template function.
 pub type Body = dyn Fn(&Call<'_>, Arguments<'_>) -> Result<Value, Error> + Send + Sync;
 
 /// A function that templates can call.
@@ -129,18 +129,19 @@ pub struct Function {
     pub(super) action: Action,
 }
 
-/// What a call does.
+/// The way a template function is evaluated.
 #[derive(Clone)]
 pub(super) enum Action {
-    /// `and` and `or` evaluate no more arguments than they need.
+    /// Short-circuit evaluation, which stops at the first argument with this truth value: `false` for `and`, `true` for
+    /// `or`.
     Or(bool),
-    /// `call` names its argument in its errors.
+    /// The built-in `call`, which needs its argument's source text for its error message.
     Call,
     Run(Arc<Body>),
 }
 
 impl Function {
-    /// A function out of Rust code.
+    /// Creates a template function from a Rust closure.
     pub fn new(
         signature: Signature,
         body: impl Fn(&Call<'_>, Arguments<'_>) -> Result<Value, Error> + Send + Sync + 'static,
@@ -155,12 +156,12 @@ impl fmt::Debug for Function {
     }
 }
 
-/// Functions by name. A template is bound to them when it is parsed.
+/// A table of template functions by name. Templates resolve function names at parse time.
 #[derive(Clone, Debug, Default)]
 pub struct Functions(BTreeMap<Cow<'static, str>, Arc<Function>>);
 
 impl Functions {
-    /// Adds a function or replaces the one of that name.
+    /// Adds a function, replacing any existing one with the same name.
     pub fn insert(&mut self, name: impl Into<Cow<'static, str>>, function: Function) {
         self.0.insert(name.into(), Arc::new(function));
     }
@@ -170,12 +171,12 @@ impl Functions {
         self.0.get(name).map(AsRef::as_ref)
     }
 
-    /// A function that is to be kept.
+    /// Returns a shared handle to the function `name`, for storing in a parsed template.
     pub(super) fn shared(&self, name: &str) -> Option<&Arc<Function>> {
         self.0.get(name)
     }
 
-    /// All names, in order.
+    /// Returns the function names in sorted order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(AsRef::as_ref)
     }

@@ -1,7 +1,7 @@
-//! Text to tokens, as Go's `text/template/parse` cuts it.
+//! The template lexer, equivalent to that of Go's `text/template/parse`.
 //!
-//! The parser asks for one token at a time, since what `{{` opens is decided by the lexer alone. Positions are bytes from the
-//! start of the text and lines count from 1: both stand in error messages.
+//! The parser requests one token at a time, and the lexer alone tracks whether it is inside `{{ }}`. Error messages use
+//! byte offsets from the start of the text and 1-based line numbers.
 
 use super::{
     quote::{char_name, is_alphanumeric, quoted},
@@ -11,7 +11,7 @@ use super::{
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
 
-/// What a token is.
+/// The kind of a template token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Error,
@@ -39,7 +39,7 @@ pub(super) enum Kind {
     Keyword(Keyword),
 }
 
-/// The words that are no identifiers.
+/// The reserved words of the template language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keyword {
     Block,
@@ -76,26 +76,26 @@ impl Keyword {
     }
 }
 
-/// A token, by its place in the text; of an error, the message lies in [`Lexer::error`].
+/// A token's kind and position in the source. The message of an error token is in [`Lexer::error`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Token {
     pub(super) kind: Kind,
     pub(super) span: Span,
 }
 
-/// The state between two tokens.
+/// A lexer for Go template source.
 #[derive(Debug)]
 pub(super) struct Lexer<'s> {
     input: &'s str,
-    /// Where the next token starts.
+    /// The byte offset at which the current token starts.
     start: usize,
-    /// How far the token under way has been read.
+    /// The byte offset up to which the current token has been read.
     position: usize,
     inside_action: bool,
     parentheses: usize,
-    /// The message of the token [`Kind::Error`].
+    /// The error message for a [`Kind::Error`] token.
     pub(super) error: String,
-    /// Where that token starts: lines behind it do not count.
+    /// The byte offset of the error token, if any. Line numbers are not counted past it.
     failed: Option<usize>,
 }
 
@@ -112,14 +112,14 @@ impl<'s> Lexer<'s> {
         self.input.get(token.span.start()..token.span.end()).unwrap_or_default()
     }
 
-    /// Line at which a token starts. Only messages need it, so it is not kept.
+    /// Returns the line on which `token` starts. It is computed on demand because only error messages need it.
     pub(super) fn line(&self, token: Token) -> usize {
         let start = token.span.start().min(self.failed.unwrap_or(usize::MAX));
         let before = self.input.as_bytes().get(..start).unwrap_or_default();
         before.iter().filter(|byte| **byte == b'\n').count() + 1
     }
 
-    /// As Go writes a token into a message.
+    /// Formats `token` as Go does in error messages.
     pub(super) fn describe(&self, token: Token) -> String {
         let text = self.text(token);
         match token.kind {
@@ -148,7 +148,7 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// What has not been read yet.
+    /// Returns the unread input.
     fn bytes(&self) -> &'s [u8] {
         self.input.as_bytes().get(self.position..).unwrap_or_default()
     }
@@ -159,7 +159,7 @@ impl<'s> Lexer<'s> {
         token
     }
 
-    /// Drops what was read since the last token.
+    /// Discards the input read since the last token.
     fn ignore(&mut self) {
         self.start = self.position;
     }
@@ -168,7 +168,7 @@ impl<'s> Lexer<'s> {
         self.error = message.into();
         self.failed = Some(self.start);
         let token = Token { kind: Kind::Error, span: Span::new(self.start, self.start) };
-        // Nothing follows an error.
+        // Skip the rest of the input, so that no token follows the error.
         self.position = self.input.len();
         self.start = self.position;
         self.inside_action = false;
@@ -201,7 +201,7 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// None after a comment.
+    /// Lexes an opening `{{`. Returns `None` if it starts a comment, which is skipped.
     fn left_delimiter(&mut self) -> Option<Token> {
         let after = self.rest().get(OPEN.len()..).unwrap_or_default();
         let marker = if has_left_trim_marker(after) { 2 } else { 0 };
@@ -296,7 +296,7 @@ impl<'s> Lexer<'s> {
 
     fn space(&mut self) -> Token {
         self.skip_bytes(is_blank);
-        // The last blank may belong to a trim marker: ` -}}`.
+        // The last space may belong to a trim marker: ` -}}`.
         let last = self.position - 1;
         if self.input.as_bytes().get(last..).is_some_and(|rest| right_delimiter(rest) == Some(true)) {
             self.position = last;
@@ -320,7 +320,7 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// A field or a variable, after its first character.
+    /// Lexes the rest of a field or variable name after its leading `.` or `$`.
     fn name(&mut self, kind: Kind) -> Token {
         if self.at_terminator() {
             return self.emit(if kind == Kind::Field { Kind::Keyword(Keyword::Dot) } else { kind });
@@ -338,7 +338,7 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// Skips ASCII characters of a kind.
+    /// Advances past all bytes that satisfy `is_skipped`.
     fn skip_bytes(&mut self, is_skipped: impl Fn(u8) -> bool) {
         let rest = self.bytes();
         self.position += rest.iter().position(|byte| !is_skipped(*byte)).unwrap_or(rest.len());
@@ -349,7 +349,7 @@ impl<'s> Lexer<'s> {
         self.fail(format!("bad character {name}"))
     }
 
-    /// Whether a name may end here.
+    /// Returns whether the next character may follow an identifier.
     fn at_terminator(&self) -> bool {
         match self.bytes() {
             [] | [b' ' | b'\t' | b'\r' | b'\n' | b'.' | b',' | b'|' | b':' | b')' | b'(', ..] => true,
@@ -432,7 +432,7 @@ impl<'s> Lexer<'s> {
     }
 }
 
-/// Where the next action begins.
+/// Returns the byte offset of the first `{{` in `text`.
 fn find_open(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let mut from = 0;
@@ -445,7 +445,7 @@ fn find_open(text: &str) -> Option<usize> {
     }
 }
 
-/// ASCII letters, digits and the underscore, as bits: names are most of what is read.
+/// A bit set of the ASCII letters, digits and underscore. It speeds up lexing names, which make up most of the input.
 const NAME: [u64; 4] = [0x03ff_0000_0000_0000, 0x07ff_fffe_87ff_fffe, 0, 0];
 
 fn is_name(byte: u8) -> bool {
@@ -460,7 +460,7 @@ fn has_left_trim_marker(text: &str) -> bool {
     matches!(text.as_bytes(), [b'-', next, ..] if is_blank(*next))
 }
 
-/// Whether an action closes here, and with a trim marker.
+/// Returns `Some(has_trim_marker)` if `rest` starts with a closing `}}` or ` -}}`.
 fn right_delimiter(rest: &[u8]) -> Option<bool> {
     match rest {
         [b'}', b'}', ..] => Some(false),

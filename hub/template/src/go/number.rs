@@ -1,27 +1,27 @@
-//! Number literals, as Go reads them (`strconv` with base 0): `0x1F`, `0b1`, `0o7`, `017`, `1_000`, `1e3`, `0x1p-2`, `'a'`.
+//! Parses Go number literals (`strconv` with base 0): `0x1F`, `0b1`, `0o7`, `017`, `1_000`, `1e3`, `0x1p-2`, `'a'`.
 
 use std::borrow::Cow;
 
 use super::quote::{Unit, quoted, unquoted_unit};
 
-/// A literal with every type it can take.
+/// A number literal and its value in each type that can represent it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Number<'l> {
     pub(super) literal: &'l str,
-    /// Its value as an integer, if it is one that fits.
+    /// The value as a signed integer, if it is representable.
     pub(super) int: Option<i64>,
-    /// The same as an unsigned integer.
+    /// The value as an unsigned integer, if it is representable.
     pub(super) unsigned: Option<u64>,
     pub(super) float: f64,
 }
 
 impl<'l> Number<'l> {
-    /// A number or a character between single quotes.
+    /// Parses a number literal or a single-quoted character literal.
     pub(super) fn read(literal: &'l str) -> Result<Self, String> {
         if literal.starts_with('\'') {
             return Self::character(literal);
         }
-        // Most have a few digits. A zero in front is a prefix.
+        // Fast path for small decimal integers. A leading zero is a base prefix.
         let is_plain = literal == "0" || literal.starts_with(|first| matches!(first, '1'..='9'));
         match literal.parse::<u32>().ok().filter(|_| is_plain) {
             Some(number) => {
@@ -31,14 +31,14 @@ impl<'l> Number<'l> {
         }
     }
 
-    /// Whether it is a float64 where any type may stand.
+    /// Returns whether the literal's default type is `float64` rather than `int`.
     pub(super) fn is_float(&self) -> bool {
         let literal = self.literal;
         let hexadecimal = matches!(literal.as_bytes(), [b'0', b'x' | b'X', _, ..]) && !literal.contains(['p', 'P']);
         !hexadecimal && !literal.starts_with('\'') && literal.contains(['.', 'e', 'E', 'p', 'P'])
     }
 
-    /// A character between single quotes.
+    /// Parses a single-quoted character literal.
     fn character(literal: &'l str) -> Result<Self, String> {
         let inside = literal.get(1..).unwrap_or_default();
         let (unit, after) = unquoted_unit(inside, '\'').ok_or("invalid syntax")?;
@@ -76,7 +76,7 @@ impl<'l> Number<'l> {
     }
 }
 
-/// The integer that a float is, if it is one that fits.
+/// Converts `float` to an integer if it has no fraction and is in range.
 fn whole(float: f64) -> Option<i64> {
     // 2^63 is the first float that no longer fits.
     let fits = float.fract() == 0.0 && (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&float);
@@ -84,13 +84,13 @@ fn whole(float: f64) -> Option<i64> {
     fits.then_some(float as i64)
 }
 
-/// Go's `strconv.ParseInt` with base 0.
+/// Parses a signed integer like Go's `strconv.ParseInt` with base 0.
 pub(crate) fn parse_integer(text: &str) -> Option<i64> {
     let magnitude = i128::from(integer(text.strip_prefix(['-', '+']).unwrap_or(text))?);
     i64::try_from(if text.starts_with('-') { -magnitude } else { magnitude }).ok()
 }
 
-/// Go's `strconv.ParseFloat`.
+/// Parses a float like Go's `strconv.ParseFloat`.
 pub(crate) fn parse_float(text: &str) -> Option<f64> {
     let magnitude = match text.strip_prefix(['-', '+']).unwrap_or(text).to_ascii_lowercase().as_str() {
         "inf" | "infinity" => f64::INFINITY,
@@ -100,7 +100,7 @@ pub(crate) fn parse_float(text: &str) -> Option<f64> {
     Some(if text.starts_with('-') { -magnitude } else { magnitude })
 }
 
-/// Go's `strconv.ParseUint` with base 0.
+/// Parses an unsigned integer like Go's `strconv.ParseUint` with base 0.
 fn integer(text: &str) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let (radix, digits) = match lower.as_bytes() {
@@ -111,11 +111,11 @@ fn integer(text: &str) -> Option<u64> {
         _ => (10, lower.as_str()),
     };
     let digits = if digits.contains('_') { separated(digits, digits.len() < lower.len())? } else { digits.into() };
-    // `from_str_radix` would take a sign.
+    // Check the digits first, because `from_str_radix` would accept a sign.
     digits.bytes().all(|digit| digit.is_ascii_alphanumeric()).then(|| u64::from_str_radix(&digits, radix).ok())?
 }
 
-/// Removes underscores; they may stand between digits and after the prefix of a base only.
+/// Removes the underscores from a number. Returns `None` unless each one is between digits or follows the base prefix.
 fn separated(text: &str, prefixed: bool) -> Option<Cow<'_, str>> {
     let mut before = prefixed;
     let mut bytes = text.bytes().peekable();
@@ -128,7 +128,7 @@ fn separated(text: &str, prefixed: bool) -> Option<Cow<'_, str>> {
     Some(text.replace('_', "").into())
 }
 
-/// The same without words for infinity.
+/// Parses a finite decimal or hexadecimal float. `inf` and `nan` are rejected.
 fn float(text: &str) -> Option<f64> {
     let lower = text.to_ascii_lowercase();
     let unsigned = lower.trim_start_matches(['+', '-']);
@@ -142,7 +142,8 @@ fn float(text: &str) -> Option<f64> {
     Some(if lower.starts_with('-') { -magnitude } else { magnitude })
 }
 
-/// `1.8p3`: up to 53 bits are exact, which is all that a literal is written for.
+/// Parses a hexadecimal float without its `0x` prefix, such as `1.8p3`. The result is exact for mantissas of up to 53
+/// bits.
 fn hexadecimal_float(text: &str) -> Option<f64> {
     let (digits, exponent) = text.split_once('p')?;
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));

@@ -1,4 +1,4 @@
-//! Tokens to trees, with the grammar, the look-ahead and the messages of Go's `text/template/parse`.
+//! The template parser, with the grammar, lookahead and error messages of Go's `text/template/parse`.
 
 mod pipeline;
 
@@ -14,16 +14,18 @@ use super::{
     tree::{Arm, Branches, Command, Invocation, Parsed, Range, Span, Statement, Term, Tree, literal},
 };
 
-/// Levels of control structures and parentheses together. The parser and the executor recurse over them.
+/// The maximum combined nesting depth of control structures and parentheses. It bounds recursion in the parser and
+/// executor.
 const NESTING_MAX: usize = 100;
 
-/// Bytes of a text: places in it are kept as 32 bits.
+/// The maximum size of a template in bytes, because offsets are stored in 32 bits.
 const BYTES_MAX: usize = u32::MAX as usize;
 
-/// Tokens that are kept: a variable, a blank, what follows them, and one to spare so that the number is a power of two.
+/// The size of the token ring buffer. Lookahead needs three tokens (a variable, a space and the next token), rounded up
+/// to a power of two.
 const RECENT: usize = 4;
 
-/// Parses a text into its templates; that of the text itself is among them.
+/// Parses `text` and returns its top-level template and all templates that it defines.
 pub(super) fn parse(name: &str, text: &str, functions: &Functions) -> Result<Vec<Tree>, Error> {
     if text.len() > BYTES_MAX {
         return Err(Error::Limit { name: "bytes", limit: BYTES_MAX });
@@ -61,9 +63,9 @@ struct Parser<'s> {
     source: &'s str,
     functions: &'s Functions,
     lexer: Lexer<'s>,
-    /// The last tokens, each at its number modulo [`RECENT`].
+    /// A ring buffer of the most recent tokens, indexed by token number modulo [`RECENT`].
     tokens: [Token; RECENT],
-    /// How many tokens the lexer gave, and how many of them were read.
+    /// The number of tokens that the lexer has produced. `read` counts those that the parser has consumed.
     lexed: usize,
     read: usize,
     nesting: usize,
@@ -74,24 +76,24 @@ struct Parser<'s> {
     open: Open,
 }
 
-/// What a definition does not share with the text around it.
+/// The parser state that is reset inside a `define` or `block`.
 #[derive(Default)]
 struct Scope<'s> {
-    /// Variables that are known here, beside `$`.
+    /// The variables in scope, other than `$`.
     variables: Vec<&'s str>,
     ranges: usize,
-    /// What begins the action under way.
+    /// The opening delimiter of the action being parsed.
     action: Option<Token>,
 }
 
-/// See [`Tree`].
+/// A template found during parsing. Its fields have the same meaning as in [`Tree`].
 struct Definition {
     root: Span,
     is_text: bool,
     is_empty: bool,
 }
 
-/// Items of lists whose end has not been read, those of inner lists behind those of outer ones.
+/// Stacks of the nodes of unfinished lists. The items of an inner list are above those of the outer one.
 #[derive(Default)]
 struct Open {
     statements: Vec<Statement>,
@@ -100,7 +102,7 @@ struct Open {
     terms: Vec<Term>,
 }
 
-/// Ends the list that began at a place among the open ones.
+/// Finishes a node list by moving `open[from..]` to `ended`, and returns its span there.
 fn close<N: Copy>(ended: &mut Vec<N>, open: &mut Vec<N>, from: usize) -> Span {
     let start = ended.len();
     ended.extend_from_slice(open.get(from..).unwrap_or_default());
@@ -108,7 +110,7 @@ fn close<N: Copy>(ended: &mut Vec<N>, open: &mut Vec<N>, from: usize) -> Span {
     Span::new(start, ended.len())
 }
 
-/// What ends a list of statements.
+/// The action that terminates a statement list: `{{end}}` or `{{else}}`.
 enum Ending {
     End,
     Else,
@@ -117,7 +119,7 @@ enum Ending {
 type Outcome<T> = Result<T, Error>;
 
 impl<'s> Parser<'s> {
-    /// Reads on to the next token.
+    /// Consumes and returns the next token.
     #[inline]
     fn advance(&mut self) -> &Token {
         if self.read == self.lexed {
@@ -131,14 +133,14 @@ impl<'s> Parser<'s> {
     fn lex(&mut self) {
         let Token { kind, span } = self.lexer.token();
         if let Some(place) = self.tokens.get_mut(self.lexed % RECENT) {
-            // One by one: a copy of the whole would wait until both are in memory.
+            // Assign the fields separately: copying the whole token stalls until both fields have been stored.
             place.kind = kind;
             place.span = span;
         }
         self.lexed += 1;
     }
 
-    /// The token of a number, counted from 1.
+    /// Returns the buffered token with the given 1-based number.
     fn token(&self, number: usize) -> &Token {
         let [first, ..] = &self.tokens;
         self.tokens.get(number.wrapping_sub(1) % RECENT).unwrap_or(first)
@@ -195,7 +197,7 @@ impl<'s> Parser<'s> {
         if token.kind == kind { Ok(()) } else { self.unexpected(token, context) }
     }
 
-    /// Runs a part of the grammar that can hold itself.
+    /// Runs the recursive grammar rule `part`, enforcing the nesting limit.
     fn nested<T>(&mut self, part: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<T> {
         if self.nesting == NESTING_MAX {
             return Err(Error::Limit { name: "levels of nested actions", limit: NESTING_MAX });
@@ -250,7 +252,7 @@ impl<'s> Parser<'s> {
         Ok(())
     }
 
-    /// The statements of a definition up to its `end`.
+    /// Parses the body of a `define` or `block` up to its `{{end}}`, and registers it as `name`.
     fn body(&mut self, name: Cow<'s, str>, context: &str) -> Outcome<()> {
         let (root, ending) = self.nested(Self::statements)?;
         if matches!(ending, Ending::Else) {
@@ -297,7 +299,7 @@ impl<'s> Parser<'s> {
             Keyword::Break => self.leave_range("{{break}}", Statement::Break)?,
             Keyword::Continue => self.leave_range("{{continue}}", Statement::Continue)?,
             Keyword::Else => {
-                // `else if` and `else with` go on without a delimiter.
+                // `else if` and `else with` continue in the same action.
                 let next = self.peek_non_space().kind;
                 if !matches!(next, Kind::Keyword(Keyword::If | Keyword::With)) {
                     self.expect(Kind::RightDelimiter, "else")?;
@@ -324,7 +326,7 @@ impl<'s> Parser<'s> {
         if self.scope.ranges == 0 { self.fail(format!("{name} outside {{{{range}}}}")) } else { Ok(statement) }
     }
 
-    /// A chain of `else if` is a list here, since people write long ones.
+    /// Parses an `if` or `with`. An `else if` chain becomes a flat list, so long chains do not hit the nesting limit.
     fn branches(&mut self, context: &str, keyword: Keyword) -> Outcome<Branches> {
         let variables = self.scope.variables.len();
         let from = self.open.arms.len();

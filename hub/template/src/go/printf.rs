@@ -1,4 +1,4 @@
-//! `printf`: verbs, flags, widths, precisions and argument indexes, with Go's ways of saying what is wrong with them.
+//! Implements `printf`: verbs, flags, widths, precisions and argument indexes, including Go's `%!` error markers.
 
 use super::{
     Error,
@@ -8,7 +8,7 @@ use super::{
     value::Value,
 };
 
-/// The largest width, precision or argument index that Go reads.
+/// The largest width, precision or argument index that Go accepts.
 const NUMBER_MAX: usize = 1_000_000;
 
 pub(super) fn printf(format: &[u8], values: &[Value], session: &Session) -> Result<Vec<u8>, Error> {
@@ -48,18 +48,18 @@ pub(super) fn printf(format: &[u8], values: &[Value], session: &Session) -> Resu
     printer.finish()
 }
 
-/// One `%...`, and what follows it.
+/// The parser state for one `%` directive.
 struct Directive<'f> {
     rest: &'f [u8],
-    /// The argument that is used next.
+    /// The index of the next argument to use.
     next: usize,
-    /// Whether all argument indexes made sense.
+    /// Whether all explicit argument indexes were valid.
     fine: bool,
     reordered: bool,
 }
 
 impl Directive<'_> {
-    /// False when the text ends before the verb.
+    /// Parses the directive and prints its argument. Returns `false` if the format ends before the verb.
     fn read(&mut self, printer: &mut Printer<'_>, values: &[Value]) -> Result<bool, Error> {
         self.flags(&mut printer.flags);
         let mut indexed = self.index(values.len());
@@ -79,7 +79,7 @@ impl Directive<'_> {
             printer.flags.width = self.number();
             self.fine &= !(indexed && printer.flags.width.is_some());
         }
-        // A point at the very end is a verb.
+        // A dot at the very end is treated as the verb.
         if self.rest.len() > 1 && self.accept(b'.') {
             self.fine &= !indexed;
             indexed = self.index(values.len());
@@ -141,7 +141,7 @@ impl Directive<'_> {
         rest.is_some()
     }
 
-    /// `[3]`: the argument to use next.
+    /// Parses an explicit argument index such as `[3]`, and returns whether there was one.
     fn index(&mut self, count: usize) -> bool {
         let Some(inside) = self.rest.strip_prefix(b"[") else { return false };
         self.reordered = true;
@@ -170,12 +170,12 @@ impl Directive<'_> {
         let length = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (digits, rest) = self.rest.split_at(length);
         let number = parse(digits);
-        // Go gives up on a text with a gigantic number.
+        // Like Go, abandon the rest of the format if a number is too large.
         self.rest = if number.is_none() && length > 0 { &[] } else { rest };
         number
     }
 
-    /// The value of a `*`.
+    /// Consumes the integer argument for a `*` width or precision.
     fn number_argument(&mut self, values: &[Value]) -> Option<i64> {
         let value = values.get(self.next)?;
         self.next += 1;

@@ -1,4 +1,5 @@
-//! Go's quoted texts, both ways (`strconv.Quote`, `strconv.Unquote`), and the classes of characters they need.
+//! Go string quoting and unquoting (`strconv.Quote`, `strconv.Unquote`), and the Unicode character classes that they
+//! use.
 
 use std::{fmt::Write as _, sync::LazyLock};
 
@@ -6,12 +7,13 @@ use regex::Regex;
 
 use super::text::{Chunk, chunks};
 
-/// A text between double quotes, as `%q` prints it.
+/// Returns `text` in double quotes, escaped as Go's `%q` does.
 pub(crate) fn quoted(text: &str) -> String {
     quoted_bytes(text.as_bytes(), '"', false)
 }
 
-/// Bytes between quotes of one's choice. `ascii` escapes all other characters, as `%+q` does.
+/// Returns `bytes` escaped and enclosed in `quote`. If `ascii` is set, non-ASCII characters are escaped too, as with
+/// `%+q`.
 pub(super) fn quoted_bytes(bytes: &[u8], quote: char, ascii: bool) -> String {
     let mut output = String::with_capacity(bytes.len() + 2);
     output.push(quote);
@@ -45,11 +47,11 @@ fn push_escaped(output: &mut String, next: char, quote: char, ascii: bool) {
 }
 
 fn push_hex(output: &mut String, letter: char, width: usize, number: u32) {
-    // Writing to a text cannot fail.
+    // Writing to a `String` cannot fail.
     let _ = write!(output, "\\{letter}{number:0width$x}");
 }
 
-/// The bytes that a literal between double quotes or backquotes stands for; None when it is malformed.
+/// Decodes a double-quoted or backquoted Go string literal. Returns `None` if it is malformed.
 pub(super) fn unquoted(literal: &str) -> Option<Vec<u8>> {
     if let Some(raw) = literal.strip_prefix('`') {
         return Some(raw.strip_suffix('`')?.replace('\r', "").into_bytes());
@@ -67,14 +69,14 @@ pub(super) fn unquoted(literal: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// What one character or escape sequence of a literal stands for.
+/// The byte or character that one character or escape sequence of a literal decodes to.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Unit {
     Byte(u8),
     Char(char),
 }
 
-/// The first unit of a literal's inside, and the rest.
+/// Decodes the first character or escape sequence of a literal's content, and returns it with the remaining text.
 pub(super) fn unquoted_unit(text: &str, quote: char) -> Option<(Unit, &str)> {
     let mut rest = text.chars();
     let first = rest.next()?;
@@ -119,38 +121,39 @@ fn digits(text: &str, count: usize, radix: u32) -> Option<(u32, &str)> {
     valid.then(|| u32::from_str_radix(digits, radix).ok()).flatten().map(|number| (number, after))
 }
 
-/// As `%#U` prints a character: `U+0040 '@'`.
+/// Formats a character as Go's `%#U` does: `U+0040 '@'`.
 pub(super) fn char_name(next: char) -> String {
     let number = u32::from(next);
     if is_printable(next) { format!("U+{number:04X} '{next}'") } else { format!("U+{number:04X}") }
 }
 
-/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII blank.
+/// Returns whether the character is a letter, mark, number, punctuation, symbol or ASCII space, like Go's
+/// `unicode.IsPrint`.
 pub(super) fn is_printable(next: char) -> bool {
-    // The standard library escapes the very same characters for its own debug output, except that a mark at the beginning
-    // of a text is escaped as well.
+    // Rust's `escape_debug` escapes the same characters, except that it also escapes a leading mark. The prefix "a"
+    // avoids that.
     matches!(next, ' '..='~')
         || !next.is_ascii() && ["a", next.encode_utf8(&mut [0; 4])].concat().escape_debug().nth(1) == Some(next)
 }
 
-/// A letter, a digit or an underscore: what names are made of.
+/// Returns whether the character may appear in an identifier: a letter, digit or underscore.
 pub(super) fn is_alphanumeric(next: char) -> bool {
     next.is_ascii_alphanumeric() || next == '_' || !next.is_ascii() && (is_letter(next) || is_digit(next))
 }
 
-/// Go's `unicode.IsLetter`. Rust's `is_alphabetic` also takes marks and Roman numerals.
+/// Implements Go's `unicode.IsLetter`. Rust's `is_alphabetic` also accepts marks and Roman numerals.
 pub(crate) fn is_letter(next: char) -> bool {
     static LETTER: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"^\p{L}$").ok());
     next.is_ascii_alphabetic() || !next.is_ascii() && next.is_alphabetic() && matches(&LETTER, next)
 }
 
-/// Go's `unicode.IsPunct`: a class of its own, without symbols such as `+`.
+/// Implements Go's `unicode.IsPunct`, which excludes symbols such as `+`.
 pub(crate) fn is_punctuation(next: char) -> bool {
     static PUNCTUATION: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"^\p{P}$").ok());
     next.is_ascii_punctuation() && !"$+<=>^`|~".contains(next) || !next.is_ascii() && matches(&PUNCTUATION, next)
 }
 
-/// Go's `unicode.IsDigit`. Rust's `is_numeric` also takes fractions and the like.
+/// Implements Go's `unicode.IsDigit`. Rust's `is_numeric` also accepts fractions and similar characters.
 pub(super) fn is_digit(next: char) -> bool {
     static DIGIT: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"^\p{Nd}$").ok());
     next.is_ascii_digit() || !next.is_ascii() && next.is_numeric() && matches(&DIGIT, next)

@@ -1,4 +1,4 @@
-//! YAML as values, without JSON between them.
+//! Builds template values directly from YAML, without an intermediate JSON tree.
 
 use std::borrow::Cow;
 
@@ -6,7 +6,7 @@ use windlass_protocol::yaml::{Build, Plain};
 
 use super::{entries::Entries, text::Text, value::Value};
 
-/// As [`Value::from_json`] reads the same: every number is a float64.
+/// Produces the same values as [`Value::from_json`], in which every number is a `float64`.
 impl Build for Value {
     type Entries = Vec<(Text, Self)>;
 
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_ways_to_values_agree() {
+    fn direct_yaml_parsing_matches_the_json_path() {
         let text = "b: [1, 2.5, x]\na:\n  {}\nd: 'yes'\nc: yes\n5: -0.0\ne:\nf: 18446744073709551615\n";
         let read: Vec<Value> = plain_values(text, &Options::default()).unwrap();
         let expect = Value::from_json(&value(text).unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! One rendering: what is left of its limits, and what a pure engine has to be told.
+//! The state of one rendering: its remaining limits, and the time and random seed that the caller supplies.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,45 +19,47 @@ use super::{
 };
 use crate::Limits;
 
-/// Levels of statements and pipelines inside of each other, over all templates under way. It bounds the stack, not what is
-/// useful: templates that call themselves use about four levels each time.
+/// The maximum nesting depth of statements and pipelines across all running templates, which bounds stack use. Each
+/// recursive template call uses about four levels.
 const LEVELS_MAX: usize = 600;
 
-/// Bytes of text that cost as much as one step: copying is quick, but not free.
+/// The number of string bytes that cost one step to create.
 const BYTES_PER_STEP: usize = 64;
 
-/// Regular expressions that are kept compiled: charts ask for the same few again and again, and each may take megabytes.
+/// The maximum number of cached compiled regular expressions. Charts reuse a few patterns, and each can take megabytes.
 const EXPRESSIONS_MAX: usize = 16;
 
-/// The time and the chance of a rendering. Both are given, since a template that is rendered again must not give anything else.
+/// The current time and random seed for a rendering. The caller supplies both so that rendering is reproducible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Circumstances {
-    /// What `now` is: milliseconds since 1970 in UTC.
+    /// The value of `now`, in milliseconds since the Unix epoch.
     pub now_millis: i64,
-    /// Where all "random" texts and numbers come from: equal seeds give equal ones.
+    /// The seed for all random functions. Equal seeds produce equal values.
     pub seed: [u8; 32],
 }
 
-/// Chance that every call of a function draws for itself, so that each result can be given a seed of its own.
+/// A random source with a separate seed for each call of a random function (a draw), so that each result can be
+/// controlled individually.
 #[derive(Debug)]
 pub struct Draws {
     seeds: Vec<[u8; 32]>,
     others: [u8; 32],
     is_trial: bool,
-    /// What each draw has given, where that was a text.
+    /// The result of each finished random call, or `None` if it was not a string.
     given: RefCell<Vec<Option<Text>>>,
-    /// Bytes that the present call has used up; none before it has drawn.
+    /// The number of random bytes that the current function call has used, or `None` if it has used none yet.
     used: Cell<Option<u64>>,
 }
 
 impl Draws {
-    /// The seeds of the first draws; all further ones come from `others` and their number.
+    /// Creates a source that uses `seeds` for the first random calls. Later seeds are derived from `others` and the
+    /// call's number.
     #[must_use]
     pub fn new(seeds: Vec<[u8; 32]>, others: [u8; 32]) -> Self {
         Self { seeds, others, is_trial: false, given: RefCell::default(), used: Cell::new(None) }
     }
 
-    /// For a rendering whose result nobody uses: keys may be short.
+    /// Marks the rendering as a trial whose output is discarded, which allows generating shorter keys.
     #[must_use]
     pub fn on_trial(self) -> Self {
         Self { is_trial: true, ..self }
@@ -85,7 +87,7 @@ impl Draws {
     }
 }
 
-/// What all templates of one rendering share.
+/// The limits, caches and random source shared by all templates of one rendering.
 #[derive(Debug)]
 pub struct Session {
     limits: Limits,
@@ -95,16 +97,18 @@ pub struct Session {
     steps: Cell<usize>,
     output: Cell<usize>,
     levels: Cell<usize>,
-    /// Bytes of chance that were used up.
+    /// The number of random bytes used so far.
     drawn: Cell<u64>,
-    /// Where a map got a container after it was made: only so can a map hold itself, which would keep it forever.
+    /// The map entries that were set to a container during rendering. Only these can form reference cycles, so they are
+    /// removed on drop to avoid leaks.
     changed: RefCell<Vec<(Map, Text)>>,
-    /// Those for any text, and those for ASCII alone.
+    /// The cache of compiled regular expressions: one map for any input, and one for ASCII-only input.
     expressions: RefCell<[BTreeMap<String, Rc<Regex>>; 2]>,
 }
 
 impl Session {
-    /// A rendering within limits. Without circumstances, functions that need them fail and say so.
+    /// Creates a rendering session. If `circumstances` is `None`, functions that need the time or random values return
+    /// an error.
     #[must_use]
     pub fn new(limits: &Limits, circumstances: Option<Circumstances>) -> Self {
         Self {
@@ -121,80 +125,81 @@ impl Session {
         }
     }
 
-    /// Takes what is random from these draws instead of the seed of the circumstances.
+    /// Uses `draws` as the random source instead of the session's seed.
     #[must_use]
     pub fn drawing(mut self, draws: Draws) -> Self {
         self.draws = Some(draws);
         self
     }
 
-    /// Ends soon after this says that nobody waits for the result any more.
+    /// Sets a cancellation flag. The rendering fails soon after the flag becomes true.
     #[must_use]
     pub fn until(mut self, given_up: Option<Arc<AtomicBool>>) -> Self {
         self.given_up = given_up;
         self
     }
 
-    /// What calls of functions gave that drew by chance, where [`Self::drawing`] was called; nothing for what is no text.
+    /// Takes the results of the random calls recorded since [`Self::drawing`], with `None` for results that were not
+    /// strings.
     #[must_use]
     pub fn drawn(&self) -> Vec<Option<Text>> {
         self.draws.as_ref().map(|draws| draws.given.take()).unwrap_or_default()
     }
 
-    /// Whether nobody will use the result.
+    /// Returns whether this is a trial rendering whose output is discarded.
     pub(crate) fn is_trial(&self) -> bool {
         self.draws.as_ref().is_some_and(|draws| draws.is_trial)
     }
 
-    /// A function has returned: the next one draws anew.
+    /// Records that a function has returned, so that the next random call gets a new seed.
     pub(super) fn end_draw(&self, result: Option<&Value>) {
         if let Some(draws) = &self.draws {
             draws.end(result);
         }
     }
 
-    /// Counts work: a statement, a call, an element of a list.
+    /// Charges `steps` to the work limit. A statement, a call or a list element costs one step.
     ///
     /// # Errors
-    /// [`Error::Limit`] when the template has worked enough.
+    /// Returns [`Error::Limit`] if the step limit is exceeded. Also fails if the rendering was cancelled.
     pub fn work(&self, steps: usize) -> Result<(), Error> {
         if self.given_up.as_ref().is_some_and(|given_up| given_up.load(Ordering::Relaxed)) {
-            return Err("took too long".into());
+            return Err("rendering took too long".into());
         }
         self.steps.set(self.steps.get().saturating_add(steps));
         let limit = self.limits.steps;
         if self.steps.get() > limit { Err(Error::Limit { name: "steps", limit }) } else { Ok(()) }
     }
 
-    /// What was counted until now.
+    /// Returns the number of steps used so far.
     #[must_use]
     pub fn steps(&self) -> usize {
         self.steps.get()
     }
 
-    /// Counts a text before it is made, so that a short template cannot ask for a gigantic one.
+    /// Charges for a string of length `bytes` before it is built, so that a short template cannot allocate a huge one.
     ///
     /// # Errors
-    /// [`Error::Limit`] when it is too long, or when there were too many.
+    /// Returns [`Error::Limit`] if the string is too long or the step limit is exceeded.
     pub fn text(&self, bytes: usize) -> Result<(), Error> {
         self.fits(bytes)?;
         self.work(bytes / BYTES_PER_STEP)
     }
 
-    /// Whether a text may be that long at all.
+    /// Checks that a string of length `bytes` is within the output size limit.
     pub(crate) fn fits(&self, bytes: usize) -> Result<(), Error> {
         let limit = self.limits.output_bytes;
         if bytes > limit { Err(Error::Limit { name: "bytes", limit }) } else { Ok(()) }
     }
 
-    /// Counts bytes of the whole result.
+    /// Adds `bytes` to the total output size and checks the limit.
     pub(crate) fn output(&self, bytes: usize) -> Result<(), Error> {
         self.output.set(self.output.get().saturating_add(bytes));
         let limit = self.limits.output_bytes;
         if self.output.get() > limit { Err(Error::Limit { name: "bytes", limit }) } else { Ok(()) }
     }
 
-    /// Enters a level; [`Self::leave`] has to follow.
+    /// Enters a nesting level and checks the depth limit. Pair it with [`Self::leave`].
     pub(super) fn enter(&self) -> Result<(), Error> {
         self.levels.set(self.levels.get() + 1);
         if self.levels.get() > LEVELS_MAX {
@@ -207,10 +212,10 @@ impl Session {
         self.levels.set(self.levels.get().saturating_sub(1));
     }
 
-    /// What `now` is, in milliseconds since 1970 in UTC.
+    /// Returns the value of `now`, in milliseconds since the Unix epoch.
     ///
     /// # Errors
-    /// When the caller gave no time.
+    /// The caller supplied no time.
     pub fn now_millis(&self) -> Result<i64, Error> {
         let now = self.circumstances.map(|circumstances| circumstances.now_millis);
         now.ok_or_else(|| {
@@ -218,10 +223,10 @@ impl Session {
         })
     }
 
-    /// Fills bytes by chance, the same ones in each rendering with the same seed.
+    /// Fills `bytes` with pseudorandom data, which is the same in every rendering with the same seed.
     ///
     /// # Errors
-    /// When the caller gave no seed.
+    /// The caller supplied no seed.
     pub fn random(&self, bytes: &mut [u8]) -> Result<(), Error> {
         if let Some(draws) = &self.draws {
             draws.fill(bytes);
@@ -236,7 +241,7 @@ impl Session {
         Ok(())
     }
 
-    /// A regular expression, compiled unless it is known.
+    /// Returns the compiled regular expression for `pattern`, from the cache if possible.
     pub(crate) fn expression(
         &self,
         pattern: &str,
@@ -257,7 +262,7 @@ impl Session {
         Ok(compiled)
     }
 
-    /// Sets a key of a map for all that hold the map. A map or list is taken out again when the session ends.
+    /// Sets a key in a shared map. A container value is removed again when the session ends, to break reference cycles.
     pub fn insert(&self, map: &Map, key: Text, value: Value) {
         if matches!(value, Value::Map(_) | Value::List(_) | Value::Object(_)) {
             self.changed.borrow_mut().push((map.clone(), key.clone()));

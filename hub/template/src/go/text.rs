@@ -1,4 +1,5 @@
-//! Go's strings: bytes that are nearly always UTF-8, but need not be (`b64dec`, a keystore among the files of a chart).
+//! Go strings, which are byte sequences that need not be valid UTF-8 (for example the result of `b64dec`, or a keystore
+//! file in a chart).
 
 use std::{
     borrow::{Borrow, Cow},
@@ -6,7 +7,7 @@ use std::{
     rc::Rc,
 };
 
-/// A Go string; cheap to clone, ordered by bytes as Go orders strings.
+/// A Go string. It is cheap to clone and compares bytewise, as in Go.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text(Rc<[u8]>);
 
@@ -16,7 +17,7 @@ impl Text {
         &self.0
     }
 
-    /// The text, with U+FFFD for every byte that is not UTF-8.
+    /// Converts to UTF-8, replacing each invalid byte with U+FFFD.
     #[must_use]
     pub fn to_str(&self) -> Cow<'_, str> {
         lossy(&self.0)
@@ -59,7 +60,7 @@ impl fmt::Debug for Text {
     }
 }
 
-/// Bytes as text, with one U+FFFD for every byte that is not UTF-8, as Go reads them.
+/// Decodes `bytes` as UTF-8, replacing each invalid byte with U+FFFD as Go does.
 pub(crate) fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes) {
         return Cow::Borrowed(text);
@@ -74,14 +75,14 @@ pub(crate) fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     Cow::Owned(output)
 }
 
-/// A piece of a Go string.
+/// A run of valid UTF-8, or one invalid byte, in a Go string.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Chunk<'b> {
     Text(&'b str),
     Invalid(u8),
 }
 
-/// The pieces of a Go string, in order.
+/// Splits `bytes` into valid UTF-8 runs and single invalid bytes.
 pub(super) fn chunks(bytes: &[u8]) -> impl Iterator<Item = Chunk<'_>> {
     bytes.utf8_chunks().flat_map(|chunk| {
         let text = Some(chunk.valid()).filter(|text| !text.is_empty()).map(Chunk::Text);

@@ -1,7 +1,8 @@
-//! What a text was parsed into. Every node knows its byte in the text and prints as Go prints it: both stand in error messages.
+//! The syntax tree of a Go template. Each node has its source offset and prints as in Go, because error messages
+//! contain both.
 //!
-//! The nodes of a text lie in a few lists, and refer to each other and to the text by their places. Most of what a chart brings
-//! along never runs: to make and to end each node by itself would take longer than to read it.
+//! Nodes are stored in a few flat lists and refer to each other and to the source by index. Most of a chart's templates
+//! never run, and allocating each node separately would cost more than parsing it.
 
 use std::{borrow::Cow, fmt, sync::Arc};
 
@@ -11,7 +12,7 @@ use super::{
     text::lossy,
 };
 
-/// A part of the text, or of a list of [`Parsed`].
+/// An index range into the source text or into one of the node lists of [`Parsed`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Span {
     start: u32,
@@ -19,7 +20,8 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// The parser refuses texts with places that do not fit; lists are never longer than the text.
+    /// Creates a span. The indices fit in 32 bits because the parser rejects larger texts, and no list is longer than
+    /// the text.
     pub(super) fn new(start: usize, end: usize) -> Self {
         let place = |place| u32::try_from(place).unwrap_or(u32::MAX);
         Self { start: place(start), end: place(end) }
@@ -33,7 +35,7 @@ impl Span {
         self.end as usize
     }
 
-    /// Where a node stands that begins with it.
+    /// Returns the start offset, which is the position of a node that begins with this span.
     pub(super) fn position(self) -> u32 {
         self.start
     }
@@ -42,7 +44,7 @@ impl Span {
         self.start == self.end
     }
 
-    /// Both and what lies between them.
+    /// Returns the span from the start of `self` to the end of `last`.
     pub(super) fn to(self, last: Self) -> Self {
         Self { end: last.end, ..self }
     }
@@ -52,7 +54,7 @@ impl Span {
     }
 }
 
-/// A text and all nodes in it.
+/// A template's source text and the lists of all its syntax nodes.
 #[derive(Debug, Default)]
 pub(super) struct Parsed {
     pub(super) text: Box<str>,
@@ -60,16 +62,16 @@ pub(super) struct Parsed {
     pub(super) arms: Vec<Arm>,
     pub(super) commands: Vec<Command>,
     pub(super) terms: Vec<Term>,
-    /// Names of variables that pipelines set.
+    /// The names of the variables that pipelines declare or assign.
     pub(super) variables: Vec<Span>,
     pub(super) functions: Vec<Arc<Function>>,
 }
 
-/// Bytes of text for each node of a kind, about as charts have them.
+/// The typical number of source bytes per node of each kind in Helm charts, used to preallocate the lists.
 const BYTES_PER_NODE: usize = 64;
 
 impl Parsed {
-    /// A text that is to be parsed.
+    /// Creates empty node lists with capacity for parsing `text`.
     pub(super) fn of(text: &str) -> Self {
         let room = text.len() / BYTES_PER_NODE;
         Self {
@@ -113,18 +115,18 @@ impl Parsed {
         span.of(&self.functions).first().map(AsRef::as_ref)
     }
 
-    /// What a text between quotes says.
+    /// Returns the decoded value of the string literal at `span`.
     pub(super) fn literal(&self, span: Span) -> Cow<'_, [u8]> {
         literal(self.text(span)).unwrap_or_default()
     }
 
-    /// A node as Go prints it.
+    /// Returns a wrapper that displays `node` as Go prints it.
     pub(super) fn shown<'p, N>(&'p self, node: &'p N) -> Shown<'p, N> {
         Shown { parsed: self, node }
     }
 }
 
-/// What a literal between double quotes or backquotes says; `None` when it is malformed. Most stand there as they are.
+/// Decodes a double-quoted or backquoted literal, borrowing it if it has no escapes. Returns `None` if it is malformed.
 pub(super) fn literal(text: &str) -> Option<Cow<'_, [u8]>> {
     let (quote, inside) = text.as_bytes().split_first()?;
     let (_, inside) = inside.split_last()?;
@@ -132,29 +134,29 @@ pub(super) fn literal(text: &str) -> Option<Cow<'_, [u8]>> {
     if inside.contains(&special) { unquoted(text).map(Cow::Owned) } else { Some(Cow::Borrowed(inside)) }
 }
 
-/// One template of a text: the text itself or what a `define` or `block` holds.
+/// One parsed template: either the top level of a source text or the body of a `define` or `block`.
 #[derive(Debug)]
 pub(super) struct Tree {
-    /// The name under which it is found.
+    /// The name by which the template is invoked.
     pub(super) name: Arc<str>,
-    /// Whether it is the text itself and not a definition in it.
+    /// Whether this is the top-level template of its source text rather than a definition.
     pub(super) is_text: bool,
-    /// Nothing but blanks: such a definition never replaces another one.
+    /// Whether the template contains only whitespace. An empty template never replaces another one.
     pub(super) is_empty: bool,
-    /// The name of the text it was parsed from, for messages.
+    /// The name of the source text, for error messages.
     pub(super) source: Arc<str>,
     pub(super) parsed: Arc<Parsed>,
     pub(super) root: Span,
 }
 
 impl Tree {
-    /// The same template out of an equal text of another name.
+    /// Returns a copy of this template for an identical source text with the name `source`.
     pub(super) fn moved(&self, source: &Arc<str>) -> Self {
         let name = Arc::clone(if self.is_text { source } else { &self.name });
         Self { name, source: Arc::clone(source), parsed: Arc::clone(&self.parsed), ..*self }
     }
 
-    /// `NAME:LINE:COLUMN` of a byte. Go counts columns from 0 on, in bytes.
+    /// Formats a byte offset as `NAME:LINE:COLUMN`. As in Go, columns are 0-based byte counts.
     pub(super) fn location(&self, position: usize) -> String {
         let before = self.parsed.bytes(Span::new(0, position));
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -165,7 +167,7 @@ impl Tree {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Statement {
-    /// Bytes of the text that the template was parsed from.
+    /// Literal text outside any action.
     Text(Span),
     Action(Pipe),
     If(Branches),
@@ -176,7 +178,7 @@ pub(super) enum Statement {
     Continue,
 }
 
-/// `if` or `with`: the first branch whose pipeline is true runs.
+/// An `if` or `with` statement. The first branch whose pipeline is true runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Branches {
     pub(super) arms: Span,
@@ -196,26 +198,26 @@ pub(super) struct Range {
     pub(super) otherwise: Span,
 }
 
-/// `{{template "name" pipeline}}`
+/// A `{{template "name" pipeline}}` action.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Invocation {
-    /// The name between its quotes.
+    /// The quoted name of the invoked template.
     pub(super) name: Span,
     pub(super) pipe: Option<Pipe>,
 }
 
-/// Commands, each of which gets the result of the one before as its last argument.
+/// A pipeline: a list of commands, each of which receives the previous result as its last argument.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pipe {
     pub(super) position: u32,
-    /// `=` instead of `:=`.
+    /// Whether the variables are assigned with `=` rather than declared with `:=`.
     pub(super) assigns: bool,
-    /// Names of variables, with their `$`.
+    /// The names of the variables that the pipeline sets, including the `$`.
     pub(super) variables: Span,
     pub(super) commands: Span,
 }
 
-/// A term and its arguments; never empty.
+/// One pipeline stage: a term followed by its arguments. It is never empty.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Command {
     pub(super) terms: Span,
@@ -233,21 +235,21 @@ pub(super) enum TermKind {
     Nil,
     Bool(bool),
     Number(Span),
-    /// With its quotes.
+    /// A string literal, including its quotes.
     Text(Span),
-    /// `.a.b`
+    /// A field chain on dot, such as `.a.b`.
     Field(Span),
-    /// `$x.a.b`: the name and, with their dots, the fields.
+    /// A variable with optional fields, such as `$x.a.b`. `fields` includes the dots.
     Variable {
         name: Span,
         fields: Span,
     },
     Function {
         name: Span,
-        /// Its place among [`Parsed::functions`].
+        /// The function's index in [`Parsed::functions`].
         function: Span,
     },
-    /// `(pipeline).a.b`: a single term, and the fields with their dots.
+    /// A field chain on another term, such as `(pipeline).a.b`. `base` is one term, and `fields` includes the dots.
     Chain {
         base: Span,
         fields: Span,
@@ -256,18 +258,18 @@ pub(super) enum TermKind {
 }
 
 impl Term {
-    /// A term that can neither be called nor have fields.
+    /// Returns whether the term is a literal, `nil` or dot, none of which can be called or followed by fields.
     pub(super) fn is_constant(&self) -> bool {
         matches!(self.kind, TermKind::Bool(_) | TermKind::Dot | TermKind::Nil | TermKind::Number(_) | TermKind::Text(_))
     }
 }
 
-/// The names of `.a.b`.
+/// Splits a field chain such as `.a.b` into its names.
 pub(super) fn names(fields: &[u8]) -> impl Iterator<Item = &[u8]> {
     fields.split(|byte| *byte == b'.').skip(1)
 }
 
-/// See [`Parsed::shown`].
+/// A wrapper that displays a syntax node as Go prints it. See [`Parsed::shown`].
 pub(super) struct Shown<'p, N> {
     parsed: &'p Parsed,
     node: &'p N,
@@ -295,7 +297,7 @@ impl fmt::Display for Shown<'_, Term> {
     }
 }
 
-/// A pipeline stands in parentheses when it is a part of something else.
+/// Writes a term, adding parentheses if it is a nested pipeline.
 fn write_argument(f: &mut fmt::Formatter<'_>, parsed: &Parsed, term: &Term) -> fmt::Result {
     let shown = parsed.shown(term);
     if matches!(term.kind, TermKind::Pipe(_)) { write!(f, "({shown})") } else { write!(f, "{shown}") }

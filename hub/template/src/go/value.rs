@@ -1,7 +1,7 @@
-//! What a template computes with: the Go values that JSON, literals and functions give.
+//! The Go values that templates operate on.
 //!
-//! Maps are shared and can be changed in place, since `set` and `merge` of sprig do so and charts rely on it. Values live as
-//! long as one rendering and never cross threads.
+//! Maps are shared and mutable, because Sprig's `set` and `merge` modify them in place and charts rely on that. Values
+//! live for one rendering and never cross threads.
 
 use std::{
     any::Any,
@@ -21,46 +21,45 @@ use super::{
 /// A Go value.
 #[derive(Clone, Debug, Default)]
 pub enum Value {
-    /// No value at all, as a key that a map lacks: prints `<no value>`.
+    /// An absent value, such as the result of a missing map key. It prints as `<no value>`.
     #[default]
     Missing,
-    /// `nil`, JSON's `null`.
+    /// Go's `nil`, or JSON's `null`.
     Nil,
-    /// A truth value.
     Bool(bool),
-    /// A whole number and its type.
+    /// An integer and its Go type.
     Int(i64, Width),
-    /// A number of JSON.
+    /// A `float64`, which is the type of every number decoded from JSON.
     Float(f64),
     Text(Text),
     List(List),
-    /// A map with keys of text.
+    /// A map with string keys.
     Map(Map),
-    /// Anything that has fields or methods of its own.
+    /// A value that has its own fields or methods.
     Object(Rc<dyn Object>),
 }
 
-/// The integer types that occur.
+/// The Go type of an integer value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Width {
-    /// `int`: literals, lengths, indexes.
+    /// `int`, the type of literals, lengths and indexes.
     Int,
-    /// `int64`: what arithmetic of sprig gives.
+    /// `int64`, the result type of Sprig's arithmetic functions.
     Int64,
-    /// `uint8`: a byte of a string.
+    /// `uint8`, the type of a byte indexed from a string.
     Uint8,
 }
 
-/// What the elements of a slice or map are declared as.
+/// The declared Go element type of a slice or map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Element {
-    /// `interface {}`
+    /// Go's `interface {}`.
     Any,
-    /// `string`
+    /// Go's `string`.
     Text,
-    /// `int`
+    /// Go's `int`.
     Int,
-    /// `[]interface {}`
+    /// Go's `[]interface {}`.
     List,
 }
 
@@ -75,65 +74,66 @@ impl Element {
     }
 }
 
-/// A value with methods, such as the files of a chart or a point in time.
+/// A template value with methods, such as a chart's `.Files` or a `time.Time`.
 pub trait Object: fmt::Debug + Any {
-    /// Go's name of the type.
+    /// Returns the Go type name.
     fn type_name(&self) -> &'static str;
 
-    /// What it is without its methods: this is what `range`, `index`, `len`, fields and printing see. A struct is a map of its
-    /// fields.
+    /// Returns the underlying value without methods, which `range`, `index`, `len`, field access and printing use. A
+    /// struct is returned as a map of its fields.
     fn plain(&self) -> Value;
 
-    /// Whether [`Self::plain`] stands for a struct: those are never empty and name their type where a field is missing.
+    /// Returns whether [`Self::plain`] represents a struct. Structs are never empty, and a missing field is an error
+    /// that names the type.
     fn is_struct(&self) -> bool {
         false
     }
 
-    /// Its own text, for types that have a `String` method.
+    /// Returns the result of the Go type's `String` method, if it has one.
     fn text(&self) -> Option<String> {
         None
     }
 
-    /// The text that stands for it in JSON, for types that write themselves.
+    /// Returns the string that represents the value in JSON, if the Go type has custom marshaling.
     fn json(&self) -> Option<String> {
         None
     }
 
-    /// What a method takes; None when there is no such method.
+    /// Returns the signature of the method `name`, or `None` if there is no such method.
     fn method(&self, name: &str) -> Option<Signature>;
 
-    /// Calls a method that [`Self::method`] knows, with arguments of its types.
+    /// Calls the method `name`. The arguments have been checked against the signature from [`Self::method`].
     ///
     /// # Errors
-    /// Whatever the method cannot do.
+    /// Returns the method's own error.
     fn call(&self, name: &str, call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error>;
 }
 
-/// A slice: elements never change.
+/// An immutable Go slice.
 #[derive(Clone)]
 pub struct List {
     items: Rc<[Value]>,
     element: Element,
     depth: u32,
-    /// Go's `nil` slice: it has no elements either, but is `null` in JSON.
+    /// Whether this is a nil slice, which is empty but encodes as `null` in JSON.
     none: bool,
 }
 
 impl List {
-    /// A slice of a declared type.
+    /// Creates a slice with the given declared element type.
     #[must_use]
     pub fn new(items: Vec<Value>, element: Element) -> Self {
         let depth = items.iter().map(Value::depth).max().unwrap_or_default().saturating_add(1);
         Self { items: items.into(), element, depth, none: false }
     }
 
-    /// A slice that was never made.
+    /// Creates a nil slice.
     #[must_use]
     pub fn none(element: Element) -> Self {
         Self { none: true, ..Self::new(Vec::new(), element) }
     }
 
-    /// Whether it was never made.
+    /// Returns whether this is a nil slice.
     #[must_use]
     pub fn is_none(&self) -> bool {
         self.none
@@ -144,7 +144,7 @@ impl List {
         &self.items
     }
 
-    /// The declared type of the elements.
+    /// Returns the declared element type.
     #[must_use]
     pub fn element(&self) -> Element {
         self.element
@@ -157,11 +157,11 @@ impl fmt::Debug for List {
     }
 }
 
-/// A map, shared by all that hold it.
+/// A reference to a Go map. Clones share the same entries.
 #[derive(Clone)]
 pub struct Map {
     shared: Rc<Shared>,
-    /// The name of the type that this holder sees it as.
+    /// The named Go type through which this reference views the map, if any.
     name: Option<&'static str>,
 }
 
@@ -169,12 +169,12 @@ struct Shared {
     entries: RefCell<Entries>,
     element: Element,
     depth: Cell<u32>,
-    /// Go's `nil` map: nothing can be put into it.
+    /// Whether this is a nil map, which does not allow insertions.
     none: bool,
 }
 
 impl Map {
-    /// A map of a declared type.
+    /// Creates a map with the given declared value type.
     #[must_use]
     pub fn new(entries: Entries, element: Element) -> Self {
         let depth = entries.values().map(Value::depth).max().unwrap_or_default().saturating_add(1);
@@ -182,20 +182,20 @@ impl Map {
         Self { shared: Rc::new(Shared { entries, element, depth, none: false }), name: None }
     }
 
-    /// A map that was never made.
+    /// Creates a nil map.
     #[must_use]
     pub fn none(element: Element) -> Self {
         let (entries, depth) = (RefCell::default(), Cell::new(1));
         Self { shared: Rc::new(Shared { entries, element, depth, none: true }), name: None }
     }
 
-    /// The same map as a type of its own.
+    /// Returns a reference to the same map that reports the Go type name `name`.
     #[must_use]
     pub fn named(&self, name: &'static str) -> Self {
         Self { shared: Rc::clone(&self.shared), name: Some(name) }
     }
 
-    /// Whether it was never made.
+    /// Returns whether this is a nil map.
     #[must_use]
     pub fn is_none(&self) -> bool {
         self.shared.none
@@ -206,70 +206,71 @@ impl Map {
         self.entries().get(key).cloned()
     }
 
-    /// The entries in the order of their keys. They must not be held while a template runs or the map changes.
+    /// Borrows the entries in key order. Release the borrow before executing a template or modifying the map.
     #[must_use]
     pub fn entries(&self) -> Ref<'_, Entries> {
         self.shared.entries.borrow()
     }
 
-    /// The declared type of the values.
+    /// Returns the declared value type.
     #[must_use]
     pub fn element(&self) -> Element {
         self.shared.element
     }
 
-    /// Changes the map for all that hold it. While templates run, [`super::Session::insert`] does it, as it has to remember that.
+    /// Sets a key, which all references to the map see. During template execution, use [`super::Session::insert`],
+    /// which tracks possible reference cycles.
     pub fn insert(&self, key: Text, value: Value) {
         self.shared.depth.set(self.shared.depth.get().max(value.depth().saturating_add(1)));
-        // The replaced value is dropped after the borrow: its end may reach this map again.
+        // Drop the replaced value after releasing the borrow, because dropping it may access this map.
         let _replaced = self.shared.entries.borrow_mut().insert(key, value);
     }
 
-    /// Removes a key for all that hold the map.
+    /// Removes a key, which all references to the map see.
     pub fn remove(&self, key: &[u8]) {
         let _removed = self.shared.entries.borrow_mut().remove(key);
     }
 
-    /// Whether both are one and the same map.
+    /// Returns whether both references point to the same map.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Rc::ptr_eq(&self.shared, &other.shared)
     }
 }
 
 impl fmt::Debug for Map {
-    /// Without the values: a map may hold itself.
+    /// Omits the values, because a map can contain itself.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Map({} of {})", self.entries().len(), self.shared.element.name())
     }
 }
 
 impl Value {
-    /// An `int`.
+    /// Creates a Go `int`.
     #[must_use]
     pub fn int(value: usize) -> Self {
         Self::Int(i64::try_from(value).unwrap_or(i64::MAX), Width::Int)
     }
 
-    /// A `[]string`.
+    /// Creates a Go `[]string`.
     #[must_use]
     pub fn texts(texts: impl IntoIterator<Item = impl Into<Text>>) -> Self {
         let items = texts.into_iter().map(|text| Self::Text(text.into())).collect();
         Self::List(List::new(items, Element::Text))
     }
 
-    /// A `[]interface {}`.
+    /// Creates a Go `[]interface {}`.
     #[must_use]
     pub fn list(items: Vec<Self>) -> Self {
         Self::List(List::new(items, Element::Any))
     }
 
-    /// A `map[string]interface {}`.
+    /// Creates a Go `map[string]interface {}`.
     #[must_use]
     pub fn map(entries: Entries) -> Self {
         Self::Map(Map::new(entries, Element::Any))
     }
 
-    /// Levels of containers, as far as they were known when it was made.
+    /// Returns the cached nesting depth of a container. It does not reflect later changes to nested maps.
     pub(super) fn depth(&self) -> u32 {
         match self {
             Self::List(list) => list.depth,
@@ -278,7 +279,7 @@ impl Value {
         }
     }
 
-    /// Go's name of the type; of `nil`, that of the interface which holds it.
+    /// Returns the Go type name. For `nil`, this is `interface {}`.
     #[must_use]
     pub fn type_name(&self) -> Cow<'static, str> {
         Cow::Borrowed(match self {
@@ -297,7 +298,7 @@ impl Value {
         })
     }
 
-    /// Go's name of the kind: what a type is made of.
+    /// Returns the name of the value's Go `reflect.Kind`, such as `slice` or `map`.
     #[must_use]
     pub fn kind_name(&self) -> &'static str {
         match self {
@@ -316,7 +317,7 @@ impl Value {
         }
     }
 
-    /// The value itself, or what an object is without its methods. A struct stays what it is.
+    /// Returns the underlying value of a non-struct object. Any other value is returned unchanged.
     #[must_use]
     pub fn plain(&self) -> Self {
         match self {
@@ -325,7 +326,7 @@ impl Value {
         }
     }
 
-    /// Whether `if` takes the first branch.
+    /// Returns whether the value is true in a template's `if`.
     #[must_use]
     pub fn is_true(&self) -> bool {
         match self {
@@ -340,16 +341,16 @@ impl Value {
         }
     }
 
-    /// Whether there is nothing: no value or `nil`.
+    /// Returns whether the value is absent or `nil`.
     #[must_use]
     pub fn is_nil(&self) -> bool {
         matches!(self, Self::Missing | Self::Nil)
     }
 
-    /// JSON as Go decodes it: every number is a float64.
+    /// Converts JSON to a template value as Go decodes it, so every number becomes a `float64`.
     ///
     /// # Errors
-    /// [`Error::Limit`] when it is nested too deeply.
+    /// Returns [`Error::Limit`] if the JSON is nested too deeply.
     pub fn from_json(json: &serde_json::Value) -> Result<Self, Error> {
         Self::from_json_at(json, NESTING_MAX)
     }
@@ -390,7 +391,7 @@ impl From<f64> for Value {
     }
 }
 
-/// An `int64`.
+/// Creates a Go `int64`.
 impl From<i64> for Value {
     fn from(value: i64) -> Self {
         Self::Int(value, Width::Int64)
@@ -415,10 +416,10 @@ impl From<String> for Value {
     }
 }
 
-/// Levels of containers inside of each other: all that walks a value recurses, and so does its end.
+/// The maximum nesting depth of lists and maps. It bounds recursion when a value is traversed or dropped.
 pub(crate) const NESTING_MAX: usize = 256;
 
-/// The error of a value beyond [`NESTING_MAX`].
+/// Returns the error for a value nested deeper than [`NESTING_MAX`].
 pub(crate) fn too_deep() -> Error {
     Error::Limit { name: "levels of nested values", limit: NESTING_MAX }
 }

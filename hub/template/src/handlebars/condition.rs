@@ -1,11 +1,11 @@
-//! Conditions of blocks: a name, or `eq`, `ne`, `and`, `or`, `not` in parentheses over names, literals and each other.
+//! Parses and evaluates Handlebars conditions: a parameter name, or nested `eq`, `ne`, `and`, `or` and `not` calls.
 
 use crate::Params;
 
-/// Parentheses inside parentheses; the parser recurses this deep.
+/// The maximum nesting depth of parentheses in a condition, which bounds recursion.
 const DEPTH: usize = 16;
 
-/// A condition all of whose names are parameters.
+/// A Handlebars condition in which every name is a known parameter.
 #[derive(Debug)]
 pub(super) enum Condition {
     Param(String),
@@ -23,7 +23,8 @@ pub(super) enum Helper {
 }
 
 impl Condition {
-    /// `None` when the text is not such a condition: then the block belongs to another tool.
+    /// Parses a condition. Returns `None` if it is unsupported or uses an unknown name, in which case the block is
+    /// meant for another tool.
     pub(super) fn parse(text: &str, params: &Params) -> Option<Self> {
         let mut rest = text;
         let condition = operand(&mut rest, params, 0)?;
@@ -108,7 +109,7 @@ fn call(rest: &mut &str, params: &Params, depth: usize) -> Option<Condition> {
     counts.then_some(Condition::Call(helper, operands))
 }
 
-/// A name: everything up to a blank, a parenthesis or a quote.
+/// Consumes a name, which ends at whitespace, a parenthesis or a quote.
 fn word<'a>(rest: &mut &'a str) -> Option<&'a str> {
     let ends = |c: char| c.is_whitespace() || matches!(c, '(' | ')' | '"' | '\'');
     let (name, after) = rest.split_at_checked(rest.find(ends).unwrap_or(rest.len()))?;
@@ -116,7 +117,7 @@ fn word<'a>(rest: &mut &'a str) -> Option<&'a str> {
     (!name.is_empty()).then_some(name)
 }
 
-/// A text in quotes; a backslash before the quote keeps it.
+/// Consumes a quoted string literal. A backslash escapes the quote character.
 fn literal(rest: &mut &str, quote: char) -> Option<Condition> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1).peekable();

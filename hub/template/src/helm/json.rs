@@ -1,11 +1,11 @@
-//! `fromJson` and `fromJsonArray`, with the messages of Go's scanner.
+//! Helm's `fromJson` and `fromJsonArray`, with the error messages of Go's JSON scanner.
 
 use crate::{
     go::{Arguments, Call, Error, Value, lossy},
     sprig::from_json_text,
 };
 
-/// Reads JSON that has to be of the type of `empty`; `null` gives that.
+/// Parses JSON that must have the same type as `empty`. For `null`, returns `empty`.
 pub(super) fn read(call: &Call<'_>, arguments: Arguments<'_>, empty: Value) -> Result<Value, Error> {
     let text = arguments.bytes(0);
     let value = match from_json_text(call, text) {
@@ -19,7 +19,7 @@ pub(super) fn read(call: &Call<'_>, arguments: Arguments<'_>, empty: Value) -> R
     }
 }
 
-/// What is wrong with a text that is no JSON: the first character that cannot stand where it does.
+/// Returns Go's error message for the first invalid character in malformed JSON.
 fn complaint(text: &[u8]) -> String {
     let mut scanner = Scanner { text, place: 0 };
     let found = scanner.value().and_then(|()| match scanner.next_token() {
@@ -39,7 +39,7 @@ impl Scanner<'_> {
         self.text.get(self.place).copied()
     }
 
-    /// The next character that is no blank.
+    /// Skips whitespace and returns the next byte without consuming it.
     fn next_token(&mut self) -> Option<u8> {
         while self.peek().is_some_and(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n')) {
             self.place += 1;
@@ -62,7 +62,7 @@ impl Scanner<'_> {
         format!("invalid character {shown} {context}")
     }
 
-    /// Its nesting is bounded: what is nested deeper was refused before.
+    /// Scans one JSON value. The recursion is bounded because deeper nesting was rejected earlier.
     fn value(&mut self) -> Result<(), String> {
         match self.next_token() {
             Some(b'{') => self.entries(b'}'),

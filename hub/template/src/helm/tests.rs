@@ -1,4 +1,4 @@
-//! Helm's functions in templates: what they give, and what they say of bad input.
+//! Tests for the results and error messages of Helm's template functions.
 
 use serde_json::json;
 
@@ -18,7 +18,7 @@ fn rendered(text: &str) -> String {
 }
 
 #[test]
-fn templates_render_texts_and_each_other() {
+fn include_and_tpl_render_templates() {
     assert_eq!(rendered(r#"{{ define "a" }}<{{ .name }}>{{ end }}{{ include "a" . | upper }}"#), "<SHOP>");
     assert_eq!(rendered(r#"{{ tpl .text . }}{{ tpl "plain <no value>" . }}"#), "shopplain ");
     assert_eq!(rendered(r#"{{ tpl "{{ define \"b\" }}b{{ end }}{{ include \"b\" . }}" . }}"#), "b");
@@ -27,7 +27,7 @@ fn templates_render_texts_and_each_other() {
 }
 
 #[test]
-fn what_is_required_has_to_be_there() {
+fn required_fails_for_a_missing_value() {
     assert_eq!(rendered(r#"{{ required "no" .port }}"#), "80");
     for missing in ["none", "absent"] {
         let text = rendered(&format!("{{{{ required \"give one\" .{missing} }}}}"));

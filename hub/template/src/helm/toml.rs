@@ -1,13 +1,13 @@
-//! `toToml` and `fromToml`, in the layout of the library that Helm uses.
+//! Helm's `toToml` and `fromToml`, with the output layout of the TOML library that Helm uses.
 //!
-//! Keys come in order, those of plain values before those of tables; tables of a table are indented.
+//! Keys are sorted, with plain values before tables. Nested tables are indented.
 
 use windlass_protocol::yaml;
 
 use super::utf8;
 use crate::go::{Call, Error, Map, NESTING_MAX, Text, Value, too_deep};
 
-/// Columns per level.
+/// The indentation for each level of nested tables.
 const INDENT: &str = "  ";
 
 pub(super) fn write(call: &Call<'_>, value: &Value) -> Result<Value, Error> {
@@ -68,7 +68,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// An empty line, unless nothing stands above it.
+    /// Writes an empty line, except at the start of the output.
     fn line_feed(&mut self) {
         if !self.output.is_empty() {
             self.output.push('\n');
@@ -118,7 +118,7 @@ impl Writer<'_> {
     }
 }
 
-/// Whether it gets a heading of its own: a map, or a list of nothing but maps.
+/// Returns whether `value` is written under its own TOML header: a map, or a non-empty list of maps.
 fn is_table(value: &Value) -> bool {
     match value {
         Value::Map(_) => true,

@@ -1,6 +1,6 @@
-//! Upper and lower case, and the spellings of names.
+//! Sprig's case conversion functions, such as `upper`, `title` and `snakecase`.
 //!
-//! Go maps one character to one character: `ß` has no upper case there.
+//! Go maps each character to exactly one character, so `ß` has no uppercase form.
 
 use super::{Entry, ok};
 use crate::go::{Type::Text as T, is_letter, is_punctuation};
@@ -23,7 +23,7 @@ fn upper(next: char) -> char {
     upper.next().filter(|_| upper.next().is_none()).unwrap_or(next)
 }
 
-/// Letters that look like two have a case of their own for titles.
+/// Converts a character to title case, which differs from uppercase for digraphs such as `ǆ`.
 fn titled(next: char) -> char {
     match upper(next) {
         'Ǆ' => 'ǅ',
@@ -42,7 +42,7 @@ pub(crate) fn lowered(text: &str) -> String {
     text.chars().map(lower).collect()
 }
 
-/// The first letter of each word in upper case; digits and underscores do not part words.
+/// Implements `title`, which capitalizes each word. Digits and underscores do not separate words.
 fn title(text: &str) -> String {
     let mut inside = false;
     let change = |next| {
@@ -67,7 +67,7 @@ fn swap(text: &str) -> String {
     text.chars().map(|next| if next.is_uppercase() { lower(next) } else { upper(next) }).collect()
 }
 
-/// Go's library takes each byte for a character here.
+/// Implements `initials`. Like Go's library, it treats each byte as a character.
 fn initials(bytes: &[u8]) -> String {
     let mut inside = false;
     let first = |next: &char| {
@@ -78,7 +78,7 @@ fn initials(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).filter(first).collect()
 }
 
-/// Here too, unless there is no blank at all.
+/// Implements `nospace`. Like Go's library, it treats each byte as a character if the string contains whitespace.
 fn without_blanks(bytes: &[u8]) -> Vec<u8> {
     let is_blank = |byte: &u8| char::from(*byte).is_whitespace();
     if !bytes.iter().any(is_blank) {
@@ -91,7 +91,8 @@ fn is_connector(next: char) -> bool {
     next == '-' || next == '_' || next.is_whitespace()
 }
 
-/// `some_name` to `SomeName`. Connectors at the beginning stay, and of several only the last one goes.
+/// Implements `camelcase`, converting `some_name` to `SomeName`. Leading separators are kept, and only the last of
+/// consecutive separators is removed.
 fn pascal(text: &str) -> String {
     let mut output = String::with_capacity(text.len());
     let mut rest = text.chars().skip_while(|next| {
@@ -101,11 +102,11 @@ fn pascal(text: &str) -> String {
         }
         connector
     });
-    // Go doubles the last connector if there is nothing else.
+    // Go duplicates the last separator if the string has only separators.
     let Some(first) = rest.next() else { return text.chars().chain(text.chars().next_back()).collect() };
     let rest: Vec<char> = rest.collect();
     let mut previous = upper(first);
-    // Further capitals of a word that begins with one are lowered: `HTTPServer` is one word.
+    // In a word that starts with a capital, following capitals are lowercased, so `HTTPServer` is one word.
     let mut lowering = first.is_uppercase();
     for mut next in rest {
         if is_connector(next) && is_connector(previous) {
@@ -129,11 +130,11 @@ fn pascal(text: &str) -> String {
     output
 }
 
-/// The parts that a name consists of.
+/// The kind of a segment of an identifier, for `snakecase` and `kebabcase`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Number,
-    /// Begins with a capital: all capitals, or one and small letters.
+    /// A segment that is all capitals, or one capital followed by lowercase letters.
     Capital,
     Small,
     Connector,
@@ -143,7 +144,8 @@ enum Part {
 
 type Found<'t> = Option<(Part, &'t str)>;
 
-/// `SomeName` to `some_name`. Digits belong to the word before them, but to the one after them if that is in small letters.
+/// Implements `snakecase` and `kebabcase`, converting `SomeName` to `some_name`. Digits join the preceding word, or the
+/// following one if it is lowercase.
 fn separated(text: &str, connector: char) -> String {
     let mut output = String::with_capacity(text.len() + 8);
     let join = |output: &mut String, next: Found<'_>| {
@@ -185,7 +187,7 @@ fn separated(text: &str, connector: char) -> String {
     output
 }
 
-/// Small letters and digits that follow digits; gives the part after them.
+/// Appends consecutive lowercase and digit segments to `output`, and returns the next segment.
 fn push_word<'t>(output: &mut String, parts: &mut Parts<'t>, mut current: Found<'t>) -> Found<'t> {
     while let Some((Part::Small | Part::Number, part)) = current {
         output.push_str(part);
@@ -202,7 +204,7 @@ fn push(output: &mut String, kind: Part, part: &str, connector: char) {
     }
 }
 
-/// Cuts a name into its parts.
+/// An iterator over the segments of an identifier.
 struct Parts<'t>(&'t str);
 
 impl<'t> Iterator for Parts<'t> {
@@ -226,7 +228,7 @@ impl<'t> Iterator for Parts<'t> {
     }
 }
 
-/// `Name`, or `HTTP` of `HTTPServer`.
+/// Returns the byte length of the capitalized word at the start of `text`: all of `Name`, or `HTTP` in `HTTPServer`.
 fn capital_length(text: &str, small: &dyn Fn(char) -> bool) -> usize {
     let capitals = text.find(|next: char| !next.is_uppercase()).unwrap_or(text.len());
     let (run, rest) = text.split_at(capitals);
@@ -237,7 +239,7 @@ fn capital_length(text: &str, small: &dyn Fn(char) -> bool) -> usize {
     if capitals > last { capitals - last } else { capitals + rest.find(|next| !small(next)).unwrap_or(rest.len()) }
 }
 
-/// All letters but Chinese characters.
+/// Returns whether the character is a letter other than a CJK ideograph.
 fn is_word_letter(next: char) -> bool {
     is_letter(next) && !matches!(next, '\u{3400}'..='\u{4d85}' | '\u{4e00}'..='\u{9fcc}' | '\u{20000}'..='\u{2b81d}')
 }

@@ -1,8 +1,9 @@
-//! Keys and certificates as sprig makes them, with one difference: rendered again, a template gives the same ones.
+//! Sprig's key and certificate functions, made reproducible between renderings.
 //!
-//! Sprig draws new keys at every rendering, which would change an Application or a chart's Secret each time. Here the keys come
-//! out of the chance of the rendering, and a certificate begins where a half of its validity begins, counted from 1970: it stays
-//! as it is for that half, and when it is replaced it still has the other one.
+//! Sprig generates new keys every time, which would change the Application or Secret on every rendering. Here keys are
+//! derived from the rendering's seed, and a certificate's start time is rounded down to a multiple of half its validity
+//! period since 1970. The certificate therefore stays the same for half its lifetime and is replaced while the other
+//! half remains.
 
 use core::{net::IpAddr, time::Duration};
 use std::rc::Rc;
@@ -130,9 +131,9 @@ fn self_signed(call: &Call<'_>, arguments: Arguments<'_>, key: PrivateKey) -> Re
 }
 
 fn signed(call: &Call<'_>, arguments: Arguments<'_>, key: PrivateKey) -> Result<Value, Error> {
-    let Value::Object(given) = arguments.at(4) else { return Err("a certificate has to sign it".into()) };
+    let Value::Object(given) = arguments.at(4) else { return Err("the signing CA must be a certificate".into()) };
     let plain = given.plain();
-    let Value::Map(authority) = &plain else { return Err("a certificate has to sign it".into()) };
+    let Value::Map(authority) = &plain else { return Err("the signing CA must be a certificate".into()) };
     let part = |name: &str| match authority.get(name.as_bytes()) {
         Some(Value::Text(text)) => text.bytes().to_vec(),
         _ => Vec::new(),
@@ -142,7 +143,7 @@ fn signed(call: &Call<'_>, arguments: Arguments<'_>, key: PrivateKey) -> Result<
     issue(&Request::with_names(call, arguments)?, &key, Some((&parent, &signer)))
 }
 
-/// What a certificate is to say.
+/// The fields of a certificate to be issued.
 struct Request {
     subject: Name,
     names: Vec<GeneralName>,
@@ -154,7 +155,7 @@ struct Request {
 impl Request {
     fn new(call: &Call<'_>, name: &[u8], days: i64) -> Result<Self, Error> {
         let (not_before, not_after) = period(call.session.now_millis()?, days);
-        // New for each period, as the certificate is another one then.
+        // Include the start time, so that each renewed certificate gets a new serial number.
         let mut chance = [0; 16];
         call.session.random(&mut chance)?;
         let digest = Sha256::new().chain_update(chance).chain_update(not_before.to_be_bytes()).finalize();
@@ -166,7 +167,8 @@ impl Request {
         request().map_err(uncreatable)
     }
 
-    /// `genSelfSignedCert NAME IPS DNS_NAMES DAYS`, and more behind it.
+    /// Builds a request from the arguments `NAME IPS DNS_NAMES DAYS`, with which `genSelfSignedCert` and related
+    /// functions start.
     fn with_names(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Self, Error> {
         let mut names = Vec::new();
         for (at, what) in [(2, "processing alternate dns name"), (1, "parsing ip")] {
@@ -182,7 +184,7 @@ impl Request {
         Ok(Self { names, ..Self::new(call, arguments.bytes(0), arguments.int(3))? })
     }
 
-    /// In Go's order.
+    /// Returns the certificate's X.509 extensions, in the order in which Go writes them.
     fn extensions(&self, key: &[u8], parent: Option<&X509>) -> x509_cert::der::Result<Vec<Extension>> {
         let mut usage = KeyUsages::DigitalSignature | KeyUsages::KeyEncipherment;
         if self.is_authority {
@@ -219,7 +221,7 @@ fn extension<E: AssociatedOid + Encode>(critical: bool, value: &E) -> x509_cert:
     Ok(Extension { extn_id: E::OID, critical, extn_value: OctetString::new(value.to_der()?)? })
 }
 
-/// Signs with the parent's key, or with its own.
+/// Issues a certificate signed by `parent`, or a self-signed one if there is no parent.
 fn issue(request: &Request, key: &PrivateKey, parent: Option<(&X509, &PrivateKey)>) -> Result<Value, Error> {
     let signer = parent.map_or(key, |(_, signer)| signer);
     let parent = parent.map(|(parent, _)| parent);
@@ -263,14 +265,14 @@ fn uncreatable(error: impl std::fmt::Display) -> Error {
     format!("error creating certificate: {error}").into()
 }
 
-/// From when to when a certificate of so many days is valid, in seconds since 1970.
+/// Returns the start and end of the validity period for a certificate of `days` days, in Unix seconds.
 fn period(now_millis: i64, days: i64) -> (i64, i64) {
     let (now, length) = (now_millis.div_euclid(1_000), days.saturating_mul(86_400));
     let from = now - now.rem_euclid((length / 2).max(1));
     (from, from.saturating_add(length))
 }
 
-/// RFC 5280 wants two digits for the years up to 2049.
+/// Encodes a Unix time for X.509. RFC 5280 requires two-digit years up to 2049.
 fn time(seconds: i64) -> x509_cert::der::Result<Time> {
     let since = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
     match UtcTime::from_unix_duration(since) {

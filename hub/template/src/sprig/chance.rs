@@ -1,4 +1,4 @@
-//! Chance, out of the seed of the rendering: the same template gives the same "random" texts as long as the seed is the same.
+//! Sprig's random functions. They use the rendering's seed, so the same seed always produces the same values.
 
 use super::{
     Entry,
@@ -30,7 +30,7 @@ fn bytes(call: &Call<'_>, count: i64) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// Evenly distributed characters of a class.
+/// Returns a random string of the requested length, drawn uniformly from the printable ASCII characters in `class`.
 fn characters(call: &Call<'_>, arguments: Arguments<'_>, class: fn(&u8) -> bool) -> Result<Value, Error> {
     let choices: Vec<u8> = (b' '..=b'~').filter(class).collect();
     let count = usize::try_from(arguments.int(0)).unwrap_or_default();
@@ -40,11 +40,11 @@ fn characters(call: &Call<'_>, arguments: Arguments<'_>, class: fn(&u8) -> bool)
     ok(text?)
 }
 
-/// An evenly distributed number below a bound.
+/// Returns a uniformly distributed random number below `bound`.
 fn below(call: &Call<'_>, bound: usize) -> Result<usize, Error> {
     let mut bytes = [0; 8];
     call.session.random(&mut bytes)?;
-    // The high half of the product: even enough, as no bound is near to 2^64.
+    // Take the high half of the product. The bias is negligible because no bound is close to 2^64.
     let product = u128::from(u64::from_le_bytes(bytes)) * bound as u128;
     Ok(usize::try_from(product >> 64).unwrap_or_default())
 }

@@ -1,15 +1,16 @@
-//! Decimal numbers of any length, for sums and products of floats as people write them.
+//! Arbitrary-precision decimal arithmetic for `addf`, `subf`, `mulf` and `divf`.
 //!
-//! As `shopspring/decimal` computes for sprig: exact, but for quotients, which have 16 places.
+//! It matches `shopspring/decimal`, which Sprig uses: results are exact, except that quotients have 16 decimal places.
 
 use std::cmp::Ordering;
 
 use crate::go::Error;
 
-/// Places behind the point of a quotient.
+/// The number of decimal places in a quotient.
 const QUOTIENT_PLACES: i32 = 16;
 
-/// `digits * 10^exponent`, with the lowest digit first and none but zero itself ending in 0.
+/// A decimal number with the value `digits * 10^exponent`. Digits are stored least significant first, without leading
+/// zeros.
 #[derive(Clone, Debug)]
 pub(super) struct Decimal {
     negative: bool,
@@ -18,7 +19,7 @@ pub(super) struct Decimal {
 }
 
 impl Decimal {
-    /// The shortest decimal number that stands for a float.
+    /// Converts a float to the shortest decimal that represents it.
     pub(super) fn new(value: f64) -> Result<Self, Error> {
         if !value.is_finite() {
             return Err(format!("Cannot create a Decimal from {}", crate::go::format_float(value, 'g', None)).into());
@@ -46,7 +47,7 @@ impl Decimal {
         self.digits.is_empty()
     }
 
-    /// The digits as they are with a lower exponent.
+    /// Returns the digits rescaled to the lower `exponent`.
     fn shifted(&self, exponent: i32) -> Vec<u8> {
         let zeros = usize::try_from(self.exponent - exponent).unwrap_or_default();
         [vec![0; if self.is_zero() { 0 } else { zeros }], self.digits.clone()].concat()
@@ -87,13 +88,14 @@ impl Decimal {
         Self { negative: self.negative != other.negative, digits, exponent }.trimmed()
     }
 
-    /// The divisor is a float's decimal, so it has 17 digits at most.
+    /// Divides by `other`, rounding to 16 decimal places. The divisor comes from a float, so it has at most 17 digits.
     pub(super) fn divide(&self, other: &Self) -> Result<Self, Error> {
         if other.is_zero() {
             return Err("decimal division by 0".into());
         }
         let divisor = other.digits.iter().rev().fold(0u128, |number, digit| number * 10 + u128::from(*digit));
-        // So many places are wanted of the quotient of the digits; a negative number of them has to be dropped.
+        // The number of decimal places needed from dividing the digits. If it is negative, that many digits are
+        // dropped.
         let places = self.exponent - other.exponent + QUOTIENT_PLACES;
         let zeros = usize::try_from(places).unwrap_or_default();
         let mut rest = 0u128;
@@ -112,7 +114,7 @@ impl Decimal {
         Ok(Self { negative: self.negative != other.negative, digits, exponent: -QUOTIENT_PLACES }.trimmed())
     }
 
-    /// The nearest float.
+    /// Converts to the nearest float.
     pub(super) fn to_float(&self) -> f64 {
         if self.is_zero() {
             return 0.0;
@@ -143,7 +145,7 @@ fn sum(first: &[u8], second: &[u8]) -> Vec<u8> {
     sum
 }
 
-/// `larger - smaller`
+/// Subtracts the digit sequence `smaller` from `larger`.
 fn difference(larger: &[u8], smaller: &[u8]) -> Vec<u8> {
     let mut borrow = 0;
     let subtract = |(place, digit): (usize, &u8)| {

@@ -1,7 +1,7 @@
-//! Digests, passwords and encryption.
+//! Sprig's hash, password and encryption functions.
 //!
-//! Salts and initial vectors come from the seed of the rendering. What is slow on purpose costs many steps, so that a template
-//! cannot keep a core busy with it.
+//! Salts and initialization vectors come from the rendering's seed. Deliberately slow functions cost many steps, so
+//! that a template cannot use them to occupy a CPU core.
 
 use aes::{
     Aes256,
@@ -35,13 +35,13 @@ pub(super) const TABLE: &[Entry] = &[
     ("decryptAES", &[T, T], None, decrypt),
 ];
 
-/// Steps of one `bcrypt` or `derivePassword`: each takes a good part of a tenth of a second.
+/// The step cost of one `bcrypt` or `derivePassword` call, each of which takes tens of milliseconds.
 const SLOW: usize = 100_000;
 
-/// Bytes of a password that `bcrypt` looks at.
+/// The maximum password length for `bcrypt`, in bytes.
 const PASSWORD_MAX: usize = 72;
 
-/// Bytes of a block of AES.
+/// The AES block size, in bytes.
 const BLOCK: usize = 16;
 
 fn hexadecimal<D: Digest>(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
@@ -67,7 +67,8 @@ fn htpasswd(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     ok(format!("{user}:{}", bcrypt(call, arguments.bytes(1))?))
 }
 
-/// The password hash of OpenBSD with cost 10, as `$2a$10$` and salt and hash in an alphabet of its own.
+/// Hashes `password` with bcrypt at cost 10. The result is `$2a$10$` followed by the salt and hash in bcrypt's base64
+/// alphabet.
 fn bcrypt(call: &Call<'_>, password: &[u8]) -> Result<String, Error> {
     if password.len() > PASSWORD_MAX {
         return Ok("failed to encrypt string with bcrypt: bcrypt: password length exceeds 72 bytes".to_owned());
@@ -98,13 +99,14 @@ fn salted(password: &[u8], salt: [u8; 16]) -> String {
         }
         hash.extend(block.iter().flat_map(|word| word.to_be_bytes()));
     }
-    // The last byte is left out, by an old mistake that everybody shares.
+    // All bcrypt implementations drop the last byte, following a bug in the original.
     hash.pop();
     let text = |bytes: &[u8]| encode(bytes, (ALPHABET, 6, 1));
     format!("$2a${COST}${}{}", text(&salt), text(&hash))
 }
 
-/// The passwords of Master Password: the same for the same name, site and counter.
+/// Implements `derivePassword` with the Master Password algorithm, which is deterministic for a given password, user,
+/// site and counter.
 fn derive_password(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let kind = arguments.text(1);
     let Some((_, forms)) = FORMS.iter().find(|(name, _)| *name == kind) else {
@@ -131,7 +133,7 @@ fn derive_password(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, E
     ok(form.bytes().zip(seed).filter_map(|(class, seed)| choose(characters(class), seed)).collect::<Vec<u8>>())
 }
 
-/// Forms of passwords by name; each letter is a class of characters.
+/// The Master Password templates by password type. Each letter selects a character class.
 const FORMS: &[(&str, &[&str])] = &[
     ("maximum", &["anoxxxxxxxxxxxxxxxxx", "axxxxxxxxxxxxxxxxxno"]),
     (
@@ -179,7 +181,7 @@ fn characters(class: u8) -> &'static [u8] {
     }
 }
 
-/// AES-256 with the password as it is, filled up with zeros, for a key.
+/// Creates an AES-256 cipher whose key is the password, zero-padded or truncated to 32 bytes.
 fn cipher(password: &[u8]) -> Aes256 {
     let mut key = [0; 32];
     for (place, byte) in key.iter_mut().zip(password) {
@@ -194,7 +196,7 @@ fn mix(block: [u8; BLOCK], other: &[u8; BLOCK]) -> [u8; BLOCK] {
     mixed
 }
 
-/// CBC with the initial vector in front, in base64.
+/// Implements `encryptAES`. Returns the initialization vector followed by the AES-CBC ciphertext, in base64.
 fn encrypt(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let mut text = arguments.bytes(1).to_vec();
     if text.is_empty() {
@@ -251,7 +253,7 @@ mod tests {
 
     #[test]
     fn passwords_are_hashed_as_openbsd_does() {
-        // A test vector of jBCrypt; the first 22 letters are the salt.
+        // A test vector from jBCrypt. The first 22 characters after the cost are the salt.
         let salt = [0x9b, 0xef, 0x4d, 0x04, 0xe1, 0xf8, 0xf9, 0x2f, 0x3d, 0xe5, 0x73, 0x23, 0xf8, 0x17, 0x91, 0x90];
         let hash = "$2a$10$k87L/MF28Q673VKh8/cPi.SUl7MU/rWuSiIDDFayrKk/1tBsSQu4u";
         assert_eq!(salted(b"a", salt), hash);

@@ -1,4 +1,4 @@
-//! Base64, base32 and PEM. What cannot be decoded gives the message of the mistake as text, as sprig has it.
+//! Base64, base32 and PEM encoding. As in Sprig, a decoding failure returns the error message as the result.
 
 use super::{Entry, ok};
 use crate::go::Type::Text as T;
@@ -10,7 +10,7 @@ pub(super) const TABLE: &[Entry] = &[
     ("b32dec", &[T], None, |_, a| ok(decode_base32(a.bytes(0)).unwrap_or_else(message32))),
 ];
 
-/// The first PEM block of a text: its label and its content.
+/// Returns the label and decoded content of the first PEM block in `text`.
 pub(super) fn pem_block(text: &[u8]) -> Option<(String, Vec<u8>)> {
     let text = String::from_utf8_lossy(text);
     let (label, after) = text.split_once("-----BEGIN ").and_then(|(_, block)| block.split_once("-----"))?;
@@ -18,7 +18,7 @@ pub(super) fn pem_block(text: &[u8]) -> Option<(String, Vec<u8>)> {
     Some((label.to_owned(), decode_base64(body.trim().as_bytes()).ok()?))
 }
 
-/// An alphabet, the bits of a letter, and how many letters make whole bytes.
+/// A base64-style encoding: its alphabet, the bits per character, and the characters per padded group.
 type Base = (&'static [u8], u32, usize);
 
 pub(super) const BASE64: Base = (b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/", 6, 4);
@@ -54,7 +54,7 @@ pub(super) fn encode(bytes: &[u8], (alphabet, bits, group): Base) -> String {
     output
 }
 
-/// The bytes that whole letters hold.
+/// Decodes unpadded characters of the given encoding, dropping leftover bits.
 fn bytes_of(letters: &[u8], (alphabet, bits, _): Base) -> Vec<u8> {
     let mut output = Vec::with_capacity(letters.len());
     let (mut held, mut count) = (0u32, 0);
@@ -71,7 +71,7 @@ fn bytes_of(letters: &[u8], (alphabet, bits, _): Base) -> Vec<u8> {
     output
 }
 
-/// On an error, the byte at which Go says that the mistake is.
+/// Decodes base64. The error is the byte offset that Go reports for invalid input.
 pub(super) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
     let is_break = |byte: u8| matches!(byte, b'\n' | b'\r');
     let mut rest = text.iter().copied().enumerate().filter(|(_, byte)| !is_break(*byte));
@@ -97,7 +97,7 @@ pub(super) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
             None => Ok(bytes_of(&letters, BASE64)),
         };
     }
-    // Without padding the last group has to be whole.
+    // Without padding, the last group must be complete.
     match letters.len() % 4 {
         0 => Ok(bytes_of(&letters, BASE64)),
         place => Err(text.len() - place),
@@ -118,7 +118,7 @@ fn decode_base32(text: &[u8]) -> Result<Vec<u8>, usize> {
     if further.len() + place < 7 {
         return Err(text.len());
     }
-    // What follows the padding does not matter to Go.
+    // Go ignores anything after the padding.
     if let Some(wrong) = further.iter().take(7 - place).position(|byte| *byte != b'=') {
         return Err(length + wrong);
     }

@@ -1,4 +1,4 @@
-//! JSON, as Go's `encoding/json` reads and writes it.
+//! Sprig's JSON functions, compatible with Go's `encoding/json`.
 
 use serde_json::Value as Json;
 use windlass_protocol::yaml;
@@ -21,12 +21,12 @@ pub(super) const TABLE: &[Entry] = &[
     ("mustToRawJson", &[Any], None, |call, a| written(call, a, false, None)),
 ];
 
-/// What to take where JSON is malformed or cannot hold a value.
+/// Returns `default` if JSON parsing or encoding failed. Limit errors are passed on.
 fn or(result: Result<Value, Error>, default: Value) -> Result<Value, Error> {
     if let Err(Error::Template(_)) = result { Ok(default) } else { result }
 }
 
-/// Reads one JSON value.
+/// Parses `text` as one JSON value.
 pub(crate) fn from_json_text(call: &Call<'_>, text: &[u8]) -> Result<Value, Error> {
     call.session.work(text.len() / 8)?;
     let json: Json = serde_json::from_slice(text).map_err(|error| {
@@ -35,7 +35,7 @@ pub(crate) fn from_json_text(call: &Call<'_>, text: &[u8]) -> Result<Value, Erro
     Value::from_json(&json)
 }
 
-/// A value as a tree of JSON.
+/// Converts a template value to a JSON value.
 pub(crate) fn to_json(call: &Call<'_>, value: &Value) -> Result<Json, Error> {
     to_json_at(call, value, NESTING_MAX)
 }
@@ -82,13 +82,13 @@ fn written(call: &Call<'_>, arguments: Arguments<'_>, html: bool, indent: Option
 
 struct Writer<'c> {
     call: &'c Call<'c>,
-    /// `<`, `>` and `&` are escaped.
+    /// Whether to escape `<`, `>` and `&`.
     html: bool,
     output: String,
 }
 
 impl Writer<'_> {
-    /// `indent` is the level of a value that is spread over lines.
+    /// Writes `value` as JSON. `indent` is the current indentation level, or `None` for compact output.
     fn value(&mut self, value: &Value, indent: Option<usize>, levels: usize) -> Result<(), Error> {
         let below = levels.checked_sub(1).ok_or_else(too_deep)?;
         self.call.session.work(1)?;

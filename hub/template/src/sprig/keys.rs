@@ -1,4 +1,5 @@
-//! Private keys, written and read as Go does: RSA in PKCS #1, P-256 in SEC 1, DSA as OpenSSL writes it, and Ed25519 in PKCS #8.
+//! Generates, encodes and parses private keys in Go's formats: PKCS #1 for RSA, SEC 1 for P-256, OpenSSL's for DSA and
+//! PKCS #8 for Ed25519.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -31,16 +32,16 @@ use x509_cert::{
 use super::encoding::pem_block;
 use crate::go::{Call, Error};
 
-/// Work that an RSA key of 2048 bits stands for; one of 4096 bits takes the eightfold time.
+/// The step cost of generating a 2048-bit RSA key. A 4096-bit key costs eight times as much.
 const STEPS: usize = 100_000;
-/// RSA keys that are remembered: finding primes takes seconds, and a template that is rendered again asks for the same key.
+/// The maximum number of cached RSA keys. Finding primes takes seconds, and each re-rendering needs the same keys.
 const MADE_MAX: usize = 500;
 static MADE: Mutex<Made> = Mutex::new(BTreeMap::new());
-/// By seed and length.
+/// A cache of generated RSA keys, by seed and prime size.
 type Made = BTreeMap<([u8; 32], usize), Box<rsa::RsaPrivateKey>>;
-/// Pairs of primes that are tried; one in 30,000 does not fit the exponent.
+/// The maximum number of prime pairs tried for one RSA key. About one pair in 30,000 does not suit the exponent.
 const ATTEMPTS: usize = 10;
-/// Bits below which Go signs nothing.
+/// The minimum RSA key size in bits with which Go signs.
 const RSA_BITS_MIN: usize = 1024;
 
 const RSA_WITH_SHA256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.11");
@@ -51,11 +52,11 @@ pub(super) enum PrivateKey {
     Rsa(Box<rsa::RsaPrivateKey>),
     Ecdsa(p256::SecretKey),
     Ed25519(ed25519_dalek::SigningKey),
-    /// It is only written: certificates need another kind.
+    /// A DER-encoded DSA key. It can be printed but not used for certificates.
     Dsa(Vec<u8>),
 }
 
-/// The chance of a rendering as the key generators take it.
+/// A random number generator for key generation, seeded from the rendering's random source.
 struct Chance(OutputReader);
 
 impl Chance {
@@ -87,7 +88,8 @@ impl RngCore for Chance {
 
 impl CryptoRng for Chance {}
 
-/// A prime of exactly so many limbs. Its two highest bits are set, so that a product of two has all of its bits.
+/// Generates a prime of exactly `LIMBS` limbs. Its top two bits are set, so the product of two such primes has the full
+/// key size.
 fn prime<const LIMBS: usize>(chance: &mut Chance) -> Option<BigUint> {
     let start = CryptoUint::<LIMBS>::random(chance) | (CryptoUint::MAX ^ (CryptoUint::MAX >> 2));
     let mut candidates = Sieve::new(&start, CryptoUint::<LIMBS>::BITS, false);
@@ -97,7 +99,7 @@ fn prime<const LIMBS: usize>(chance: &mut Chance) -> Option<BigUint> {
 }
 
 impl PrivateKey {
-    /// An RSA key, the kind of every certificate that names no other.
+    /// Generates the default key for certificates: 2048-bit RSA, or a shorter key in a trial rendering.
     pub(super) fn rsa(call: &Call<'_>) -> Result<Self, Error> {
         if call.session.is_trial() {
             return Self::rsa_of::<{ U512::LIMBS }>(call, STEPS / 8);
@@ -105,7 +107,7 @@ impl PrivateKey {
         Self::rsa_of::<{ U1024::LIMBS }>(call, STEPS)
     }
 
-    /// An RSA key out of two primes of so many limbs.
+    /// Generates an RSA key from two primes of `LIMBS` limbs each, or returns it from the cache.
     fn rsa_of<const LIMBS: usize>(call: &Call<'_>, steps: usize) -> Result<Self, Error> {
         call.session.work(steps)?;
         let mut seed = [0; 32];
@@ -131,7 +133,7 @@ impl PrivateKey {
         Err("error generating rsa key: no primes were found".into())
     }
 
-    /// A new key of the kind that `genPrivateKey` names.
+    /// Generates a key of the type `kind` for `genPrivateKey`. Returns `None` if the type is unknown.
     pub(super) fn generate(call: &Call<'_>, kind: &str) -> Result<Option<Self>, Error> {
         Ok(Some(match kind {
             "" | "rsa" if call.session.is_trial() => Self::rsa(call)?,
@@ -147,7 +149,7 @@ impl PrivateKey {
         }))
     }
 
-    /// Reads what [`Self::to_pem`] writes, and the same keys in PKCS #8.
+    /// Parses a PEM private key in one of the formats that [`Self::to_pem`] writes, or in PKCS #8.
     pub(super) fn from_pem(text: &[u8]) -> Result<Self, Error> {
         let (label, der) = pem_block(text).ok_or("no PEM data in input")?;
         let rsa = |key| Self::Rsa(Box::new(key));
@@ -156,16 +158,16 @@ impl PrivateKey {
                 .map(rsa)
                 .or_else(|_| p256::SecretKey::from_pkcs8_der(&der).map(Self::Ecdsa))
                 .or_else(|_| ed25519_dalek::SigningKey::from_pkcs8_der(&der).map(Self::Ed25519))
-                .map_err(|_| "decoding PEM as PKCS#8: it holds no RSA, P-256 or Ed25519 key")?,
+                .map_err(|_| "decoding PEM as PKCS#8: the key is not an RSA, P-256 or Ed25519 key")?,
             "RSA PRIVATE KEY" => rsa::RsaPrivateKey::from_pkcs1_der(&der)
                 .map(rsa)
                 .map_err(|error| format!("parsing RSA private key from PEM: {error}"))?,
             "EC PRIVATE KEY" => p256::SecretKey::from_sec1_der(&der)
                 .map(Self::Ecdsa)
-                .map_err(|_| "parsing EC private key from PEM: it holds no P-256 key")?,
+                .map_err(|_| "parsing EC private key from PEM: the key is not a P-256 key")?,
             "DSA PRIVATE KEY" => match Vec::<Uint>::from_der(&der) {
                 Ok(numbers) if numbers.len() == 6 => Self::Dsa(der),
-                _ => return Err("parsing DSA private key from PEM: it is damaged".into()),
+                _ => return Err("parsing DSA private key from PEM: the key is malformed".into()),
             },
             other if other.ends_with(" PRIVATE KEY") => return Err(format!("invalid private key type {other}").into()),
             other => return Err(format!("no private key data in PEM block of type {other}").into()),
@@ -182,7 +184,7 @@ impl PrivateKey {
         pem::encode_string(label, LineEnding::LF, &der).map_err(unwritable)
     }
 
-    /// The public half, for a certificate.
+    /// Returns the public key in the form used in certificates.
     pub(super) fn public(&self) -> Result<SubjectPublicKeyInfoOwned, Error> {
         let document = match self {
             Self::Rsa(key) => key.to_public_key().to_public_key_der(),
@@ -193,7 +195,7 @@ impl PrivateKey {
         SubjectPublicKeyInfoOwned::from_der(document.map_err(unwritable)?.as_bytes()).map_err(unwritable)
     }
 
-    /// How it signs.
+    /// Returns the identifier of the key's signature algorithm.
     pub(super) fn algorithm(&self) -> Result<AlgorithmIdentifierOwned, Error> {
         let (oid, parameters) = match self {
             Self::Rsa(_) => (RSA_WITH_SHA256, Some(Null.into())),
@@ -204,7 +206,7 @@ impl PrivateKey {
         Ok(AlgorithmIdentifierOwned { oid, parameters })
     }
 
-    /// The same signature each time: none of the algorithms needs chance.
+    /// Signs `message`. The signature is deterministic for all supported algorithms.
     pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         match self {
             Self::Rsa(key) if key.size() * 8 < RSA_BITS_MIN => {
@@ -224,21 +226,21 @@ impl PrivateKey {
 }
 
 fn unwritable(error: impl std::fmt::Display) -> Error {
-    format!("the key cannot be written: {error}").into()
+    format!("failed to encode the key: {error}").into()
 }
 
-/// What stands before the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 7).
+/// The DER prefix before the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 7).
 const PKCS8_ED25519: &[u8] = &[0x30, 46, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 34, 4, 32];
 
-/// `ECPrivateKey` of RFC 5915 with the name of the curve, without which Go cannot read it. All lengths are those of P-256.
+/// Encodes a P-256 key as an RFC 5915 `ECPrivateKey`, including the curve name that Go needs to parse it.
 fn sec1(key: &p256::SecretKey) -> Vec<u8> {
     const CURVE: &[u8] = &[0xa0, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
     let point = key.public_key().to_encoded_point(false);
     [&[0x30, 119, 2, 1, 1, 4, 32], &*key.to_bytes(), CURVE, &[0xa1, 68, 3, 66, 0], point.as_bytes()].concat()
 }
 
-/// The domain of all DSA keys, which may be shared (FIPS 186-4, section 4.3): to find one takes longer than a template may. It
-/// is from `openssl genpkey -genparam`, with 2048 and 256 bits.
+/// The prime `p` of the domain parameters that all generated DSA keys share (FIPS 186-4, section 4.3). Generating
+/// parameters would take too long in a template, so these come from `openssl genpkey -genparam` with 2048 and 256 bits.
 const DSA_P: &[u8] =
     b"e17e399b4a7354c5f5480e2b5cdff69c513e579b797c07b3da168ef2c6dcc2ea32ef3233d3bd586a77b6c56e8c8aa8fc1b71f116095502\
     c8d4899f20e84cc5280a37d9103de27dcf0aa6393832d17e4cf25d39c15d0e5d822f651d7c3807ee07c661dc7feb16cbf895b67e542a73\
@@ -253,11 +255,11 @@ const DSA_G: &[u8] =
     e6d17dbfc219d0519ad1af509a917b495a5552a7b6356f1b8c6a1314a3320d199e1e8022964f6d6754b8bffd6f25b16364abb1920d482c\
     f4299c71a06976c419b82ef3b81031b21f5d5926c20e376cd8a884191580d56fd11c4bc1";
 
-/// `SEQUENCE { 0, p, q, g, y, x }`, all of them `INTEGER`.
+/// Generates a DSA key, DER-encoded as `SEQUENCE { 0, p, q, g, y, x }` of `INTEGER`s.
 fn new_dsa(call: &Call<'_>) -> Result<Vec<u8>, Error> {
     let number = |digits| BigUint::parse_bytes(digits, 16).unwrap_or_default();
     let (p, q, g) = (number(DSA_P), number(DSA_Q), number(DSA_G));
-    // Twice the bits that are needed, so that each remainder is as likely as the others.
+    // Use twice the required bits to make the modulo bias negligible.
     let mut chance = [0; 64];
     call.session.random(&mut chance)?;
     let one = BigUint::from(1u32);

@@ -1,4 +1,4 @@
-//! What a value is, whether it is empty, and what to take instead.
+//! Sprig's functions for type inspection, emptiness and default values.
 
 use super::{Entry, ok, shown};
 use crate::go::{
@@ -36,12 +36,12 @@ fn type_name(value: &Value) -> String {
     if value.is_nil() { "<nil>".to_owned() } else { value.type_name().into_owned() }
 }
 
-/// `nil`, zero, false, and what has no elements.
+/// Returns whether Sprig considers `value` empty: `nil`, zero, false, or an empty string, list or map.
 pub(super) fn is_empty(value: &Value) -> bool {
     !value.is_true()
 }
 
-/// Go's `reflect.DeepEqual`: the types have to be the same as well.
+/// Compares two values like Go's `reflect.DeepEqual`, which also requires equal types.
 pub(super) fn deep_equals(call: &Call<'_>, first: &Value, other: &Value) -> Result<bool, Error> {
     equals_at(call, first, other, NESTING_MAX)
 }

@@ -1,4 +1,4 @@
-//! Lists. None of these changes the list that it is given.
+//! Sprig's list functions. None of them modifies its argument.
 
 use super::{
     Entry, NIL_POINTER, int,
@@ -50,11 +50,11 @@ pub(super) const TABLE: &[Entry] = &[
     ("seq", &[], Some(Int), sequence),
 ];
 
-/// The list in a value; `what` is what cannot be done with anything else.
+/// Returns `value` as a list. If it has another type, the error message starts with `what`.
 fn items(call: &Call<'_>, value: &Value, what: &str) -> Result<List, Error> {
     match value.plain() {
         Value::List(list) => {
-            // Most functions copy it.
+            // Charge for each item, because most functions copy the list.
             call.session.work(list.items().len())?;
             Ok(list)
         }
@@ -63,7 +63,7 @@ fn items(call: &Call<'_>, value: &Value, what: &str) -> Result<List, Error> {
     }
 }
 
-/// What Go has where no list was made.
+/// Returns a nil `[]interface {}`.
 fn none() -> Value {
     Value::List(List::none(Element::Any))
 }
@@ -195,7 +195,7 @@ fn sort(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     Ok(Value::texts(texts))
 }
 
-/// The numbers from `start` up to but without `stop`.
+/// Returns the integers from `start` up to but excluding `stop`, in increments of `step`.
 fn numbers(call: &Call<'_>, start: i64, stop: i64, step: i64) -> Result<Vec<i64>, Error> {
     let mut numbers = Vec::new();
     let mut next = start;
@@ -213,7 +213,7 @@ fn range(call: &Call<'_>, start: i64, stop: i64, step: i64) -> Result<Value, Err
     Ok(Value::List(List::new(numbers.into_iter().map(int).collect(), Element::Int)))
 }
 
-/// `seq END`, `seq START END`, `seq START STEP END` as the program does it; a text.
+/// Implements `seq END`, `seq START END` and `seq START STEP END`. Returns the numbers as a space-separated string.
 fn sequence(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let (start, step, end) = match arguments.all().len() {
         1 => (1, None, arguments.int(0)),

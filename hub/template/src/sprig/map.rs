@@ -1,4 +1,4 @@
-//! Maps. `set`, `unset` and the merging functions change the map that they are given, for all that hold it.
+//! Sprig's dictionary functions. `set`, `unset` and the merge functions modify their argument in place.
 
 use super::{Entry, NIL_POINTER, kind::is_empty, ok, shown};
 use crate::go::{
@@ -33,7 +33,7 @@ fn found(arguments: Arguments<'_>, index: usize, key: &[u8]) -> Option<Value> {
     arguments.map(index)?.get(key)
 }
 
-/// The map that is to be changed.
+/// Returns the first argument as a map to modify. A nil map is an error.
 fn target(arguments: Arguments<'_>) -> Result<&Map, Error> {
     arguments.map(0).ok_or_else(|| "assignment to entry in nil map".into())
 }
@@ -76,7 +76,7 @@ fn values(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     Ok(Value::list(map.entries().values().cloned().collect()))
 }
 
-/// A new map with the named keys, or without them.
+/// Implements `pick` (if `wanted` is true) and `omit`, which return a new map with or without the named keys.
 fn select(call: &Call<'_>, arguments: Arguments<'_>, wanted: bool) -> Result<Value, Error> {
     let Some(map) = arguments.map(0) else { return Ok(Value::map(Entries::default())) };
     let mut entries = if wanted { Entries::default() } else { map.entries().clone() };
@@ -102,8 +102,9 @@ fn merge_all(call: &Call<'_>, arguments: Arguments<'_>, overwrite: bool) -> Resu
     Ok(Value::Map(map))
 }
 
-/// As mergo does it for sprig: maps are merged into each other, lists never. Without `overwrite` only what is missing or empty is
-/// taken over; nothing is copied, so that maps may be shared afterwards.
+/// Merges `source` into `map` like the mergo library that Sprig uses. Maps are merged recursively, but lists are not.
+/// Without `overwrite`, only missing or empty entries are set. Values are not copied, so both maps may share them
+/// afterwards.
 fn merge(call: &Call<'_>, map: &Map, source: &Map, overwrite: bool, levels: usize) -> Result<(), Error> {
     let below = levels.checked_sub(1).ok_or_else(too_deep)?;
     if map.is(source) {
@@ -151,7 +152,7 @@ fn copied(call: &Call<'_>, value: &Value, levels: usize) -> Result<Value, Error>
     })
 }
 
-/// `dig "a" "b" DEFAULT MAP`
+/// Implements `dig "a" "b" DEFAULT MAP`, which looks up a nested key and falls back to a default.
 fn dig(_: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let wrong = |value: &Value, wanted: &str| {
         let given = if value.is_nil() { "nil".into() } else { value.type_name() };

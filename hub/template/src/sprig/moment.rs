@@ -1,4 +1,4 @@
-//! Points in time. The local time zone is UTC, as in a container.
+//! Sprig's date and time functions. The local time zone is UTC, as in a container.
 
 mod duration;
 mod layout;
@@ -34,7 +34,7 @@ pub(super) const TABLE: &[Entry] = &[
     ("unixEpoch", &[TIME], None, |call, a| ok(Time::of(call, a.at(0))?.seconds.to_string())),
     ("ago", &[Any], None, |call, a| {
         let since = Time::now(call)?.since(&Time::of(call, a.at(0))?);
-        // To the nearest second, half of one away from zero.
+        // Round to the nearest second, with halves away from zero.
         let seconds = since.saturating_add(duration::SECOND / 2 * since.signum()) / duration::SECOND;
         ok(duration::text(seconds * duration::SECOND))
     }),
@@ -49,7 +49,8 @@ pub(super) const TABLE: &[Entry] = &[
     }),
 ];
 
-/// Only texts and `int64` are durations in seconds for sprig; a literal is neither.
+/// Converts the argument of `duration` to seconds. Like Sprig, it accepts only strings and `int64`, so an integer
+/// literal yields 0.
 fn seconds(value: &Value) -> i64 {
     match value {
         Value::Text(text) => text.to_str().parse().unwrap_or_default(),
@@ -68,29 +69,29 @@ fn modify(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     Ok(Time::of(call, arguments.at(1))?.plus(change).into())
 }
 
-/// A point in time, seen from a zone.
+/// A Go `time.Time`: an instant and the time zone in which it is displayed.
 #[derive(Clone, Debug)]
 struct Time {
-    /// Since 1970 in UTC.
+    /// Seconds since the Unix epoch.
     seconds: i64,
     nanoseconds: u32,
     zone: Zone,
 }
 
-/// A date and a time of day.
+/// A calendar date and time of day, without a time zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Civil {
     year: i64,
     month: u32,
     day: u32,
-    /// Since midnight.
+    /// Seconds since midnight.
     second: u32,
 }
 
 const DAY_SECONDS: i64 = 86_400;
 
 impl Time {
-    /// The first of January of the year 1: what Go has for no time.
+    /// Go's zero time: January 1 of year 1, UTC.
     const ZERO: Self = Self { seconds: -62_135_596_800, nanoseconds: 0, zone: Zone::UTC };
 
     fn now(call: &Call<'_>) -> Result<Self, Error> {
@@ -99,7 +100,7 @@ impl Time {
         Ok(Self { seconds: now.div_euclid(1_000), nanoseconds, zone: Zone::UTC })
     }
 
-    /// A time or the seconds since 1970. Anything else is now, for sprig.
+    /// Converts a time value or a Unix timestamp to a time. As in Sprig, any other value means the current time.
     fn of(call: &Call<'_>, value: &Value) -> Result<Self, Error> {
         match value {
             Value::Int(seconds, _) => Ok(Self { seconds: *seconds, nanoseconds: 0, zone: Zone::UTC }),
@@ -115,7 +116,7 @@ impl Time {
         Self { zone, ..self }
     }
 
-    /// Nanoseconds from another time to this one, as far as they fit.
+    /// Returns the nanoseconds from `other` to this time, saturating on overflow.
     fn since(&self, other: &Self) -> i64 {
         let seconds = self.seconds.saturating_sub(other.seconds).saturating_mul(duration::SECOND);
         seconds.saturating_add(i64::from(self.nanoseconds) - i64::from(other.nanoseconds))
@@ -131,18 +132,18 @@ impl Time {
         }
     }
 
-    /// What a calendar and a clock in the zone show.
+    /// Returns the calendar date and time of day in this time's zone.
     fn civil(&self) -> Civil {
         let (offset, _) = self.zone.at(self.seconds);
         Civil::at(self.seconds.saturating_add(offset.into()))
     }
 
-    /// Some years, months and days later by the calendar.
+    /// Implements Go's `AddDate`, which adds the years, months and days in `arguments`.
     fn later(&self, arguments: Arguments<'_>) -> Self {
         let civil = self.civil();
         let months = (civil.year.saturating_add(arguments.int(0))).saturating_mul(12);
         let months = months.saturating_add(arguments.int(1)).saturating_add(i64::from(civil.month) - 1);
-        // Far beyond what a date can be written as.
+        // Clamp far beyond any printable date, to prevent overflow.
         let months = months.clamp(-12_000_000, 12_000_000);
         let month = u32::try_from(months.rem_euclid(12)).unwrap_or_default() + 1;
         let first = Civil { year: months.div_euclid(12), month, ..civil };
@@ -159,7 +160,7 @@ impl From<Time> for Value {
 }
 
 impl Civil {
-    /// Out of the seconds since 1970 that a clock in the zone would count.
+    /// Converts seconds since 1970-01-01 00:00 local time to a date and time of day.
     fn at(seconds: i64) -> Self {
         // Days since the first of March of the year 0, in eras of 400 years: Howard Hinnant, "chrono-compatible low-level date
         // algorithms".
@@ -179,7 +180,7 @@ impl Civil {
         }
     }
 
-    /// The inverse of [`Self::at`]; days and months beyond their end lead into the next ones.
+    /// The inverse of [`Self::at`]. Out-of-range days and months carry over into the next month or year.
     fn seconds(self) -> i64 {
         let months = i64::from(self.month) - 1;
         let year = self.year + months.div_euclid(12);
@@ -196,13 +197,13 @@ impl Civil {
         u32::try_from((self.seconds() - first.seconds()) / DAY_SECONDS).unwrap_or_default() + 1
     }
 
-    /// 0 is Sunday.
+    /// Returns the day of the week, where 0 is Sunday.
     fn weekday(self) -> usize {
         usize::try_from((self.seconds().div_euclid(DAY_SECONDS) + 4).rem_euclid(7)).unwrap_or_default()
     }
 }
 
-/// A month or a day of the week: a number that prints as its name.
+/// A Go `time.Month` or `time.Weekday`: a number that prints as its name.
 #[derive(Debug)]
 struct Named {
     kind: &'static str,

@@ -1,4 +1,4 @@
-//! Arithmetic. Whatever is no number counts as zero.
+//! Sprig's arithmetic functions. A value that cannot be converted to a number is treated as zero.
 
 use super::{Entry, decimal::Decimal, int, ok};
 use crate::go::{
@@ -34,7 +34,7 @@ pub(super) const TABLE: &[Entry] = &[
     ("round", &[Any, Int], Some(Float), |_, a| ok(round(a))),
 ];
 
-/// A whole number out of anything: texts are read as Go reads literals, fractions are cut off.
+/// Converts any value to an integer. Strings are parsed as Go literals, and fractions are truncated.
 pub(super) fn to_int(value: &Value) -> i64 {
     match value.plain() {
         Value::Int(number, _) => number,
@@ -50,9 +50,9 @@ pub(super) fn to_int(value: &Value) -> i64 {
     }
 }
 
-/// Without its fraction. What no `int64` can hold, infinity too, becomes the smallest, as Go has it on the usual processors.
+/// Truncates a float to an integer. Out-of-range values and infinities become `i64::MIN`, as in Go on amd64.
 fn cut(number: f64) -> i64 {
-    // Its negative, 2 to the power of 63, is the first number above.
+    // The negation of this value, 2^63, is the first number above the range.
     let smallest = -9_223_372_036_854_775_808.0;
     if !(smallest..-smallest).contains(&number) {
         return i64::MIN;
@@ -73,12 +73,12 @@ pub(super) fn to_float(value: &Value) -> f64 {
     }
 }
 
-/// Go's `strconv.Atoi`.
+/// Parses a decimal integer like Go's `strconv.Atoi`.
 fn decimal_integer(text: &str) -> Option<i64> {
     text.parse().ok()
 }
 
-/// Digits are taken for octal ones.
+/// Implements `toDecimal`, which parses its argument as an octal number.
 fn to_decimal(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let text = call.print(arguments.all())?;
     ok(str::from_utf8(&text).ok().and_then(|text| i64::from_str_radix(text, 8).ok()).unwrap_or_default())
@@ -91,7 +91,7 @@ fn divisor(arguments: Arguments<'_>) -> Result<i64, Error> {
     }
 }
 
-/// Go's `math.Max` and `math.Min`: what is no number wins.
+/// Returns the maximum or minimum of the arguments like Go's `math.Max` and `math.Min`, in which NaN wins.
 fn extreme(arguments: Arguments<'_>, better: fn(f64, f64) -> bool) -> f64 {
     let numbers = arguments.all().iter().map(to_float);
     let choose = |best: f64, next: f64| if next.is_nan() || better(next, best) { next } else { best };
@@ -102,7 +102,7 @@ fn leading(arguments: Arguments<'_>) -> Result<Decimal, Error> {
     Decimal::new(to_float(arguments.at(0)))
 }
 
-/// Decimal arithmetic: 0.1 and 0.2 are 0.3.
+/// Applies `operation` to the arguments in decimal arithmetic, so that 0.1 + 0.2 is exactly 0.3.
 fn decimals(
     call: &Call<'_>,
     first: Decimal,
@@ -117,7 +117,7 @@ fn decimals(
     ok(result.to_float())
 }
 
-/// Rounds to a number of places; the last argument is the fraction from which on it is rounded up, 0.5 unless given.
+/// Implements `round VALUE PLACES [THRESHOLD]`. Fractions of at least the threshold, by default 0.5, are rounded up.
 fn round(arguments: Arguments<'_>) -> f64 {
     let up = if let Value::Float(fraction) = arguments.at(2) { *fraction } else { 0.5 };
     let places = i32::try_from(arguments.int(1)).unwrap_or(i32::MAX);

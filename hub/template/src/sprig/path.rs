@@ -1,4 +1,4 @@
-//! Paths with slashes. The functions for the paths of the operating system do the same, as on Linux.
+//! Sprig's path functions. The `os*` variants behave the same, as they do on Linux.
 
 use super::{Entry, ok};
 use crate::go::Type::Text as T;
@@ -29,7 +29,7 @@ fn directory(path: &str) -> String {
     clean(path.rfind('/').and_then(|slash| path.get(..=slash)).unwrap_or_default())
 }
 
-/// Without `.`, `..` and doubled slashes, as far as that can be told from the text.
+/// Resolves `.`, `..` and repeated slashes lexically, like Go's `path.Clean`.
 fn clean(path: &str) -> String {
     let rooted = path.starts_with('/');
     let mut kept: Vec<&str> = Vec::new();

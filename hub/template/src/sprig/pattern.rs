@@ -1,4 +1,4 @@
-//! The functions of regular expressions.
+//! Sprig's regular expression functions.
 
 use std::rc::Rc;
 
@@ -27,17 +27,17 @@ pub(super) const TABLE: &[Entry] = &[
     ("regexQuoteMeta", &[T], None, |_, a| ok(quote(&a.text(0)))),
 ];
 
-/// Steps of a compilation, beside those for the length of the expression.
+/// The fixed step cost of compiling a regular expression, in addition to the cost of its length.
 const COMPILATION: usize = 100;
 
 fn must(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Rc<Regex>, Error> {
     let (pattern, text) = (arguments.text(0), arguments.bytes(1));
-    // Matching takes time in proportion to both lengths.
+    // Matching time is proportional to the lengths of both the pattern and the input.
     call.session.work(COMPILATION + pattern.len() + text.len() * (1 + pattern.len() / 64) / 16)?;
     Ok(call.session.expression(&pattern, text.is_ascii(), compile)?)
 }
 
-/// Go names the whole expression where it must be valid.
+/// Compiles the pattern argument, reporting errors like Go's `regexp.MustCompile`, which quotes the whole pattern.
 fn named(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Rc<Regex>, Error> {
     must(call, arguments).map_err(|error| match error {
         Error::Template(message) => {
@@ -53,7 +53,7 @@ fn find(regex: &Rc<Regex>, arguments: Arguments<'_>) -> Result<Value, Error> {
     ok(regex.find(&arguments.text(1)).map_or("", |found| found.as_str()))
 }
 
-/// A negative count is no limit.
+/// Returns the maximum number of results from the third argument. A negative count means no limit.
 fn limit(arguments: Arguments<'_>) -> usize {
     usize::try_from(arguments.int(2)).unwrap_or(usize::MAX)
 }
@@ -65,7 +65,7 @@ fn find_all(call: &Call<'_>, regex: &Rc<Regex>, arguments: Arguments<'_>) -> Res
     Ok(if found.is_empty() { none() } else { Value::texts(found) })
 }
 
-/// Go makes no list where nothing was found.
+/// Returns a nil `[]string`, which is Go's result if nothing matches.
 fn none() -> Value {
     Value::List(List::none(Element::Text))
 }

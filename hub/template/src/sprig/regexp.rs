@@ -1,24 +1,24 @@
-//! Go's regular expressions, translated to those of the crate `regex`.
+//! Translates Go regular expressions to the syntax of the `regex` crate.
 //!
-//! Both come from RE2, but differ in their details: `\d`, `\w` and `\s` know only ASCII in Go, `[[a]` is a class of two
-//! characters there, `[\w-.]` is fine, and the messages are other ones.
+//! Both derive from RE2 but differ in details. In Go, `\d`, `\w` and `\s` match only ASCII, `[[a]` is a class of two
+//! characters, `[\w-.]` is valid, and the error messages are different.
 
 use regex::{Regex, RegexBuilder};
 
-/// Bytes that a compiled expression may take.
+/// The maximum size of a compiled regular expression, in bytes.
 const SIZE_MAX: usize = 1 << 20;
 
-/// Go's largest number of repetitions.
+/// Go's maximum repetition count.
 const REPEAT_MAX: u32 = 1_000;
 
-/// Groups inside of each other.
+/// The maximum nesting depth of groups.
 const GROUPS_MAX: usize = 100;
 
-/// Compiles an expression of Go. For texts that are ASCII, negated classes end there too: all that lies beyond takes many
-/// times longer to compile.
+/// Compiles a Go regular expression. If `is_ascii` is set, negated classes are restricted to ASCII, which compiles many
+/// times faster.
 ///
 /// # Errors
-/// Go's message, without `regexp: Compile(...)`.
+/// Returns Go's error message, without the `regexp: Compile(...)` prefix.
 pub(super) fn compile(pattern: &str, is_ascii: bool) -> Result<Regex, String> {
     let mut translation = Translation { pattern, rest: pattern, output: String::new(), groups: 0, is_ascii };
     translation.run().map_err(|(what, text)| format!("error parsing regexp: {what}: `{text}`"))?;
@@ -28,21 +28,21 @@ pub(super) fn compile(pattern: &str, is_ascii: bool) -> Result<Regex, String> {
         .map_err(|_| format!("error parsing regexp: expression too large: `{pattern}`"))
 }
 
-/// A mistake and the part of the expression that it is in.
+/// A syntax error's description and the part of the pattern that caused it.
 type Mistake<'p> = (&'static str, &'p str);
 
 struct Translation<'p> {
     pattern: &'p str,
     rest: &'p str,
     output: String,
-    /// Groups that are open.
+    /// The number of unclosed groups.
     groups: usize,
     is_ascii: bool,
 }
 
 impl<'p> Translation<'p> {
     fn run(&mut self) -> Result<(), Mistake<'p>> {
-        // Whether something is there to be repeated, and where the repetition before begins.
+        // Track whether the previous item can be repeated, and where the previous repetition operator started.
         let mut repeatable = false;
         let mut repeated: Option<&'p str> = None;
         while let Some(next) = self.rest.chars().next() {
@@ -81,7 +81,7 @@ impl<'p> Translation<'p> {
         if self.groups == 0 { Ok(()) } else { Err(("missing closing )", self.pattern)) }
     }
 
-    /// The text from an earlier place up to here.
+    /// Returns the part of the pattern consumed since `start`.
     fn since(&self, start: &'p str) -> &'p str {
         start.get(..start.len() - self.rest.len()).unwrap_or_default()
     }
@@ -102,7 +102,8 @@ impl<'p> Translation<'p> {
         self.output.push_str(&regex::escape(next.encode_utf8(&mut [0; 4])));
     }
 
-    /// `*`, `+`, `?` and `{1,2}`, with a `?` behind them. A brace that is none of these is a character.
+    /// Translates a repetition operator (`*`, `+`, `?` or `{1,2}`, optionally followed by `?`) and returns it. Any
+    /// other brace is a literal.
     fn repetition(&mut self) -> Result<Option<&'p str>, Mistake<'p>> {
         let operator = if self.rest.starts_with(['*', '+', '?']) {
             self.skip(1)
@@ -192,7 +193,7 @@ impl<'p> Translation<'p> {
         Ok(())
     }
 
-    /// `\pL`, `\p{Greek}`, `\P{^Greek}`: the same in both.
+    /// Consumes a Unicode class such as `\pL`, `\p{Greek}` or `\P{^Greek}`, which needs no translation.
     fn unicode_class(&mut self) -> Result<String, Mistake<'p>> {
         let start = self.rest;
         let name = start.get(2..).unwrap_or_default();
@@ -208,7 +209,7 @@ impl<'p> Translation<'p> {
         Ok(class.to_owned())
     }
 
-    /// An escape that stands for one character, in a class or outside of one.
+    /// Consumes an escape sequence that represents one character, inside or outside a class.
     fn escaped_character(&mut self) -> Result<char, Mistake<'p>> {
         let start = self.rest;
         self.skip(1);
@@ -292,14 +293,14 @@ impl<'p> Translation<'p> {
         Ok(())
     }
 
-    /// A class by its inside.
+    /// Writes a character class with the content `inside`.
     fn nested_class(&mut self, inside: &str) {
         let is_cut = self.is_ascii && inside.starts_with('^');
         let (start, end) = if is_cut { ("[", ASCII_ONLY) } else { ("", "") };
         self.output.push_str(&format!("{start}[{inside}]{end}"));
     }
 
-    /// One character of a class, or `a-z`.
+    /// Translates one character or range, such as `a-z`, inside a character class.
     fn range(&mut self, class: &'p str) -> Result<(), Mistake<'p>> {
         let start = self.rest;
         let low = self.class_character(class)?;
@@ -325,16 +326,16 @@ impl<'p> Translation<'p> {
     }
 }
 
-/// Ends a class around another one.
+/// The suffix that intersects a nested character class with ASCII and closes the outer class.
 const ASCII_ONLY: &str = r"&&\x00-\x7f]";
 
-/// What can stand between `[:` and `:]`.
+/// The names of the POSIX classes allowed between `[:` and `:]`.
 const ASCII_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
     "xdigit",
 ];
 
-/// The inside of the class that a letter stands for.
+/// Returns the class content for a Perl escape such as `\d`, or `None` for other letters.
 fn perl_class(letter: char) -> Option<&'static str> {
     Some(match letter {
         'd' => "0-9",
@@ -347,12 +348,13 @@ fn perl_class(letter: char) -> Option<&'static str> {
     })
 }
 
-/// `{2}`, `{2,}` and `{2,3}`: the length, the lower and the upper bound.
+/// Parses a repetition such as `{2}`, `{2,}` or `{2,3}`. Returns its length in bytes, its lower bound and its upper
+/// bound.
 fn counts(text: &str) -> Option<(usize, u32, Option<u32>)> {
     let (inside, _) = text.strip_prefix('{')?.split_once('}')?;
     let number = |digits: &str| {
         let valid = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
-        // What does not fit is too large in any case.
+        // A count that overflows exceeds the limit anyway.
         valid.then(|| digits.parse().unwrap_or(u32::MAX))
     };
     let (low, high) = match inside.split_once(',') {
@@ -368,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_for_ascii_find_the_same_there() {
+    fn ascii_only_compilation_matches_the_same_text() {
         let text = "-Ab_c 1.2\t{k}\n\u{7f}";
         for pattern in
             [r"[^\x00-\x7f]", r"\W+", r"[\D-]", r"(-?[^a-z\d\-])+-?", "(?i)[^K]", r"[^[:alpha:]]", ".", r"[^\W]"]

@@ -1,6 +1,6 @@
-//! Texts: cutting, joining, trimming, indenting.
+//! Sprig's string functions for slicing, joining, trimming and indenting.
 //!
-//! Positions and lengths are bytes, as in Go, so that a cut may leave half a character.
+//! As in Go, positions and lengths are in bytes, so a cut can split a character.
 
 use super::{Entry, ok, shown};
 use crate::go::{
@@ -49,7 +49,7 @@ fn trim_all(_: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     ok(arguments.text(1).trim_matches(|next| set.contains(next)))
 }
 
-/// A piece of a text, with Go's words where its bounds make no sense.
+/// Returns `text[start:end]`, or Go's panic message if the bounds are invalid.
 fn piece(text: &[u8], start: i64, end: Option<i64>) -> Result<&[u8], Error> {
     let length = text.len();
     let index = |number: i64| usize::try_from(number).ok();
@@ -76,7 +76,7 @@ fn substring(start: i64, end: i64, text: &[u8]) -> Result<&[u8], Error> {
     piece(text, start, if whole { None } else { Some(end) })
 }
 
-/// The first bytes, or the last ones for a negative count.
+/// Implements `trunc`: returns the first `count` bytes, or the last ones if `count` is negative.
 fn truncate(count: i64, text: &[u8]) -> &[u8] {
     let size = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     let cut =
@@ -84,7 +84,8 @@ fn truncate(count: i64, text: &[u8]) -> &[u8] {
     cut.unwrap_or(text)
 }
 
-/// At most `width` bytes, dots included; with an offset there are dots in front as well.
+/// Shortens `text` to at most `width` bytes, including a trailing `...`. With an `offset`, the start may also be
+/// replaced by `...`.
 fn abbreviate(text: &[u8], offset: i64, width: i64) -> Vec<u8> {
     const DOTS: &[u8] = b"...";
     let length = i64::try_from(text.len()).unwrap_or(i64::MAX);
@@ -112,7 +113,7 @@ fn repeated(call: &Call<'_>, text: &[u8], count: i64) -> Result<Vec<u8>, Error> 
     Ok(text.repeat(count))
 }
 
-/// Each value as text, changed and joined by blanks; `nil` does not count.
+/// Converts each non-nil argument to a string, applies `change`, and joins the results with spaces.
 fn quote(
     call: &Call<'_>,
     arguments: Arguments<'_>,
@@ -149,7 +150,7 @@ fn replace(call: &Call<'_>, text: &str, old: &str, new: &str) -> Result<String, 
     Ok(text.replace(old, new))
 }
 
-/// A list as texts; `nil` has none, and any other value is one.
+/// Converts a list to strings, skipping `nil` items. `nil` yields no strings, and any other value yields one.
 pub(super) fn texts(call: &Call<'_>, value: &Value) -> Result<Vec<Text>, Error> {
     match value.plain() {
         Value::List(list) => {
@@ -167,7 +168,8 @@ fn join(call: &Call<'_>, separator: &[u8], texts: &[Text]) -> Result<Value, Erro
     ok(texts.iter().map(Text::bytes).collect::<Vec<_>>().join(separator))
 }
 
-/// Go's `strings.SplitN`: a negative count is no limit, and an empty separator parts characters.
+/// Splits `text` like Go's `strings.SplitN`. A negative count means no limit, and an empty separator splits into
+/// characters.
 pub(super) fn split(call: &Call<'_>, text: &str, separator: &str, count: i64) -> Result<Vec<String>, Error> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     if count == 0 {
@@ -187,13 +189,13 @@ pub(super) fn split(call: &Call<'_>, text: &str, separator: &str, count: i64) ->
     Ok(parts)
 }
 
-/// `{"_0": "a", "_1": "b"}`
+/// Converts a list to a map such as `{"_0": "a", "_1": "b"}`, the result format of `split`.
 fn numbered(parts: Vec<String>) -> Value {
     let entries = parts.into_iter().enumerate().map(|(index, part)| (format!("_{index}").into(), part.into()));
     Value::Map(Map::new(entries.collect(), Element::Text))
 }
 
-/// Breaks lines at blanks. A word that is longer than a line stays whole, unless `cut` is set.
+/// Wraps `text` at spaces to `width` bytes. A word longer than a line is split only if `cut` is set.
 fn wrap(call: &Call<'_>, text: &[u8], width: i64, line_end: &[u8], cut: bool) -> Result<Vec<u8>, Error> {
     let width = usize::try_from(width).unwrap_or_default().max(1);
     let mut output = Vec::with_capacity(text.len());

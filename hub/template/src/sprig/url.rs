@@ -9,7 +9,7 @@ use crate::go::{
 
 pub(super) const TABLE: &[Entry] = &[("urlParse", &[T], None, parse), ("urlJoin", &[M], None, join)];
 
-/// The parts that differ in what they escape.
+/// A URL component. Each component has its own escaping rules.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Path,
@@ -53,7 +53,7 @@ fn unescape(text: &str, part: Part) -> Result<Vec<u8>, String> {
             }
             output.push(byte);
             rest = rest.strip_prefix(char::from(byte)).unwrap_or_else(|| {
-                // A byte of a longer character: the others follow.
+                // This byte starts a multi-byte character, so copy the remaining bytes too.
                 let length = rest.chars().next().map_or(1, char::len_utf8);
                 output.extend(rest.bytes().take(length).skip(1));
                 rest.get(length..).unwrap_or_default()
@@ -66,7 +66,7 @@ fn unescape(text: &str, part: Part) -> Result<Vec<u8>, String> {
             return Err(format!("invalid URL escape {}", quoted(&wrong)));
         };
         let allowed = match part {
-            // Only bytes that are no ASCII may be escaped in a host, and the `%` before a zone.
+            // In a host, only non-ASCII bytes and the `%` before an IPv6 zone may be escaped.
             Part::Host => !byte.is_ascii() || byte == b'%',
             Part::Zone => matches!(byte, b'%' | b' ') || !is_escaped(byte, Part::Host),
             _ => true,
@@ -80,7 +80,7 @@ fn unescape(text: &str, part: Part) -> Result<Vec<u8>, String> {
     Ok(output)
 }
 
-/// What stands before the colon, if it can be a scheme, and the rest.
+/// Splits a URL into its scheme and the rest. The scheme is empty if there is none.
 fn scheme(url: &str) -> Result<(&str, &str), String> {
     let end = url.find(|next: char| !(next.is_ascii_alphanumeric() || matches!(next, '+' | '-' | '.')));
     match end.and_then(|end| url.split_at_checked(end)) {
@@ -96,7 +96,7 @@ fn scheme(url: &str) -> Result<(&str, &str), String> {
 struct Url {
     scheme: String,
     opaque: String,
-    /// As it is written, escaped anew.
+    /// The user name and optional password, re-escaped in canonical form.
     user: Option<String>,
     host: Vec<u8>,
     path: Vec<u8>,
@@ -186,13 +186,13 @@ fn host_of(scheme: &str, host: &str) -> Result<Vec<u8>, String> {
     if host.contains('[') {
         return Err("invalid IP-literal".to_owned());
     }
-    // Several colons are a mistake of http; other schemes take the last one for that of the port.
+    // For HTTP, several colons are an error. For other schemes, the last colon starts the port.
     let colon = if matches!(scheme, "http" | "https") { host.find(':') } else { host.rfind(':') };
     port(colon.and_then(|colon| host.get(colon..)).unwrap_or_default())?;
     unescape(host, Part::Host)
 }
 
-/// The host without its port and brackets.
+/// Returns the host without its port and IPv6 brackets.
 fn hostname(host: &[u8]) -> &[u8] {
     let colon = host.iter().rposition(|byte| *byte == b':');
     let port = |colon: &usize| host.iter().skip(colon + 1).all(u8::is_ascii_digit);

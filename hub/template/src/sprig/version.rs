@@ -1,4 +1,4 @@
-//! `semver` and `semverCompare`: versions as objects that templates can ask for their parts.
+//! Sprig's `semver` and `semverCompare` functions.
 
 use std::{any, rc::Rc};
 
@@ -20,7 +20,7 @@ pub(super) const TABLE: &[Entry] = &[
     }),
 ];
 
-/// A version, and how it was written.
+/// The template object returned by `semver`: a parsed version and its original string.
 #[derive(Clone, Debug)]
 struct Semver {
     version: Version,
@@ -33,7 +33,7 @@ impl Semver {
         Ok(Self { version, original: text.to_owned() })
     }
 
-    /// The release with other numbers.
+    /// Returns a version with the given major, minor and patch numbers, without prerelease or metadata.
     fn changed(&self, numbers: [u64; 3]) -> Self {
         let version = Version { numbers, prerelease: String::new(), metadata: String::new() };
         let prefix = if self.original.starts_with('v') { "v" } else { "" };

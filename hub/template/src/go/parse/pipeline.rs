@@ -1,4 +1,4 @@
-//! What stands between delimiters: pipelines of commands, and the terms that these are made of.
+//! Parses the content of an action: pipelines, commands and terms.
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use crate::go::{
     tree::{Command, Pipe, Span, Term, TermKind},
 };
 
-/// A power of two.
+/// The number of slots in the function lookup cache. It is a power of two.
 const PLACES: usize = 32;
 
-/// The place of functions that were named lately among those of the text: the same few stand everywhere.
+/// A small cache from function names to their index in the parsed text. Templates use the same few functions
+/// repeatedly.
 pub(super) struct Bound<'s>([(&'s str, Span); PLACES]);
 
 impl Default for Bound<'_> {
@@ -23,7 +24,7 @@ impl Default for Bound<'_> {
 }
 
 impl<'s> Bound<'s> {
-    /// Where a function of that name would be.
+    /// Returns the cache slot for the function `name`.
     fn place(&mut self, name: &str) -> Option<&mut (&'s str, Span)> {
         let ends = [name.as_bytes().first(), name.as_bytes().last()].map(|byte| byte.copied().map_or(0, usize::from));
         let sum = ends.iter().fold(name.len(), |sum, byte| sum * 31 + byte);
@@ -69,7 +70,8 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// `$x :=`, `$x =` and, of a range, `$i, $x :=`. Gives whether it was `=`, and the names.
+    /// Parses `$x :=`, `$x =` or, in a `range`, `$i, $x :=`. Returns whether the operator was `=`, and the variable
+    /// names.
     fn declarations(&mut self, context: &str) -> Outcome<(bool, Span)> {
         let from = self.parsed.variables.len();
         let mut assigns = false;
@@ -79,7 +81,7 @@ impl<'s> Parser<'s> {
             let next = self.next_non_space();
             let comma = next.kind == Kind::Character && self.lexer.text(next) == ",";
             if !comma && !matches!(next.kind, Kind::Assign | Kind::Declare) {
-                // A blank between the variable and what follows is read again, too: it parts arguments.
+                // Also unread any space after the variable, because it separates arguments.
                 self.read = before;
                 break;
             }
@@ -116,7 +118,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// Adds a term to the open ones, if there is one, with the fields that follow it at once.
+    /// Parses a term and any fields that directly follow it, and adds it to the current command.
     fn operand(&mut self) -> Outcome<()> {
         if !self.term()? {
             return Ok(());
@@ -127,7 +129,7 @@ impl<'s> Parser<'s> {
         }
         let further = self.further_fields(next);
         let Some(term) = self.open.terms.last_mut() else { return Ok(()) };
-        // Go says that a chain stands where its first further field stands.
+        // Go reports a chain's position as that of its first appended field.
         let position = std::mem::replace(&mut term.position, next.span.position());
         term.kind = match term.kind {
             TermKind::Field(fields) => TermKind::Field(fields.to(further)),
@@ -145,7 +147,7 @@ impl<'s> Parser<'s> {
         Ok(())
     }
 
-    /// Reads all fields from the next token on: nothing stands between them.
+    /// Consumes consecutive field tokens starting with `first`, and returns their combined span.
     fn further_fields(&mut self, first: Token) -> Span {
         let mut last = first;
         while self.peek().kind == Kind::Field {
@@ -154,7 +156,7 @@ impl<'s> Parser<'s> {
         first.span.to(last.span)
     }
 
-    /// Whether there was one.
+    /// Parses one term and returns whether there was one.
     fn term(&mut self) -> Outcome<bool> {
         let token = self.next_non_space();
         let kind = match token.kind {
@@ -179,7 +181,7 @@ impl<'s> Parser<'s> {
             Kind::LeftParenthesis => {
                 let context = "parenthesized pipeline";
                 let pipe = self.nested(|parser| parser.pipeline(context, Kind::RightParenthesis))?;
-                // A pipeline knows its own place: that of its first token.
+                // A pipeline's position is that of its first token.
                 self.open.terms.push(Term { position: pipe.position, kind: TermKind::Pipe(pipe) });
                 return Ok(true);
             }
@@ -196,7 +198,7 @@ impl<'s> Parser<'s> {
         Ok(true)
     }
 
-    /// The place of a function among those of the text.
+    /// Resolves a function name and returns its index in the parsed text's function list.
     fn function(&mut self, token: Token) -> Outcome<Span> {
         let name = self.lexer.text(token);
         if let Some((known, function)) = self.bound.place(name)

@@ -1,8 +1,8 @@
-//! Durations, as Go writes them: `1h30m0.5s`.
+//! Parses and formats Go durations such as `1h30m0.5s`.
 
 use crate::go::{Error, quoted};
 
-/// A second in nanoseconds.
+/// The number of nanoseconds in a second.
 pub(super) const SECOND: i64 = 1_000_000_000;
 
 const UNITS: [(&str, u64); 8] = [
@@ -16,7 +16,7 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Nanoseconds out of numbers with units.
+/// Parses a duration such as `1h30m` to nanoseconds, like Go's `time.ParseDuration`.
 pub(super) fn parse_duration(text: &str) -> Result<i64, Error> {
     let invalid = || Error::from(format!("time: invalid duration {}", quoted(text)));
     let negative = text.starts_with('-');
@@ -59,7 +59,7 @@ pub(super) fn parse_duration(text: &str) -> Result<i64, Error> {
     if negative { Ok(0i64.wrapping_sub_unsigned(total)) } else { nanoseconds.map_err(|_| invalid()) }
 }
 
-/// `1h0m5s`, `1.5s`, `20ms`, `0s`
+/// Formats a duration as Go does, such as `1h0m5s`, `1.5s`, `20ms` or `0s`.
 pub(super) fn text(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let total = nanoseconds.unsigned_abs();
@@ -84,7 +84,7 @@ pub(super) fn text(nanoseconds: i64) -> String {
     }
 }
 
-/// A quotient with as many places as it needs; `size` is a power of ten.
+/// Formats `number / size` as a decimal without trailing zeros. `size` must be a power of ten.
 fn decimal(number: u64, size: u64) -> String {
     let places = size.ilog10() as usize;
     let fraction = format!("{:0places$}", number % size);
@@ -93,7 +93,7 @@ fn decimal(number: u64, size: u64) -> String {
     format!("{}{point}{}", number / size, if point.is_empty() { "" } else { fraction })
 }
 
-/// The largest unit only: `3d`, `2mo`.
+/// Formats a duration in its largest unit only, such as `3d` or `2mo`, for `durationRound`.
 pub(super) fn rounded(nanoseconds: i64) -> String {
     let seconds = SECOND.unsigned_abs();
     let total = nanoseconds.unsigned_abs();

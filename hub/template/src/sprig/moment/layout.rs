@@ -1,4 +1,5 @@
-//! Go's layouts: the time `Mon Jan 2 15:04:05 MST 2006` written as one wants others to be written.
+//! Formats and parses times with Go layouts, which spell out the reference time `Mon Jan 2 15:04:05 MST 2006` in the
+//! desired format.
 
 use super::{Civil, Time, Zone};
 use crate::go::Error;
@@ -20,7 +21,7 @@ pub(super) const MONTHS: [&str; 12] = [
 
 pub(super) const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-/// What a part of a layout stands for.
+/// An element of a Go time layout, such as the year or the month name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Year,
@@ -36,17 +37,18 @@ enum Part {
     HalfHour(Pad),
     Minute(Pad),
     Second(Pad),
-    /// `PM` or `pm`.
+    /// The AM/PM marker, written as `PM` or `pm`.
     Half(&'static str),
-    /// `MST`
+    /// The time zone abbreviation, written as `MST`.
     ZoneName,
-    /// `Z07:00`: whether `Z` stands for UTC, there are colons, and how many numbers.
+    /// A UTC offset such as `Z07:00`. The fields specify whether UTC prints as `Z`, whether colons are used, and how
+    /// many numbers there are.
     Offset {
         letter: bool,
         colon: bool,
         numbers: usize,
     },
-    /// `.000` or `.999`: the separator, the places, and whether zeros at the end go.
+    /// Fractional seconds, written as `.000` or `.999`. `trimmed` means that trailing zeros are removed.
     Fraction {
         separator: char,
         places: usize,
@@ -54,7 +56,7 @@ enum Part {
     },
 }
 
-/// How a number is filled up to its usual width.
+/// The padding of a number in a time layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pad {
     None,
@@ -62,7 +64,7 @@ enum Pad {
     Blank,
 }
 
-/// Longer ones first where one begins with another.
+/// The layout elements by their spelling. If one spelling is a prefix of another, the longer one comes first.
 const PARTS: &[(&str, Part)] = &[
     ("January", Part::MonthName),
     ("Jan", Part::ShortMonthName),
@@ -99,7 +101,7 @@ const PARTS: &[(&str, Part)] = &[
     ("Z07", Part::Offset { letter: true, colon: false, numbers: 1 }),
 ];
 
-/// The text before the next part, the part as it is written and what it means, and the rest.
+/// Finds the next layout element. Returns the text before it, its spelling, its meaning and the remaining layout.
 fn next_part(layout: &str) -> Option<(&str, &str, Part, &str)> {
     for (start, _) in layout.char_indices() {
         let (before, rest) = layout.split_at(start);
@@ -124,7 +126,7 @@ fn part_at(layout: &str) -> Option<(usize, Part)> {
         return None;
     }
     let (written, part) = PARTS.iter().find(|(written, _)| layout.starts_with(written))?;
-    // `Month` is no part, though it begins like one.
+    // `Month` is literal text, although it starts with the element `Mon`.
     let name = matches!(part, Part::ShortMonthName | Part::ShortDayName);
     let continued = layout.get(written.len()..)?.starts_with(|next: char| next.is_ascii_lowercase());
     (!(name && continued)).then_some((written.len(), *part))
@@ -190,7 +192,7 @@ impl Time {
         }
     }
 
-    /// Reads a time that is written in a layout. Without a zone it is UTC.
+    /// Parses `text` according to a Go time layout. A time without a zone is in UTC.
     pub(super) fn parse(layout: &str, text: &str) -> Result<Self, Error> {
         let mut reading = Reading { layout, text, rest: text, ..Reading::default() };
         let mut rest = layout;
@@ -217,12 +219,12 @@ fn push_offset(output: &mut String, offset: i32, colon: bool, numbers: usize) {
     let size = offset.unsigned_abs();
     let parts: Vec<String> =
         [size / 3_600, size / 60 % 60, size % 60].iter().take(numbers).map(|number| format!("{number:02}")).collect();
-    // Go tells the sign by the minutes, so that less than one is not negative.
+    // Go takes the sign from whole minutes, so an offset of less than a minute is never negative.
     output.push(if offset <= -60 { '-' } else { '+' });
     output.push_str(&parts.join(if colon { ":" } else { "" }));
 }
 
-/// As Go's `time` quotes: everything that is not ASCII as bytes.
+/// Quotes `text` as Go's `time` package does, escaping non-ASCII characters byte by byte.
 fn quoted(text: &str) -> String {
     let escaped = text.bytes().map(|byte| match byte {
         b'"' | b'\\' => format!("\\{}", char::from(byte)),
@@ -232,7 +234,7 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", escaped.collect::<String>())
 }
 
-/// What was read so far.
+/// The state of parsing a time: the remaining input and the fields read so far.
 #[derive(Default)]
 struct Reading<'t> {
     layout: &'t str,
@@ -246,7 +248,7 @@ struct Reading<'t> {
     minute: u32,
     second: u32,
     nanoseconds: u32,
-    /// Whether it is after noon, by `PM`.
+    /// Whether the AM/PM marker was PM, or `None` if there was no marker.
     half: Option<bool>,
     offset: Option<i32>,
     zone: Option<&'t str>,
@@ -263,7 +265,7 @@ impl<'t> Reading<'t> {
         self.wrong(&format!(" as {layout}: cannot parse {found} as {written}"))
     }
 
-    /// Text of the layout that is no part; blanks match any number of blanks.
+    /// Consumes literal layout text from the input. A space matches any number of spaces.
     fn skip(&mut self, expected: &str) -> Result<(), Error> {
         let mut left = expected;
         while let Some(next) = left.chars().next() {
@@ -287,7 +289,7 @@ impl<'t> Reading<'t> {
         Some(taken)
     }
 
-    /// Up to so many digits, or exactly so many.
+    /// Consumes a number of up to `width` digits, or exactly `width` digits if `exact` is set.
     fn number(&mut self, width: usize, exact: bool) -> Option<u32> {
         let digits = self.rest.bytes().take(width).take_while(u8::is_ascii_digit).count();
         if digits == 0 || exact && digits < width {
@@ -314,7 +316,8 @@ impl<'t> Reading<'t> {
         u32::try_from(index).ok()
     }
 
-    /// None when the text does not fit; `after` is the rest of the layout.
+    /// Parses one layout element from the input, or returns `None` if it does not match. `after` is the remaining
+    /// layout.
     fn part(&mut self, part: Part, after: &str) -> Option<()> {
         match part {
             Part::Year => self.year = self.number(4, true)?.into(),
@@ -377,7 +380,7 @@ impl<'t> Reading<'t> {
         }
     }
 
-    /// A separator and digits: so many, or as many as there are.
+    /// Consumes a separator and fractional seconds: exactly `places` digits, or all digits if it is `None`.
     fn fraction(&mut self, places: Option<usize>) -> Option<()> {
         let digits = self.rest.strip_prefix(['.', ','])?;
         let there = digits.bytes().take_while(u8::is_ascii_digit).count();
@@ -410,7 +413,7 @@ impl<'t> Reading<'t> {
         Some(())
     }
 
-    /// `CET`, `GMT+3`, `+03`: three to five letters, as far as they look like a zone.
+    /// Consumes a time zone name such as `CET`, `GMT+3` or `+03`, using Go's heuristics for three to five letters.
     fn zone_name(&mut self) -> Option<&'t str> {
         let signed = |text: &str| {
             let digits = text.strip_prefix(['+', '-'])?;
