@@ -3,6 +3,7 @@
 //!
 //! Each check reads only one object. Custom Lua checks are supplied through [`crate::Extension`].
 
+pub(crate) mod cause;
 mod conditions;
 mod rules;
 mod workload;

@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use windlass_protocol::{
     json::{self, text},
     manifest,
-    status::Health,
+    status::{Health, HealthStatus},
 };
 
 use super::{
-    condition, condition_is, degraded, healthy, is_observed, list, number, optional_number, progressing, rules,
+    cause, condition, condition_is, degraded, healthy, is_observed, list, number, optional_number, progressing, rules,
     suspended, unknown,
 };
 use crate::hook::{self, Role};
@@ -180,7 +180,28 @@ pub(super) fn autoscaler(object: &Value) -> Health {
     rules::assess(&object).unwrap_or_default()
 }
 
+/// Returns a Pod's health. If the Pod is not healthy, the cause is appended to Argo CD's message.
 pub(super) fn pod(object: &Value) -> Health {
+    let health = pod_as_in_argo_cd(object);
+    if health.status == HealthStatus::Healthy {
+        return health;
+    }
+    let detail = match cause::failed_container(object) {
+        // Argo CD's message may already contain the exit code or the termination reason.
+        Some((name, _)) if health.message.starts_with(&format!("container \"{name}\" failed")) => None,
+        Some((name, exit)) => {
+            let repeated = format!(" ({})", health.message);
+            Some(format!("container {name} {}", exit.strip_suffix(repeated.as_str()).unwrap_or(&exit)))
+        }
+        None => cause::unschedulable(object).map(|reason| format!("the Pod is {reason}")),
+    };
+    match detail {
+        Some(detail) => Health::new(health.status, cause::append(&health.message, &detail)),
+        None => health,
+    }
+}
+
+fn pod_as_in_argo_cd(object: &Value) -> Health {
     // A hook has not finished while it runs, whatever its annotations are.
     let is_long_running = manifest::annotation(object, IGNORE_RESTART_POLICY_ANNOTATION) == Some("true")
         && matches!(hook::role(object), Role::Resource);
@@ -222,8 +243,8 @@ fn termination(container: &Value) -> String {
     let code = number(terminated, &["exitCode"]);
     if !message.is_empty() {
         message.to_owned()
-    } else if text(terminated, &["reason"]) == "OOMKilled" {
-        "OOMKilled".to_owned()
+    } else if text(terminated, &["reason"]) == cause::OOM_KILLED {
+        cause::OOM_KILLED.to_owned()
     } else if code != 0 {
         format!("container \"{}\" failed with exit code {code}", text(container, &["name"]))
     } else {

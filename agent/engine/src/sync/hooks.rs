@@ -35,6 +35,9 @@ impl Reconciler {
                 TaskWork::Hook { run, .. } => {
                     let run = run.clone();
                     judge_hook(task, live, &*self.environment.extension);
+                    if let Some(exit) = self.job_exit(&task.key).filter(|_| task.state == TaskState::Failed) {
+                        task.message = health::cause::append(&task.message, exit);
+                    }
                     let Some(running) = self.record.running.as_mut().filter(|_| task.is_final()) else { continue };
                     if task.state == TaskState::Failed {
                         running.failed.insert(run, task.message.clone());

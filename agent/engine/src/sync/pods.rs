@@ -1,5 +1,7 @@
-//! Inspects the Pods of workloads that do not become ready. A crashing container or an image that cannot be pulled
-//! makes the workload Degraded in status reports. Sync waves use only the workload's own health.
+//! Inspects the Pods of unhealthy workloads and Jobs, and adds the cause to their health message.
+//!
+//! A crashing container or an image that cannot be pulled also makes a Progressing workload Degraded in status reports.
+//! Sync waves use only the workload's own health, and a Job's status never depends on its Pods.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,6 +16,7 @@ use windlass_protocol::{
 use super::{Reconciler, outcome::Purpose};
 use crate::{
     action::{Action, Work},
+    health::cause,
     pair,
 };
 
@@ -21,7 +24,14 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     looks: u32,
-    next: Millis,
+    /// The time of the next inspection, or `None` if the Pods can no longer change.
+    next: Option<Millis>,
+    /// Whether the workload's own health is Degraded. Its Pods then affect only the message.
+    is_degraded: bool,
+    /// The reason why a Pod is not ready, according to the last inspection.
+    cause: Option<String>,
+    /// The last container failure of a Job. It is kept because Kubernetes may delete the Pods of a failed Job.
+    job_exit: Option<String>,
     /// The time since which a container has been failing, and its error.
     failing: Option<(Millis, Failing)>,
     /// The manual step that is needed before Kubernetes continues the update.
@@ -34,27 +44,51 @@ struct Failing {
     restarts: i64,
 }
 
+impl Seen {
+    fn new(now: Millis) -> Self {
+        Self { next: Some(now.plus(FIRST_LOOK)), ..Self::default() }
+    }
+
+    /// Restarts the inspection when the workload's own health changes between Progressing and Degraded. The failures of
+    /// a Degraded revision must not make the next revision Degraded.
+    fn set_degraded(&mut self, is_degraded: bool, now: Millis) {
+        if is_degraded == self.is_degraded {
+            return;
+        }
+        *self = if is_degraded {
+            let (cause, job_exit) = (self.cause.take(), self.job_exit.take());
+            Self { next: Some(now), is_degraded, cause, job_exit, ..Self::default() }
+        } else {
+            Self::new(now)
+        };
+    }
+}
+
 impl Reconciler {
     /// Returns a request for the Pods of a workload whose next inspection is due.
     pub(super) fn poll_pods(&mut self, now: Millis) -> Option<Action> {
         if !self.environment.settings.looks_at_pods {
             return None;
         }
-        let waits = |health: Option<&Health>| health.is_some_and(|health| health.status == HealthStatus::Progressing);
-        let waiting = self.world.ours().filter(|(key, live)| {
-            KINDS.contains(&&*key.kind) && key.group == "apps" && waits(live.health.as_ref().map(|(health, _)| health))
+        let unhealthy = self.world.ours().filter_map(|(key, live)| {
+            let status = live.health.as_ref()?.0.status;
+            let is_workload = (key.group == "apps" && KINDS.contains(&&*key.kind)) || is_job(key);
+            let is_unhealthy = matches!(status, HealthStatus::Progressing | HealthStatus::Degraded);
+            (is_workload && is_unhealthy).then(|| (key.clone(), status == HealthStatus::Degraded))
         });
-        let waiting: Vec<ResourceKey> = waiting.map(|(key, _)| key.clone()).collect();
-        self.pods.retain(|key, _| waiting.contains(key));
+        let unhealthy: BTreeMap<ResourceKey, bool> = unhealthy.collect();
+        self.pods.retain(|key, _| unhealthy.contains_key(key));
         let (mut due, mut wake) = (None, None);
-        for key in waiting {
-            let seen =
-                self.pods.entry(key.clone()).or_insert_with(|| Seen { next: now.plus(FIRST_LOOK), ..Seen::default() });
-            if seen.next > now {
-                wake = Some(wake.map_or(seen.next, |known: Millis| known.min(seen.next)));
+        for (key, is_degraded) in unhealthy {
+            let seen = self.pods.entry(key.clone()).or_insert_with(|| Seen::new(now));
+            seen.set_degraded(is_degraded, now);
+            let Some(next) = seen.next else { continue };
+            if next > now {
+                wake = Some(wake.map_or(next, |known: Millis| known.min(next)));
             } else if due.is_none() {
+                let longest = if is_degraded || is_job(&key) { CAUSE_INTERVAL_MAX } else { LOOK_EVERY_MAX };
                 seen.looks = seen.looks.saturating_add(1);
-                seen.next = now.plus(Millis((FIRST_LOOK.0 << seen.looks.min(4)).min(LOOK_EVERY_MAX.0)));
+                seen.next = Some(now.plus(Millis((FIRST_LOOK.0 << seen.looks.min(5)).min(longest.0))));
                 due = Some(key);
             }
         }
@@ -72,9 +106,26 @@ impl Reconciler {
     pub(super) fn settle_look(&mut self, key: &ResourceKey, pods: &[Arc<Value>], now: Millis) {
         self.settle_endpoints(key, pods);
         let Some(seen) = self.pods.get_mut(key) else { return };
+        let newest = newest(pods);
+        let (found, exit) = (newest.iter().copied().find_map(failing), latest_exit(&newest));
+        if is_job(key) {
+            seen.job_exit = exit.clone().or_else(|| seen.job_exit.take());
+        }
+        let unschedulable = || newest.iter().find_map(|pod| cause::unschedulable(pod));
+        seen.cause = found
+            .as_ref()
+            .map(|found| found.message.clone())
+            .or_else(|| unschedulable().map(|reason| format!("a Pod is {reason}")))
+            .or(exit)
+            .or_else(|| seen.job_exit.clone());
+        if is_job(key) && seen.is_degraded {
+            seen.next = None;
+        }
+        if is_job(key) || seen.is_degraded {
+            return;
+        }
         let set = self.world.object(key).filter(|_| key.kind == "StatefulSet");
         seen.advice = set.and_then(|set| advice(&set.parse(), pods));
-        let found = newest(pods).into_iter().find_map(failing);
         seen.failing = found.map(|found| (seen.failing.as_ref().map_or(now, |(since, _)| *since), found));
         if let Some((since, _)) = seen.failing {
             let judged = since.plus(PATIENCE);
@@ -92,7 +143,9 @@ impl Reconciler {
                 Health::new(HealthStatus::Degraded, &*failing.message)
             }
             Some((_, failing)) => Health::new(HealthStatus::Progressing, &*failing.message),
-            None => self.with_endpoints(key, health),
+            // The advice already names the Pod that blocks the update.
+            None if advice.is_some() => health,
+            None => self.with_endpoints(key, self.with_cause(key, health)),
         };
         match advice {
             // The advice comes first because status reports truncate long messages.
@@ -100,6 +153,34 @@ impl Reconciler {
             None => health,
         }
     }
+
+    /// Appends the cause found in a workload's Pods to its health message. The status is not changed.
+    pub(super) fn with_cause(&self, key: &ResourceKey, health: Health) -> Health {
+        let is_unhealthy = matches!(health.status, HealthStatus::Progressing | HealthStatus::Degraded);
+        match self.pods.get(key).and_then(|seen| seen.cause.as_deref()).filter(|_| is_unhealthy) {
+            Some(found) => Health::new(health.status, cause::append(&health.message, found)),
+            None => health,
+        }
+    }
+
+    /// Returns the last container failure that was observed in a Job's Pods.
+    pub(super) fn job_exit(&self, key: &ResourceKey) -> Option<&str> {
+        self.pods.get(key)?.job_exit.as_deref()
+    }
+}
+
+fn is_job(key: &ResourceKey) -> bool {
+    key.group == "batch" && key.kind == "Job"
+}
+
+/// Describes the failed container of the most recently created Pod that has one.
+fn latest_exit(pods: &[&Value]) -> Option<String> {
+    let failed = pods.iter().filter_map(|pod| {
+        let (name, exit) = cause::failed_container(pod)?;
+        let message = format!("container {name} of {} {exit}", text(pod, &["metadata", "name"]));
+        Some((text(pod, &["metadata", "creationTimestamp"]), message))
+    });
+    failed.max().map(|(_, message)| message)
 }
 
 /// Returns the command that unblocks a StatefulSet's update. Kubernetes replaces none of its Pods while one is unready,
@@ -156,12 +237,14 @@ fn failing(pod: &Value) -> Option<Failing> {
             return None;
         }
         let restarts = json::at(container, &["restartCount"]).and_then(Value::as_i64).unwrap_or(0);
-        let words = match text(waiting, &["message"]) {
+        // The kubelet's back-off message only repeats the names, and would displace the exit code in a status report.
+        let exit = cause::container_exit(container).filter(|_| reason == "CrashLoopBackOff");
+        let detail = match exit.as_deref().unwrap_or_else(|| text(waiting, &["message"])) {
             "" => reason.to_owned(),
             message => format!("{reason}: {message}"),
         };
         let (pod, name) = (text(pod, &["metadata", "name"]), text(container, &["name"]));
-        Some(Failing { message: format!("container {name} of {pod}: {words}"), restarts })
+        Some(Failing { message: format!("container {name} of {pod}: {detail}"), restarts })
     })
 }
 
@@ -175,4 +258,7 @@ const RESTARTS: i64 = 3;
 const PATIENCE: Millis = Millis(60_000);
 /// The delay before a workload's Pods are first inspected. Later inspections back off exponentially.
 const FIRST_LOOK: Millis = Millis(2_000);
+/// The longest interval between two inspections of a Progressing workload's Pods.
 const LOOK_EVERY_MAX: Millis = Millis(15_000);
+/// The longest interval between two inspections whose result affects only the message.
+const CAUSE_INTERVAL_MAX: Millis = Millis(60_000);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use windlass_protocol::{
     manifest::ResourceKey,
-    message::{OperationReport, SyncResultResource},
+    message::{OperationReport, RECEIPT_MESSAGE_MAX, SyncResultResource},
     resource::SKIP_RECONCILE_ANNOTATION,
     secrets,
     status::{Condition, Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, conditions},
@@ -174,7 +174,8 @@ impl Reconciler {
             let message = messages.get(&key_parts(key)).map(|result| result.message.clone()).unwrap_or_default();
             let status = if is_hook { SyncStatus::Synced } else { SyncStatus::OutOfSync };
             let mut line = line(key, version, status, message);
-            line.health = live.health.as_ref().map(|(health, _)| health.clone()).filter(|_| !self.makes_anew(key));
+            let health = live.health.as_ref().filter(|_| !self.makes_anew(key));
+            line.health = health.map(|(health, _)| self.with_cause(key, health.clone()));
             line.sync_wave = order::wave(&live.object);
             line.hook = is_hook;
             line.requires_pruning = !is_hook;
@@ -343,9 +344,17 @@ impl Reconciler {
     }
 }
 
-/// Returns the Application-level message for an unhealthy resource.
+/// Returns the Application-level message for an unhealthy resource. If it would be truncated in a status report, only
+/// the cause is kept, without Argo CD's summary.
 pub(super) fn complaint(key: &ResourceKey, health: HealthStatus, words: &str) -> String {
-    if words.is_empty() { format!("{key} is {health}") } else { format!("{key}: {words}") }
+    if words.is_empty() {
+        return format!("{key} is {health}");
+    }
+    let message = format!("{key}: {words}");
+    match words.rsplit_once(health::cause::SEPARATOR) {
+        Some((_, cause)) if message.chars().count() > RECEIPT_MESSAGE_MAX => format!("{key}: {cause}"),
+        Some(_) | None => message,
+    }
 }
 
 fn line(key: &ResourceKey, version: &str, status: SyncStatus, message: String) -> ResourceStatus {

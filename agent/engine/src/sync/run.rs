@@ -291,8 +291,16 @@ impl Reconciler {
         };
         // A wave waits indefinitely for Unknown health, so show the reason.
         let health = self.world.get(&first.key).and_then(|live| live.health.as_ref()).map(|(health, _)| health);
-        let unknown = health.filter(|health| health.status == HealthStatus::Unknown && !health.message.is_empty());
-        let why = unknown.map(|health| format!(": {}", health.message)).unwrap_or_default();
+        let health = health.map(|health| self.with_cause(&first.key, health.clone()));
+        // Hooks do not count towards the Application's health, so only this message can explain their Pods.
+        let is_pod_hook = first.is_hook() && matches!(kind.as_str(), "Job" | "Pod");
+        let why = match health.filter(|health| !health.message.is_empty()) {
+            Some(health) if health.status == HealthStatus::Unknown => format!(": {}", health.message),
+            Some(health) if is_pod_hook && health.status == HealthStatus::Progressing => {
+                format!(" ({})", health.message)
+            }
+            Some(_) | None => String::new(),
+        };
         format!("{what} {group}/{kind}/{name}{more}{why}")
     }
 

@@ -12,6 +12,7 @@ mod hooks;
 mod lifecycle;
 mod operations;
 mod options;
+mod pod_failures;
 mod projects;
 mod random;
 mod resume;
