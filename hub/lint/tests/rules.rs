@@ -1,5 +1,5 @@
-//! Every rule with a repository of its own in `tests/rules/TOPIC/NAME`: what it finds (`expected.txt`), and what its fixes make
-//! of the files (`fixed/`). `WINDLASS_BLESS=1` writes both anew.
+//! Tests each lint rule against its own repository in `tests/rules/TOPIC/NAME`. `expected.txt` has the findings, and
+//! `fixed/` has the files after automatic fixes. `WINDLASS_BLESS=1` regenerates both.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -30,7 +30,7 @@ fn files(root: &Path, directory: &Path, found: &mut Files) {
     }
 }
 
-fn judge(files: &Files, rule: &str) -> Vec<Finding> {
+fn findings_for(files: &Files, rule: &str) -> Vec<Finding> {
     let report = lint(
         &MemoryTree::new(files.iter().map(|(name, text)| (name, text.as_str()))),
         &Limits::default(),
@@ -40,7 +40,7 @@ fn judge(files: &Files, rule: &str) -> Vec<Finding> {
     report.findings.into_iter().filter(|finding| finding.rule.id == rule).collect()
 }
 
-fn told(findings: &[Finding]) -> String {
+fn format_findings(findings: &[Finding]) -> String {
     let mut text = String::new();
     for Finding { severity, file, place, message, help, fix, .. } in findings {
         writeln!(text, "{file}:{}:{}: {severity}: {message}", place.line, place.column).unwrap();
@@ -54,11 +54,11 @@ fn told(findings: &[Finding]) -> String {
     text
 }
 
-/// The files that fixes change, until none is left.
+/// Applies fixes until none is left, and returns the files that changed.
 fn fixed(mut files: Files, rule: &str) -> Files {
     let mut changed = Files::new();
     for _ in 0..20 {
-        let findings = judge(&files, rule);
+        let findings = findings_for(&files, rule);
         let mut again = false;
         for group in findings.chunk_by(|one, other| one.file == other.file) {
             let name = &group[0].file;
@@ -72,16 +72,16 @@ fn fixed(mut files: Files, rule: &str) -> Files {
             return changed;
         }
     }
-    panic!("{rule}: the fixes do not come to an end");
+    panic!("{rule}: the fixes do not converge");
 }
 
 #[test]
-fn each_rule_finds_its_trap_and_mends_it() {
+fn each_rule_reports_and_fixes_its_example() {
     let bless = std::env::var_os("WINDLASS_BLESS").is_some();
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/rules");
     for rule in rules() {
         let folder = root.join(rule.id);
-        assert!(folder.is_dir(), "{}: there is no repository {folder:?} that shows it", rule.id);
+        assert!(folder.is_dir(), "{}: the example repository {folder:?} is missing", rule.id);
         let (mut repository, mut wanted) = (Files::new(), Files::new());
         files(&folder, &folder, &mut repository);
         let expected = repository.remove("expected.txt").unwrap_or_default();
@@ -92,8 +92,8 @@ fn each_rule_finds_its_trap_and_mends_it() {
             }
             None => true,
         });
-        let (found, fixed) = (told(&judge(&repository, rule.id)), fixed(repository, rule.id));
-        assert!(!found.is_empty(), "{}: nothing is found", rule.id);
+        let (found, fixed) = (format_findings(&findings_for(&repository, rule.id)), fixed(repository, rule.id));
+        assert!(!found.is_empty(), "{}: the rule reports no findings", rule.id);
         if bless {
             fs::write(folder.join("expected.txt"), &found).unwrap();
             for (name, text) in &fixed {
@@ -108,9 +108,9 @@ fn each_rule_finds_its_trap_and_mends_it() {
     }
 }
 
-/// A repository in which the rules meet: `tests/data/bakery`, with its findings in `tests/bakery.txt`.
+/// Lints `tests/data/bakery`, which triggers several rules at once. The expected findings are in `tests/bakery.txt`.
 #[test]
-fn a_whole_repository_is_judged_as_expected() {
+fn whole_repository_has_the_expected_findings() {
     let crate_folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (root, mut repository) = (crate_folder.join("../../tests/data/bakery"), Files::new());
     files(&root, &root, &mut repository);
@@ -118,7 +118,7 @@ fn a_whole_repository_is_judged_as_expected() {
     let report = lint(&tree, &Limits::default(), clock::moment());
     let mut found = String::new();
     for finding in &report.findings {
-        write!(found, "{} {}", finding.rule.id, told(std::slice::from_ref(finding))).unwrap();
+        write!(found, "{} {}", finding.rule.id, format_findings(std::slice::from_ref(finding))).unwrap();
     }
     let expected = crate_folder.join("tests/bakery.txt");
     if std::env::var_os("WINDLASS_BLESS").is_some() {
@@ -129,7 +129,7 @@ fn a_whole_repository_is_judged_as_expected() {
 }
 
 #[test]
-fn comments_silence_their_line_or_file() {
+fn ignore_comments_suppress_a_line_or_file() {
     let check = |comment: &str, line: &str, expect: usize| {
         let text = format!(
             "{comment}kind: Secret\napiVersion: v1\nmetadata: {{name: key}}\n{line}stringData: {{key: hunter2}}{}\n",
@@ -147,7 +147,7 @@ fn comments_silence_their_line_or_file() {
 }
 
 #[test]
-fn value_files_are_looked_for_behind_their_ref() {
+fn value_files_are_resolved_through_their_ref() {
     let found = |file: &str, rule: &str| {
         let sources =
             format!("[{{repoURL: r, ref: values}}, {{repoURL: r, path: chart, helm: {{valueFiles: [{file}]}}}}]");
@@ -159,7 +159,7 @@ fn value_files_are_looked_for_behind_their_ref() {
             ("chart/Chart.yaml", "{apiVersion: v2, name: a, version: 1.0.0}"),
             ("env/a.yaml", "a: 1"),
         ];
-        judge(&files.map(|(name, text)| (format!("inner/{name}"), text.to_owned())).into(), rule).len()
+        findings_for(&files.map(|(name, text)| (format!("inner/{name}"), text.to_owned())).into(), rule).len()
     };
     assert_eq!(
         ["$values/env/a.yaml", "$values/env/b.yaml"].map(|file| found(file, "kustomize/does-not-build")),
@@ -168,7 +168,7 @@ fn value_files_are_looked_for_behind_their_ref() {
     assert_eq!(["$values/env/a.yaml", "$vaules/env/a.yaml"].map(|file| found(file, "project/source")), [0, 1]);
 }
 
-/// What each step of the first policy lets through, and among whom.
+/// Returns the first policy's description of the counted Applications, and each step's size and worst-case impact.
 fn reached(files: &[(&str, String)]) -> (String, Vec<String>) {
     let tree = MemoryTree::new(files.iter().map(|(name, text)| (*name, text.as_str())));
     let report = lint(&tree, &Limits { applications: 1, ..Limits::default() }, clock::moment());
@@ -178,7 +178,7 @@ fn reached(files: &[(&str, String)]) -> (String, Vec<String>) {
 }
 
 #[test]
-fn the_cost_of_a_policy_counts_who_follows_it() {
+fn policy_impact_counts_the_applications_that_use_it() {
     let object = |kind: &str, metadata: &str, spec: &str| {
         let group = if matches!(kind, "Cluster" | "RolloutPolicy") { "windlass.io" } else { "argoproj.io" };
         format!("---\napiVersion: {group}/v1alpha1\nkind: {kind}\nmetadata: {{{metadata}}}\nspec: {{{spec}}}\n")
@@ -206,7 +206,7 @@ fn the_cost_of_a_policy_counts_who_follows_it() {
     check(&[&policy, &clusters], "an Application on each Cluster", &counted);
     let unknown = ["100 % of step 1 50 % + 100 % of step 1", "50 % 50 %", "100 % of step rest 100 % of step rest"];
     check(&[&policy], "", &unknown);
-    // People wrote it, and its cluster is registered elsewhere.
+    // A standalone Application whose cluster is not defined in this repository.
     let spec = "project: shop, source: {repoURL: r, path: p}, destination: {name: c99}";
     let written = ("app.yaml", object("Application", &format!("name: a, {follows}"), spec));
     check(&[&policy, &clusters, &written], "", &unknown);
@@ -220,7 +220,7 @@ fn the_cost_of_a_policy_counts_who_follows_it() {
 }
 
 #[test]
-fn half_a_file_makes_nothing_panic() {
+fn truncated_files_cause_no_panic() {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/rules");
     for rule in rules() {
         let mut repository = Files::new();
@@ -251,6 +251,6 @@ fn a_good_repository_has_no_findings() {
     files(&root, &root, &mut repository);
     let tree = MemoryTree::new(repository.iter().map(|(name, text)| (name, text.as_str())));
     let report = lint(&tree, &Limits::default(), clock::moment());
-    assert_eq!(told(&report.findings), "");
+    assert_eq!(format_findings(&report.findings), "");
     assert_eq!(report.files, 6);
 }

@@ -1,5 +1,5 @@
-//! The reference guide's repository, read from `../shared/showcase` beside the checkout: each of its traps is found where
-//! it is. `rules.rs` judges a repository of our own in the same way.
+//! Lints the reference guide's repository, read from `../shared/showcase` next to the checkout, and checks that each
+//! known misconfiguration is reported in the right file. `rules.rs` does the same for a repository in this crate.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -31,7 +31,7 @@ fn showcase() -> Option<Report> {
     Some(lint(&MemoryTree::new(files), &Limits::default(), clock::moment()))
 }
 
-/// Rule, file, and a part of the message.
+/// The expected findings, as (rule ID, file, part of the message).
 const EXPECTED: &[(&str, &str, &str)] = &[
     ("applicationset/handlebars", "applicationsets/chatgpt-mcp-multi-cluster.yaml", "{{#if"),
     ("yaml/duplicate-key", "applicationsets/chatgpt-mcp-multi-cluster.as-in-guide.yaml", "syncPolicy"),
@@ -82,7 +82,7 @@ const EXPECTED: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn every_trap_is_found() {
+fn every_known_misconfiguration_is_reported() {
     let Some(report) = showcase() else { return };
     let missing: Vec<_> = EXPECTED
         .iter()
@@ -95,9 +95,9 @@ fn every_trap_is_found() {
 }
 
 #[test]
-fn nothing_is_found_that_is_not_there() {
+fn valid_files_cause_no_false_errors() {
     let Some(report) = showcase() else { return };
-    // The guide's repository builds, is YAML, and fits its schemas.
+    // The guide's repository builds, is valid YAML and satisfies its schemas.
     let wrong = [
         "yaml/syntax",
         "schema/invalid",

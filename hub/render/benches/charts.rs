@@ -1,14 +1,15 @@
-//! Public charts in process, beside the real `helm template`, in one run.
+//! Benchmarks in-process rendering of public charts against the real `helm template`.
 //!
-//! `cargo bench -p windlass-render --bench charts` renders ten charts of `../shared/conformance/helm`, if that stands beside this
-//! checkout, from the bytes of their files to the printed text, and nothing is remembered between two rounds. Both sides must
-//! give the same bytes. `tests/tools/helm/build` makes the program, which needs Go and takes some minutes once.
+//! `cargo bench -p windlass-render --bench charts` renders ten charts from `../shared/conformance/helm`, if that
+//! directory exists next to the checkout. Each round goes from file contents to printed output without caching, and
+//! both implementations must produce the same bytes. `tests/tools/helm/build` builds `helm`, which needs Go and takes a
+//! few minutes the first time.
 
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::print_stdout,
-    reason = "a measurement that fails has nothing to say"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 use std::{
@@ -40,7 +41,7 @@ const CHARTS: [&str; 10] = [
 fn main() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/helm");
     if !root.is_dir() {
-        println!("SKIPPED: ../shared/conformance/helm is not beside this checkout");
+        println!("SKIPPED: ../shared/conformance/helm does not exist next to this checkout");
         return;
     }
     let Some(program) = program() else {
@@ -58,13 +59,13 @@ fn main() {
         let values = values(&folder, &arguments);
         let (text, own) = in_process(&tree, &values);
         let (printed, other) = beside(&program, &folder, &arguments);
-        assert!(printed == text, "{name}: the texts differ");
+        assert!(printed == text, "{name}: the output differs from helm's");
         println!("{name:44} {own:8.2?} of CPU, helm {other:8.2?}: {:.0} times", ratio(other, own));
         ours += own;
         theirs += other;
     }
     println!("{:44} {ours:8.2?} of CPU, helm {theirs:8.2?}: {:.0} times", "all", ratio(theirs, ours));
-    println!("{:44} {} MiB, with everything that was read", "peak memory", memory_mib());
+    println!("{:44} {} MiB, including all input files", "peak memory", memory_mib());
 }
 
 fn ratio(theirs: Duration, ours: Duration) -> f64 {
@@ -111,7 +112,7 @@ fn values(folder: &Path, arguments: &[&str]) -> HelmValues {
             "--values" => values.files.push(((*value).to_owned(), fs::read(folder.join(value)).unwrap().into())),
             "--set" => values.typed.push((*value).to_owned()),
             "--set-json" => values.json.push((*value).to_owned()),
-            other => panic!("an option that is not measured: {other}"),
+            other => panic!("unsupported option in the benchmark: {other}"),
         }
     }
     values
@@ -136,7 +137,7 @@ fn cpu_of_thread() -> Duration {
     Duration::from_nanos(text.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or_default())
 }
 
-/// Of programs that have ended, in steps of 10 ms.
+/// Returns the CPU time of finished child processes, with 10 ms resolution.
 fn cpu_of_children() -> Duration {
     let text = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();

@@ -1,21 +1,21 @@
-//! Kustomize in process, beside the `kustomize` program and beside Kustomize as a Go library, in one run.
+//! Benchmarks the in-process Kustomize engine against the `kustomize` binary and the Kustomize Go library.
 //!
-//! `cargo bench -p windlass-render --bench kustomize` builds a production overlay (a Deployment, Service, Ingress and
-//! autoscaler; generators, patches, labels, images) again and again, each time with another image tag. The clock starts
-//! with the bytes of the files in memory, and for the program with its start, and stops when the YAML is complete; nothing
-//! is remembered between two rounds, and both sides must give the same bytes. Processor time is printed beside it, since
-//! other work on the machine stretches long rounds more than short ones. Then 10,000 variants of that overlay are built on
-//! all cores, and overlays of growing size on one.
+//! `cargo bench -p windlass-render --bench kustomize` repeatedly builds a production overlay (Deployment, Service,
+//! Ingress and autoscaler, with generators, patches, labels and images), each time with a different image tag. Timing
+//! starts with the files in memory, or with process start for the binary, and stops when the YAML is complete. Nothing
+//! is cached between rounds, and both sides must produce the same bytes. CPU time is printed too, because other load
+//! inflates long rounds more than short ones. The benchmark then builds 10,000 variants of the overlay on all cores,
+//! and overlays of increasing size on one core.
 //!
-//! `tests/tools/kustomize/build` makes the programs, which needs Go and takes a minute once. `WINDLASS_BENCH_OVERLAY=DIR`
-//! measures another overlay; its repository is `WINDLASS_BENCH_REPOSITORY`, and `WINDLASS_BENCH_TEXT` is the text in its
-//! kustomization that each round replaces by a number.
+//! `tests/tools/kustomize/build` builds the Go binaries, which takes a minute the first time. To measure another
+//! overlay, set `WINDLASS_BENCH_OVERLAY` to its directory, `WINDLASS_BENCH_REPOSITORY` to its repository, and
+//! `WINDLASS_BENCH_TEXT` to the text in its kustomization that each round replaces with a number.
 
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::print_stdout,
-    reason = "a measurement that fails has nothing to say"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 use std::{
@@ -45,7 +45,7 @@ fn main() {
     );
     let ours = in_process(&overlay);
     ours.print("in process", None);
-    println!("{:24} peak RSS {} MiB, with all that was built", "", memory_mib("self"));
+    println!("{:24} peak RSS {} MiB, including all build output", "", memory_mib("self"));
     match tools() {
         None => println!("SKIPPED: the comparison with kustomize needs Go"),
         Some(tools) => {
@@ -57,7 +57,7 @@ fn main() {
     resources();
 }
 
-/// What is built: files, the directory of its kustomization, and the text in it that changes.
+/// The benchmark input: the files, the directory to build, and the text in its kustomization that changes each round.
 struct Overlay {
     files: Files,
     target: String,
@@ -80,7 +80,7 @@ impl Overlay {
         format!("{}/kustomization.yaml", self.target)
     }
 
-    /// The files of a round.
+    /// Returns the files for round `number`.
     fn round(&self, number: usize) -> Files {
         let mut files = self.files.clone();
         let (_, content) = files.iter_mut().find(|(name, _)| *name == self.varied()).unwrap();
@@ -125,7 +125,7 @@ fn in_process(overlay: &Overlay) -> Times {
     Times::new(times, cpu)
 }
 
-/// The program, started for each round, on a directory in which one file changed.
+/// Measures the `kustomize` binary, started once per round on a directory in which one file has changed.
 fn program(overlay: &Overlay, tools: &Path) -> Times {
     let folder = tempfile::tempdir().unwrap();
     write(&overlay.files, folder.path());
@@ -146,7 +146,7 @@ fn program(overlay: &Overlay, tools: &Path) -> Times {
     Times::new(times, spent)
 }
 
-/// Peak memory of the program: the highest of what a few runs showed while they lived.
+/// Returns the peak memory of the `kustomize` binary in MiB, sampled during five runs.
 fn peak_of(tools: &Path, target: &Path) -> u64 {
     let run = |_| {
         let mut command = Command::new(tools.join("kustomize"));
@@ -184,7 +184,7 @@ fn write(files: &Files, folder: &Path) {
     }
 }
 
-/// Overlays of one base, each with replicas, labels and a patch of its own, as a fleet has them.
+/// Measures many overlays of one base, each with its own replicas, labels and patch, as in a fleet of clusters.
 fn variants() {
     let base = read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/shop"));
     let cores = std::thread::available_parallelism().unwrap().get();
@@ -229,7 +229,7 @@ patches:
     )
 }
 
-/// Overlays of many Deployments and Services.
+/// Measures overlays with increasing numbers of Deployments and Services.
 fn resources() {
     for count in [10, 100, 1_000] {
         let mut files = Files::new();
@@ -276,7 +276,7 @@ spec:
     )
 }
 
-/// Durations of rounds, sorted, and the mean processor time of one.
+/// The sorted durations of all rounds, and the mean CPU time per round.
 struct Times {
     sorted: Vec<Duration>,
     cpu: Duration,
@@ -303,16 +303,17 @@ impl Times {
     }
 }
 
-/// Processor time of this thread.
+/// Returns the CPU time of this thread.
 fn cpu_of_thread() -> Duration {
     let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     Duration::from_nanos(text.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or_default())
 }
 
-/// Processor time of this process, or of its `children` that have ended, in steps of 10 ms.
+/// Returns the CPU time of this process, or of its finished children if `whose` is "children", with 10 ms resolution.
 fn cpu(whose: &str) -> Duration {
     let text = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // Behind the name in parentheses: state, ten more, then user and system time of the process and of its children.
+    // After the name in parentheses come the state, ten more fields, and the user and system times of the process and
+    // its children.
     let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
     let ticks =
         fields.skip(if whose == "children" { 13 } else { 11 }).take(2).filter_map(|field| field.parse::<u64>().ok());
@@ -325,7 +326,7 @@ fn tools() -> Option<PathBuf> {
     output.status.success().then(|| PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()))
 }
 
-/// Peak resident memory of a process.
+/// Returns the peak resident memory of a process, in MiB.
 fn memory_mib(process: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -1,9 +1,10 @@
 //! Changes to rendering behavior, each with the state version from which it applies.
 //!
-//! A hub must be able to render exactly as the previous Windlass version did: while hubs of two versions run together, and afterwards to
-//! tell whether the upgrade or a commit changed an Application. Every change to the output for an existing input therefore gets a name
-//! here, and the code keeps the earlier behaviour for when [`Corrections::has`] returns false. Nothing else is needed: after each rise of
-//! the state version, the hub holds back the Applications whose manifests changed only through the upgrade.
+//! A hub must be able to render exactly as the previous Windlass version did. It needs this while hubs of two versions
+//! run together, and afterwards to determine whether the upgrade or a commit changed an Application. Every change to
+//! the output for an existing input therefore gets a variant here, and the code keeps the old behavior for when
+//! [`Corrections::has`] returns false. Nothing else is needed: after each state version increase, the hub does not
+//! automatically sync Applications whose manifests changed only because of the upgrade.
 
 /// A change to how sources are rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,11 @@
-//! Small kustomizations of our own, one a file, for turns of Kustomize that its documentation does not tell.
+//! Tests undocumented Kustomize behavior with small kustomizations, one per file.
 //!
-//! A case is a text archive: after lines `-- PATH --` stand the files, `-- PATH -> TARGET --` is a symbolic link; the directory `d0` is
-//! built. `expected.yaml` is
-//! what the real program prints; `error.txt` is what our refusal says where the real program fails too. With
-//! `WINDLASS_KUSTOMIZE` naming the program, every case is held against it as well, and with `WINDLASS_CASES=write` as
-//! well its output is written into cases that have neither file. Those with charts also need `WINDLASS_HELM`, since it calls that.
+//! A case is a text archive: each file follows a line `-- PATH --`, and `-- PATH -> TARGET --` is a symbolic link. The
+//! directory `d0` is built. `expected.yaml` is the output of the real `kustomize`. If that fails, `error.txt` has text
+//! that our error must contain.
+//!
+//! If `WINDLASS_KUSTOMIZE` points to the binary, every case is also checked against it, and `WINDLASS_CASES=write`
+//! records its output in cases that have neither file. Cases with charts also need `WINDLASS_HELM`.
 
 mod archive;
 mod linked;
@@ -21,7 +22,7 @@ use archive::{Files, parse};
 use linked::Linked;
 use windlass_render::{KustomizeFlags, KustomizeHelm, Limits, MemoryTree, kustomize_build};
 
-/// The real programs, as far as they are here.
+/// The paths of the real `kustomize` and `helm` binaries, if available.
 struct Peers {
     kustomize: Option<PathBuf>,
     helm: Option<PathBuf>,
@@ -39,7 +40,7 @@ fn ours(files: &Files, links: &Files) -> Result<String, String> {
     built.map(|built| built.to_yaml()).map_err(|error| error.to_string())
 }
 
-/// None where a program is missing.
+/// Builds a case with the real `kustomize`. Returns `None` if a required binary is missing.
 fn real(peers: &Peers, files: &Files, links: &Files) -> Option<Result<String, String>> {
     let mut command = Command::new(peers.kustomize.as_ref()?);
     command.arg("build");
@@ -58,12 +59,12 @@ fn real(peers: &Peers, files: &Files, links: &Files) -> Option<Result<String, St
         std::os::unix::fs::symlink(target, path).expect("a link is made");
     }
     let output = command.arg(root.join("d0")).output().expect("kustomize runs");
-    fs::remove_dir_all(&root).expect("the directory goes");
+    fs::remove_dir_all(&root).expect("the directory is removed");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Some(if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) })
 }
 
-/// Takes the links out of the files.
+/// Removes the symbolic link entries from `files` and returns them.
 fn take_links(files: &mut Files) -> Files {
     let links = files.keys().filter_map(|name| name.split_once(" -> "));
     let links: Files = links.map(|(path, target)| (path.to_owned(), target.to_owned())).collect();
@@ -71,7 +72,7 @@ fn take_links(files: &mut Files) -> Files {
     links
 }
 
-/// How a case goes wrong.
+/// Runs one case. The error describes the mismatch.
 fn check(path: &Path, peers: &Peers) -> Result<(), String> {
     let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
     let mut files = parse(&text);
@@ -93,10 +94,10 @@ fn check(path: &Path, peers: &Peers) -> Result<(), String> {
     };
     match (&real, &expected) {
         (Some(Ok(found)), Ok(expected)) if found != expected => {
-            return Err(format!("the real program prints\n{found}"));
+            return Err(format!("kustomize prints\n{found}"));
         }
-        (Some(Ok(_)), Err(_)) => return Err("the real program builds it".to_owned()),
-        (Some(Err(error)), Ok(_)) => return Err(format!("the real program refuses it: {error}")),
+        (Some(Ok(_)), Err(_)) => return Err("kustomize builds the case, but an error is expected".to_owned()),
+        (Some(Err(error)), Ok(_)) => return Err(format!("kustomize rejects the case: {error}")),
         _ => {}
     }
     match (ours(&files, &links), expected) {
@@ -139,7 +140,7 @@ fn no_reader_follows_a_link_out_of_its_kustomization() {
 }
 
 #[test]
-fn cases_build_as_with_the_real_program() {
+fn cases_build_as_with_kustomize() {
     let peers = Peers { kustomize: skip::peer("WINDLASS_KUSTOMIZE"), helm: skip::peer("WINDLASS_HELM") };
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
     let mut paths: Vec<_> = fs::read_dir(folder)
@@ -151,11 +152,6 @@ fn cases_build_as_with_the_real_program() {
         .iter()
         .filter_map(|path| check(path, &peers).err().map(|why| format!("{}: {why}", path.display())))
         .collect();
-    println!(
-        "{} cases, {} wrong; compared with the real program: {}",
-        paths.len(),
-        wrong.len(),
-        peers.kustomize.is_some()
-    );
+    println!("{} cases, {} failed; compared with kustomize: {}", paths.len(), wrong.len(), peers.kustomize.is_some());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

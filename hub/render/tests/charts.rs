@@ -1,4 +1,5 @@
-//! Charts against what the real `helm template` printed: public ones and small rules, of `../shared/conformance/helm`.
+//! Compares chart rendering with recorded `helm template` output, for the public charts and small rule tests in
+//! `../shared/conformance/helm`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,11 +16,11 @@ mod template;
 
 use template::render;
 
-/// How a result compares with that of the original.
+/// How closely a result matches Helm's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Match {
     Exact,
-    /// The same data in other bytes; another message for the same mistake.
+    /// The same data with different formatting, or the same failure with a different message.
     Same,
     Different,
 }
@@ -29,21 +30,21 @@ fn charts_render_as_helm_renders_them() {
     let Some(root) = skip::shared("conformance/helm") else { return };
     let only = std::env::var("WINDLASS_CHARTS").unwrap_or_default();
     let mut found: BTreeMap<(bool, Match), usize> = BTreeMap::new();
-    let mut told = String::new();
+    let mut report = String::new();
     for folder in folders(&root) {
         let is_rule = folder.parent().is_some_and(|parent| parent.ends_with("rules"));
-        let cases: Value =
-            serde_json::from_slice(&fs::read(folder.join("cases.json")).expect("a whole case")).expect("a whole case");
-        let name = folder.strip_prefix(&root).expect("a whole case").display().to_string();
-        for case in cases["cases"].as_array().expect("a whole case") {
-            let title = format!("{name} / {}", case["case"].as_str().expect("a whole case"));
+        let cases: Value = serde_json::from_slice(&fs::read(folder.join("cases.json")).expect("a valid test case"))
+            .expect("a valid test case");
+        let name = folder.strip_prefix(&root).expect("a valid test case").display().to_string();
+        for case in cases["cases"].as_array().expect("a valid test case") {
+            let title = format!("{name} / {}", case["case"].as_str().expect("a valid test case"));
             if !title.contains(&only) {
                 continue;
             }
-            let (result, difference) = judge(&folder, case);
+            let (result, difference) = compare(&folder, case);
             *found.entry((is_rule, result)).or_default() += 1;
             if result != Match::Exact {
-                told.push_str(&format!("{title}: {result:?}\n{difference}\n"));
+                report.push_str(&format!("{title}: {result:?}\n{difference}\n"));
             }
         }
     }
@@ -54,44 +55,48 @@ fn charts_render_as_helm_renders_them() {
         let good: usize = results.iter().map(|result| count(is_rule, *result)).sum();
         good * 100 / all.max(1)
     };
-    println!("{told}{found:?}");
+    println!("{report}{found:?}");
     if only.is_empty() {
-        assert!(share(false, &[Match::Exact]) >= 95, "{told}");
-        assert!(share(false, &[Match::Exact, Match::Same]) >= 99, "{told}");
-        assert!(share(true, &[Match::Exact, Match::Same]) >= 99, "{told}");
+        assert!(share(false, &[Match::Exact]) >= 95, "{report}");
+        assert!(share(false, &[Match::Exact, Match::Same]) >= 99, "{report}");
+        assert!(share(true, &[Match::Exact, Match::Same]) >= 99, "{report}");
     }
 }
 
 fn folders(root: &Path) -> Vec<PathBuf> {
     let mut folders = Vec::new();
     for place in [root.to_owned(), root.join("rules")] {
-        let entries = fs::read_dir(place).expect("a whole case").map(|entry| entry.expect("a whole case").path());
+        let entries =
+            fs::read_dir(place).expect("a valid test case").map(|entry| entry.expect("a valid test case").path());
         folders.extend(entries.filter(|path| path.join("cases.json").exists()));
     }
     folders.sort();
     folders
 }
 
-fn judge(folder: &Path, case: &Value) -> (Match, String) {
+fn compare(folder: &Path, case: &Value) -> (Match, String) {
     let arguments: Vec<&str> =
-        case["args"].as_array().expect("a whole case").iter().filter_map(Value::as_str).collect();
+        case["args"].as_array().expect("a valid test case").iter().filter_map(Value::as_str).collect();
     let printed = render(folder, &arguments);
     if case["result"] == "error" {
-        let message =
-            case["error"].as_str().expect("a whole case").replace("Use --debug flag to render out invalid YAML", "");
+        let message = case["error"]
+            .as_str()
+            .expect("a valid test case")
+            .replace("Use --debug flag to render out invalid YAML", "");
         let message = message.strip_prefix("Error: ").unwrap_or(&message).trim().to_owned();
         let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
         return match printed {
-            Ok(_) => (Match::Different, format!("  rendered, but helm says {message}")),
+            Ok(_) => (Match::Different, format!("  rendered, but helm fails with {message}")),
             Err(error) => {
                 let lines = message.lines().filter(|line| !line.starts_with("level=") && !line.trim().is_empty());
-                let is_told = lines.map(words).all(|line| words(&error).contains(line.trim_start_matches("Error: ")));
-                (if is_told { Match::Exact } else { Match::Same }, format!("  - {message}\n  + {error}"))
+                let is_reported =
+                    lines.map(words).all(|line| words(&error).contains(line.trim_start_matches("Error: ")));
+                (if is_reported { Match::Exact } else { Match::Same }, format!("  - {message}\n  + {error}"))
             }
         };
     }
-    let expected = folder.join("expected").join(format!("{}.yaml", case["case"].as_str().expect("a whole case")));
-    let expected = fs::read(expected).expect("a whole case");
+    let expected = folder.join("expected").join(format!("{}.yaml", case["case"].as_str().expect("a valid test case")));
+    let expected = fs::read(expected).expect("a valid test case");
     let printed = match printed {
         Ok(printed) => printed,
         Err(error) => return (Match::Different, format!("  {error}")),
@@ -113,8 +118,8 @@ fn judge(folder: &Path, case: &Value) -> (Match, String) {
 }
 
 fn mask(change: &Value) -> (usize, BTreeSet<String>) {
-    let document = usize::try_from(change["document"].as_u64().expect("a whole case")).expect("a whole case");
-    let paths = change["paths"].as_array().expect("a whole case").iter().filter_map(Value::as_str);
+    let document = usize::try_from(change["document"].as_u64().expect("a valid test case")).expect("a valid test case");
+    let paths = change["paths"].as_array().expect("a valid test case").iter().filter_map(Value::as_str);
     (document, paths.map(|path| format!("/{path}")).collect())
 }
 

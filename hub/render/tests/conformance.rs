@@ -1,10 +1,10 @@
-//! Kustomize's own cases, and the overlays of the reference guide, where they are at hand. `cases.rs` has cases of our own.
+//! Runs Kustomize's own test cases and the reference guide's overlays, if they are available. `cases.rs` has this
+//! crate's own cases.
 //!
-//! What is listed as wrong in `faults` beside them must be right by now.
+//! The regression cases in the neighboring `faults` directory must also pass.
 //!
-//! `conformance-known.txt` lists the cases that are known to fail, with the reason; the test fails when a case joins
-//! or leaves that list. The showcase is compared with the program that `WINDLASS_KUSTOMIZE` names; without it the
-//! overlays must only build.
+//! `conformance-known.txt` lists the cases that are known to fail, with reasons. The test fails if that list is out of
+//! date. The showcase is compared with the binary in `WINDLASS_KUSTOMIZE`. Without it, the overlays only have to build.
 
 mod linked;
 #[path = "../../../tests/harness/skip.rs"]
@@ -40,7 +40,7 @@ fn read_tree(root: &Path) -> MemoryTree {
     tree
 }
 
-/// Runs one case; the error says how it differs.
+/// Runs one case. The error describes the mismatch.
 fn run_case(folder: &Path) -> Result<(), String> {
     let text = fs::read_to_string(folder.join("case.json")).map_err(|error| error.to_string())?;
     let case: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
@@ -128,10 +128,10 @@ fn kustomize_cases_are_reproduced() {
         changed.push(format!("{name}: listed, but there is no such case"));
     }
     println!("kustomize cases: {passed} passed, {failed} failed, of {}", folders.len());
-    assert!(changed.is_empty(), "conformance-known.txt is not true:\n{}", changed.join("\n"));
+    assert!(changed.is_empty(), "conformance-known.txt is out of date:\n{}", changed.join("\n"));
 }
 
-/// Links that stand in a folder as Git writes them where there are none: files that hold nothing but where they lead.
+/// Returns the symbolic links that Git checked out as plain files containing only the target path.
 fn links_of(root: &Path, tree: &MemoryTree) -> BTreeMap<String, String> {
     let link = |path: &str| {
         let target = fs::read_to_string(root.join(path)).ok()?;
@@ -141,7 +141,7 @@ fn links_of(root: &Path, tree: &MemoryTree) -> BTreeMap<String, String> {
     tree.paths().filter_map(link).collect()
 }
 
-/// How a listed fault is still one.
+/// Runs a regression case and returns a description of the mismatch, if it still fails.
 fn still_wrong(folder: &Path) -> Option<String> {
     let read = |name: &str| fs::read_to_string(folder.join(name)).ok();
     let input = folder.join("input");
@@ -162,7 +162,7 @@ fn still_wrong(folder: &Path) -> Option<String> {
 }
 
 #[test]
-fn listed_faults_are_mended() {
+fn regression_cases_pass() {
     let Some(root) = skip::shared("faults/kustomize") else { return };
     let folders = fs::read_dir(root).expect("a readable directory").filter_map(Result::ok).map(|entry| entry.path());
     let wrong: Vec<String> = folders
@@ -184,7 +184,7 @@ fn showcase_overlays_are_byte_identical() {
     for overlay in &overlays {
         let built = kustomize_build(&tree, overlay, &KustomizeFlags::default(), &Limits::default());
         let Some(program) = &program else {
-            // Bases may refer to what only overlays generate, but they build; so must everything here.
+            // Every directory must build, even bases that refer to resources that only overlays generate.
             built.unwrap_or_else(|error| panic!("{overlay}: {error}"));
             continue;
         };

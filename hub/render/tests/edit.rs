@@ -1,7 +1,7 @@
-//! `source.kustomize` beside the `kustomize edit` commands that Argo CD runs for it.
+//! Compares `source.kustomize` overrides with the `kustomize edit` commands that Argo CD runs for them.
 //!
-//! Both sides change the same overlay; what is built then must be the same. The program is the one that
-//! `WINDLASS_KUSTOMIZE` names; without it there is nothing to compare with.
+//! Both sides modify the same overlay and must produce the same output. The test is skipped unless `WINDLASS_KUSTOMIZE`
+//! points to the binary.
 
 #[path = "../../../tests/harness/skip.rs"]
 mod skip;
@@ -55,7 +55,8 @@ spec: {selector: {app: web}}
     ("parts/readme/text", "no component\n"),
 ];
 
-/// Options, the commands that Argo CD runs for them, and what Argo CD appends to `patches` itself.
+/// Returns the cases for names and images, as (options, Argo CD's `kustomize edit` commands, text that Argo CD appends
+/// to `patches`).
 fn cases() -> Vec<(Value, Vec<&'static [&'static str]>, &'static str)> {
     vec![
         (
@@ -86,7 +87,7 @@ fn cases() -> Vec<(Value, Vec<&'static [&'static str]>, &'static str)> {
     ]
 }
 
-/// The same for what changes more than names.
+/// Returns the cases for replicas, labels, annotations, patches and components, in the same form as `cases`.
 fn other_cases() -> Vec<(Value, Vec<&'static [&'static str]>, &'static str)> {
     vec![
         (json!({"replicas": [{"name": "web", "count": "5"}]}), vec![&["set", "replicas", "web=5"]], ""),

@@ -1,8 +1,9 @@
-//! Small charts of our own, one a file, for what surprises in `helm template`.
+//! Tests surprising `helm template` behavior with small charts, one per file.
 //!
-//! A case is a text archive, as those of kustomizations: below `chart` stands the chart, `arguments` holds the command line, `expected.yaml`
-//! what the real program prints, `error.txt` what our refusal says where the real one fails too. With `WINDLASS_HELM` naming the program
-//! every case is held against it, and with `WINDLASS_CASES=write` its output is written into cases that have neither file.
+//! A case is a text archive like the Kustomize cases. `chart` is the chart, `arguments` the command line, and
+//! `expected.yaml` the output of the real `helm`. If that fails, `error.txt` has text that our error must contain. If
+//! `WINDLASS_HELM` points to the binary, every case is also checked against it, and `WINDLASS_CASES=write` records its
+//! output in cases that have neither file.
 
 mod archive;
 #[path = "../../../tests/harness/skip.rs"]
@@ -30,7 +31,7 @@ fn small_charts_render_as_helm_renders_them() {
     assert!(cases.len() > 10, "{} cases", cases.len());
 }
 
-/// How a case goes wrong.
+/// Runs one case. The error describes the mismatch.
 fn check(path: &Path, program: Option<&Path>) -> Result<(), String> {
     let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
     let mut files = parse(&text);
@@ -79,7 +80,7 @@ fn real(program: &Path, folder: &Path, arguments: &[&str]) -> Result<String, Str
     if output.status.success() {
         return Ok(text(&output.stdout));
     }
-    // What the command line says around the reason is its own.
+    // Remove the text that Helm's CLI adds around the error.
     let error = text(&output.stderr).replace("\nUse --debug flag to render out invalid YAML\n", "");
     Err(error.trim_start_matches("Error: ").to_owned())
 }

@@ -1,5 +1,5 @@
-//! `helmCharts` as an Application has them: allowed by build options, told what its cluster is, with chance that stays, and
-//! fetched where they are missing. What they print is compared with the real program in `cases`.
+//! Tests `helmCharts` in an Application: enabling by build options, cluster capabilities, stable random values and
+//! fetching of missing charts. `cases` compares the output with the real `kustomize`.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ fn refused(tree: &dyn Tree, hub: &str) -> String {
 }
 
 #[test]
-fn somebody_has_to_allow_charts() {
+fn helm_charts_require_enable_helm() {
     let tree = tree("helmCharts: [{name: web, releaseName: shop}]\n", &["app/charts/web/"]);
     for options in ["", "--enable-helm=false"] {
         let error = refused(tree.as_ref(), options);
@@ -69,14 +69,14 @@ fn charts_see_the_cluster_and_keep_their_passwords() {
     let first = data(text, json!({}));
     assert_eq!((&first["kube"], &first["served"]), (&json!("v1.33.4"), &json!("true")));
     assert_eq!(first["password"].as_str().map(str::len), Some(8));
-    // Another prefix and another cluster change nothing in it.
+    // A different name prefix and cluster do not change the password.
     let again = data(&text.replace("x-", "y-"), json!({"kubeVersion": "1.30", "apiVersions": ["b/v1"]}));
     assert_eq!((&again["kube"], &again["served"]), (&json!("v1.30"), &json!("false")));
     assert_eq!(again["password"], first["password"]);
 }
 
 #[test]
-fn missing_charts_are_asked_for_at_once_and_found_where_they_are_put() {
+fn missing_charts_are_requested_together_and_found_once_mounted() {
     let text = "helmCharts:\n\
                 - {name: web, releaseName: a, repo: 'https://charts.example/stable/', version: 1.x}\n\
                 - {name: web, releaseName: b, repo: 'oci://registry.example/charts', devel: true}\n\
@@ -89,7 +89,7 @@ fn missing_charts_are_asked_for_at_once_and_found_where_they_are_put() {
         is_unpacked: true,
         from: ChartOrigin::Repository { url: url.to_owned(), version: version.to_owned() },
     };
-    // The third one finds what the second one has brought.
+    // The third entry uses the chart that is fetched for the second.
     let expected = [
         wanted("app/charts/web-1.x", "https://charts.example/stable", "1.x"),
         wanted("app/charts", "oci://registry.example/charts", ">0.0.0-0"),
@@ -110,7 +110,7 @@ fn missing_charts_are_asked_for_at_once_and_found_where_they_are_put() {
 }
 
 #[test]
-fn a_remote_base_has_no_charts_of_others() {
+fn remote_base_cannot_use_charts_outside_its_repository() {
     const BASE: &str = "https://git.example/o/r/base?ref=v1";
     let directory = windlass_render::GitDirectory::parse(BASE).expect("a repository");
     for (home, is_own) in [("../charts", true), ("../../../../../app/charts", false)] {

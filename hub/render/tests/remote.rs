@@ -1,4 +1,4 @@
-//! What kustomizations name by URL: asked for, then read from where it was mounted, and never left again.
+//! Tests remote references in kustomizations: they are requested, read from their mount, and confined to it.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ fn build(tree: &dyn Tree) -> Result<Built, RenderError> {
     kustomize_build(tree, ".", &flags, &Limits::default())
 }
 
-/// A kustomization over a remote file and a remote base, with the files of the base's repository.
+/// Returns a kustomization with a remote file and a remote base, with `repository` mounted as the base's repository.
 fn mounted(repository: &[(&str, &str)]) -> Mounted {
     let text = format!("namePrefix: x-\nbuildMetadata: [originAnnotations]\nresources:\n- {FILE}\n- {BASE}\n");
     let mut mounted = Mounted::new(tree(&[("kustomization.yaml", &text), ("secret", "own")]));
@@ -35,7 +35,7 @@ fn mounted(repository: &[(&str, &str)]) -> Mounted {
 }
 
 #[test]
-fn remote_files_and_bases_are_built_once_they_are_there() {
+fn remote_files_and_bases_are_built_once_mounted() {
     let base = CONFIG_MAP.replace("NAME", "b");
     let common = CONFIG_MAP.replace("NAME", "c");
     let mounted = mounted(&[
@@ -57,7 +57,8 @@ fn a_remote_base_stays_in_its_repository() {
     let outside = "../../../../../..";
     for (kustomization, kind) in [
         (format!("resources: [{outside}]\n"), ProblemKind::Escape),
-        // Its files stay below its own directory, although the flags allow this repository more.
+        // A remote base may read only files below its directory, even though the flags lift that restriction for the
+        // local repository.
         (format!("configMapGenerator:\n- name: a\n  files: [{outside}/secret]\n"), ProblemKind::Escape),
         ("configMapGenerator:\n- name: a\n  files: [../f]\n".to_owned(), ProblemKind::Escape),
         (format!("resources: ['{BASE}']\n"), ProblemKind::Cycle),
@@ -70,7 +71,7 @@ fn a_remote_base_stays_in_its_repository() {
 }
 
 #[test]
-fn a_repository_is_no_file() {
+fn repository_url_is_rejected_where_a_file_is_expected() {
     let text = format!("resources: [a]\npatches: [{{path: '{BASE}'}}]\n");
     let mut mounted = Mounted::new(tree(&[("kustomization.yaml", &text), ("a", CONFIG_MAP)]));
     let directory = GitDirectory::parse(BASE).expect("a repository");
@@ -82,7 +83,7 @@ fn a_repository_is_no_file() {
 }
 
 #[test]
-fn there_is_an_end_to_what_may_be_fetched() {
+fn number_of_remotes_is_limited() {
     let entries: String = (0..40).map(|number| format!("- https://files.example/{number}.yaml\n")).collect();
     let error =
         build(tree(&[("kustomization.yaml", &format!("resources:\n{entries}"))]).as_ref()).expect_err("too many");

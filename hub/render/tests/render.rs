@@ -1,4 +1,4 @@
-//! Rendering of Application sources, from the outside.
+//! Tests the rendering of Application sources through the public API.
 
 #[path = "render/corrections.rs"]
 mod corrections;
@@ -63,7 +63,8 @@ fn run_in(files: &[(&str, &str)], value: Value, environment: &BuildEnvironment) 
     render(&Request { tree: &tree, source: &source(value), environment, limits: &Limits::default() })
 }
 
-/// A folder in which `a.yaml` is a symbolic link to `a.txt`, `b.yaml` one to nothing, `c.yaml` one to a folder, and `d.yaml` leaves.
+/// A directory with four symbolic links: `a.yaml` points to `a.txt`, `b.yaml` to a missing file, `c.yaml` to a
+/// directory, and `d.yaml` outside the repository.
 struct Linked(MemoryTree);
 
 impl Tree for Linked {
@@ -74,7 +75,9 @@ impl Tree for Linked {
     fn list(&self, path: &str) -> Result<Option<Vec<Entry>>, TreeError> {
         match path {
             "c.yaml" => self.0.list("folder"),
-            "d.yaml" => Err(TreeError::Link { path: path.to_owned(), message: "it leaves" }),
+            "d.yaml" => {
+                Err(TreeError::Link { path: path.to_owned(), message: "the link points outside the repository" })
+            }
             "" => {
                 let links = ["a.yaml", "b.yaml", "c.yaml", "d.yaml"];
                 let link = |name: &str| Entry { name: name.to_owned(), kind: EntryKind::Symlink };
@@ -96,8 +99,8 @@ fn links_to_files_of_the_repository_are_followed() {
     let rendered =
         render(&Request { tree: &tree, source: &source, environment: &environment, limits: &limits }).unwrap();
     assert_eq!(names(&rendered), ["ConfigMap/one"]);
-    assert_eq!(rendered.unreadable, ["d.yaml", "b.yaml"], "what they held before is not to be pruned");
-    assert!(rendered.warnings.iter().any(|warning| warning.starts_with("c.yaml: is not read")));
+    assert_eq!(rendered.unreadable, ["d.yaml", "b.yaml"], "the resources of unreadable files must not be pruned");
+    assert!(rendered.warnings.iter().any(|warning| warning.starts_with("c.yaml:") && warning.contains("directory")));
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn resources_are_read_as_windows_saves_them() {
     assert_eq!(names(&rendered), ["ConfigMap/one"]);
 }
 
-/// Builds `one.yaml` with a field of the kustomization that names `file`.
+/// Builds a kustomization of `one.yaml` with the additional `field`, which refers to a file with the content `file`.
 fn built_with(field: &str, file: &[u8]) -> Result<Value, RenderError> {
     let kustomization = format!("resources: [one.yaml]\n{field}\n");
     let files = [("kustomization.yaml", kustomization.as_bytes()), ("one.yaml", CONFIG_MAP.as_bytes()), ("file", file)];
@@ -123,7 +126,7 @@ fn built_with(field: &str, file: &[u8]) -> Result<Value, RenderError> {
 }
 
 #[test]
-fn what_is_no_text_is_refused_and_never_mended() {
+fn invalid_utf8_is_rejected_not_repaired() {
     let target = "target: {name: one}";
     for (field, file) in [
         (format!("patches: [{{path: file, {target}}}]"), "- {op: add, path: /data/b, value: gr\u{fc}n}"),
@@ -178,14 +181,14 @@ fn problem(files: &[(&str, &str)], value: Value) -> (ProblemKind, String) {
 }
 
 #[test]
-fn directories_that_name_each_other_twice_end() {
+fn exponentially_nested_bases_hit_a_limit() {
     let mut files = Vec::new();
     for level in 0..40 {
         let both = format!("resources: [../../{}/a, ../../{}/b]\n", level + 1, level + 1);
         files.extend(["a", "b"].map(|name| (format!("{level}/{name}/kustomization.yaml"), both.clone())));
     }
     let tree = MemoryTree::new(files.iter().map(|(path, content)| (path.as_str(), content.as_bytes())));
-    // The last level is missing: whoever gets there fails otherwise.
+    // The last level is missing, so reaching it would cause a different error.
     let limits = Limits { depth: 30, steps: 100_000, ..Limits::default() };
     let error = kustomize_build(&tree, "0/a", &KustomizeFlags::default(), &limits).expect_err("no end");
     assert!(error.to_string().contains("depth"), "{error}");
@@ -229,7 +232,7 @@ fn multiplying_bases_are_counted_instead_of_built() {
 }
 
 #[test]
-fn what_only_stands_for_a_file_is_not_deployed() {
+fn lfs_pointers_and_unknown_refs_are_rejected() {
     let tree = MemoryTree::new(
         [
             ("large", "version https://git-lfs.github.com/spec/v1\n"),
@@ -258,7 +261,7 @@ fn what_only_stands_for_a_file_is_not_deployed() {
 }
 
 #[test]
-fn what_patches_and_replacements_copy_counts() {
+fn data_copied_by_patches_and_replacements_is_limited() {
     let patch = |operations: String| format!("patches:\n- target: {{kind: Thing}}\n  patch: |-\n{operations}");
     let copy = |at: usize| format!("    - {{op: copy, from: /spec, path: /spec/c{at}}}\n");
     let sink = "    - {op: add, path: /x, value: {}}\n    - {op: move, from: /spec, path: /x/a}\n    - {op: move, from: /x, path: /spec}\n";
@@ -284,7 +287,7 @@ fn what_patches_and_replacements_copy_counts() {
 }
 
 #[test]
-fn files_that_are_used_again_and_again_count_each_time() {
+fn repeatedly_read_files_are_charged_each_time() {
     let text = "x".repeat(10_000);
     let generators: String = (0..50).map(|index| format!("- {{name: c{index}, files: [text]}}\n")).collect();
     let files = [("app/text", text), ("app/kustomization.yaml", format!("configMapGenerator:\n{generators}"))];
@@ -335,7 +338,7 @@ fn files_in_the_repository_override_the_source() {
         ("app/.argocd-source.yaml", "path: elsewhere\ndirectory: {recurse: true}\n"),
         ("app/.argocd-source-shop.yaml", "directory: {exclude: a.yaml}\n"),
     ];
-    // The two files hold no manifests themselves: they are ignored as such.
+    // The two override files are not manifests, so they are skipped.
     let rendered = run(&files, json!({"repoURL": "r", "path": "app"})).expect("rendered");
     assert_eq!(names(&rendered), ["Namespace/four"]);
 }
@@ -417,7 +420,7 @@ fn files_of_any_name_are_read_on_request() {
 }
 
 #[test]
-fn bad_input_is_named_with_its_place() {
+fn errors_name_the_file_and_line() {
     let at = |path: &str| json!({"repoURL": "r", "path": path});
     let app = |files: &[(&str, &str)]| problem(files, at("app"));
     let check = |found: (ProblemKind, String), kind: ProblemKind, parts: &[&str]| {
@@ -494,7 +497,7 @@ fn several_broken_files_are_reported_together() {
 }
 
 #[test]
-fn limits_are_refused_by_name() {
+fn limit_errors_name_the_limit() {
     let big = "x".repeat(2000);
     let manifest = format!("{CONFIG_MAP}  big: {big}\n");
     let tree = MemoryTree::new([
@@ -520,7 +523,7 @@ fn limits_are_refused_by_name() {
 }
 
 #[test]
-fn the_paths_read_are_the_key_of_the_memo() {
+fn paths_read_are_recorded_for_the_cache() {
     let files = [
         ("app/kustomization.yaml", "resources: [../base]\n"),
         ("base/kustomization.yml", "resources: [a.yaml]\nconfigMapGenerator: [{name: x, files: [f.txt]}]\n"),
@@ -553,7 +556,7 @@ fn a_list_of_patches_merges_by_keys_and_prepends() {
     assert_eq!(containers[1], json!({"name": "side", "image": "x"}));
 }
 
-/// Renders one file beside an ordinary manifest.
+/// Renders a directory that contains an ordinary manifest and the given file.
 fn beside(name: &str, content: &[u8]) -> Result<Rendered, RenderError> {
     let path = format!("app/{name}");
     let tree = MemoryTree::new([("app/one.yaml", CONFIG_MAP.as_bytes()), (path.as_str(), content)]);
@@ -577,7 +580,7 @@ fn manifests_are_read_as_editors_save_them() {
 }
 
 #[test]
-fn what_cannot_be_read_stops_unless_it_is_a_note() {
+fn unreadable_manifests_fail_but_other_files_only_warn() {
     for (name, content) in [
         ("latin.yaml", &b"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: caf\xe9}\n"[..]),
         ("latin.json", b"{\"kind\": \"ConfigMap\", \"metadata\": {\"name\": \"caf\xe9\"}}"),

@@ -1,14 +1,13 @@
-//! How long it takes to render an ApplicationSet for many clusters, beside Go in the same run:
+//! Benchmarks rendering an ApplicationSet template for many clusters, compared with Go:
 //!
 //! ```text
 //! WINDLASS_GOTEMPLATE=$(tests/tools/gotemplate/build)/gotemplate cargo bench -p windlass-template
 //! WINDLASS_GOTEMPLATE=$(tests/tools/gotemplate/build)/gotemplate cargo bench -p windlass-template -- 50000     elements
 //! ```
 //!
-//! The template has the size and the functions of real ones. Argo CD parses every text for each element anew; here a template
-//! is parsed once, so Go is measured both ways (the slower one on a twentieth of the elements). Both sides render all texts on
-//! one core; neither reads nor writes JSON while the clock runs, but the time here includes making the values of the engine out
-//! of JSON.
+//! The template has a realistic size and uses common functions. Argo CD parses every string again for each element,
+//! while Windlass parses once, so Go is measured both ways (the slower way on a twentieth of the elements). Both sides
+//! use one core, and JSON I/O is not timed. The Windlass time does include converting JSON to template values.
 
 #![allow(
     clippy::unwrap_used,
@@ -26,7 +25,7 @@ use std::{
 use serde_json::{Value, json};
 use windlass_template::{GoTemplate, Limits};
 
-/// Of so many, the quickest counts, on both sides.
+/// The number of rounds on each side. The fastest round is reported.
 const ROUNDS: usize = 3;
 
 fn main() {
@@ -47,7 +46,7 @@ fn main() {
     println!("here                       {own:>10.1?}");
 
     let Some(program) = std::env::var_os("WINDLASS_GOTEMPLATE") else {
-        println!("Go was skipped: WINDLASS_GOTEMPLATE names no program");
+        println!("SKIPPED: set WINDLASS_GOTEMPLATE to compare with Go");
         return;
     };
     let mut program = Command::new(program);
@@ -62,7 +61,7 @@ fn main() {
     }
 }
 
-/// Bytes of all texts and keys.
+/// Returns the total length of all strings and keys in `value`.
 fn bytes(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),

@@ -1,4 +1,5 @@
-//! The engine as charts need it: values with methods, `include`, `tpl`, and state that templates share.
+//! Tests the engine features that charts need: values with methods, `include`, `tpl` and state shared between
+//! templates.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +12,7 @@ use windlass_template::{
     sprig,
 };
 
-/// The files of a chart: a map by path, with methods.
+/// A stand-in for a chart's `.Files`: a map by path, with methods.
 #[derive(Debug)]
 struct Files(BTreeMap<&'static str, &'static str>);
 
@@ -39,7 +40,7 @@ impl Object for Files {
     }
 }
 
-/// A text as a template of the set that calls.
+/// Renders `text` as a template in a clone of the calling set, like Helm's `tpl`.
 fn rendered(call: &Call<'_>, text: &str, data: &Value) -> Result<Text, Error> {
     let mut templates = call.templates.clone();
     templates.parse("tpl", text)?;
@@ -105,7 +106,7 @@ fn values_have_methods() {
 fn templates_include_each_other_and_texts() {
     check(r#"{{ include "name" . | quote }} {{ tpl .Values.text . }}"#, r#""examp" examp!"#);
     check(r#"{{ $_ := include "note" . }}{{ .Values.noted }}"#, "true");
-    // What a text defines is forgotten with it.
+    // Templates defined inside `tpl` are not visible afterwards.
     check_error(
         r#"{{ tpl "{{ define \"own\" }}{{ end }}" . }}{{ include "own" . }}"#,
         "template: chart/page.yaml:1:46: executing \"chart/page.yaml\" at <include \"own\" .>: error calling include: \
@@ -119,7 +120,7 @@ fn templates_include_each_other_and_texts() {
 }
 
 #[test]
-fn equal_texts_are_templates_of_their_own() {
+fn cached_parsing_matches_separate_parsing() {
     let texts = ["{{ define \"d\" }}{{ .a.b }}{{ end }}{{ template \"d\" . }}", "{{ define \"x0\" }}taken{{ end }}"];
     for text in texts {
         let (mut apart, mut among, mut known) = (templates(), templates(), Known::default());
@@ -136,7 +137,7 @@ fn equal_texts_are_templates_of_their_own() {
 }
 
 #[test]
-fn templates_that_include_themselves_end() {
+fn recursive_includes_hit_a_limit() {
     let text = r#"{{ define "loop" }}{{ include "loop" . }}{{ end }}{{ include "loop" . }}"#;
     assert!(matches!(render(text), Err(Error::Limit { .. })));
     let text = r#"{{ $_ := set .Values "text" "{{ tpl .Values.text . }}" }}{{ tpl .Values.text . }}"#;

@@ -1,6 +1,6 @@
-//! Templates that want too much end with an error, and none makes the renderer panic.
+//! Tests that templates that use too many resources fail with an error, and that no template causes a panic.
 //!
-//! These tests run on threads of 2 MiB, as those of the hub do: a template that could use up the stack would end the process.
+//! These tests run on threads with a 2 MiB stack, like the hub's. A stack overflow would abort the process.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -24,7 +24,7 @@ fn check_limit(text: &str, limit: &str) {
 }
 
 #[test]
-fn endless_templates_end() {
+fn endless_templates_hit_a_limit() {
     check_limit("{{ range 100000000000 }}{{ end }}", "steps");
     check_limit("{{ range until 2000000000 }}{{ end }}", "steps");
     check_limit("{{ range 100000 }}{{ range 100000 }}{{ end }}{{ end }}", "steps");
@@ -61,7 +61,7 @@ fn large_results_are_refused_before_they_are_made() {
     let bomb =
         "a: &a [x,x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b,*b]";
     check_limit(&format!("{{{{ range 10000 }}}}{{{{ $x := fromYaml `{bomb}` }}}}{{{{ end }}}}"), "steps");
-    // The same value many times over: small in memory, gigantic when it is walked.
+    // One value referenced many times is small in memory but huge when traversed.
     let shared = r#"{{ $x := list "a" }}{{ range 60 }}{{ $x = list $x $x }}{{ end }}"#;
     check_limit(&format!("{shared}{{{{ $x }}}}"), "bytes");
     check_limit(&format!("{shared}{{{{ toJson $x }}}}"), "bytes");
@@ -71,19 +71,19 @@ fn large_results_are_refused_before_they_are_made() {
 }
 
 #[test]
-fn deep_nesting_ends() {
+fn deep_nesting_hits_a_limit() {
     check_limit(&"{{ if true }}".repeat(100_000), "levels of nested actions");
     check_limit(&format!("{{{{ {} }}}}", "(".repeat(100_000)), "levels of nested actions");
     check_limit(r#"{{ $x := list }}{{ range 100000 }}{{ $x = list $x }}{{ end }}"#, "levels of nested values");
     check_limit(r#"{{ $x := dict }}{{ range 100000 }}{{ $x = dict "a" $x }}{{ end }}"#, "levels of nested values");
-    // A map that holds itself, and chains of maps that are joined afterwards.
+    // A map that contains itself, and long chains of maps that are linked after creation.
     check_limit(r#"{{ $_ := set .map "self" .map }}{{ .map }}"#, "levels of nested values");
     let joined = r#"{{ $x := dict }}{{ range 20000 }}{{ $y := dict }}{{ $_ := set $y "a" $x }}{{ $x = $y }}{{ end }}{{ "done" }}"#;
     check_limit(joined, "levels of nested values");
     let chained = r#"{{ $top := dict }}{{ $end := $top }}{{ range 20000 }}{{ $next := dict }}{{ $_ := set $end "a" $next }}{{ $end = $next }}{{ end }}done"#;
     assert_eq!(render(chained).unwrap(), "done");
     check_limit(&chained.replace("done", "{{ toJson $top }}"), "levels of nested values");
-    // What is allowed must not be too much for the stack, either.
+    // Nesting within the limits must also fit the stack.
     let nested = format!("{}{}", "{{ if (not (not true)) }}".repeat(48), "{{ end }}".repeat(48));
     assert_eq!(render(&nested).unwrap(), "");
     let recursive =
@@ -91,7 +91,7 @@ fn deep_nesting_ends() {
     assert_eq!(render(&format!(r#"{recursive}{{{{ template "x" (untilStep 1 100 1) }}}}"#)).unwrap(), "");
 }
 
-/// Pieces of which templates are made.
+/// Returns a strategy for fragments of template syntax.
 fn piece() -> impl Strategy<Value = String> {
     let pieces = vec![
         "{{",

@@ -1,9 +1,10 @@
-//! Go templates beside Go itself.
+//! Compares the Go template engine with Go itself.
 //!
-//! Each line of a file in `tests/cases` is a template, and the line below it is what Go makes of it with the parameters in
-//! `tests/cases/data.json`: `= "TEXT"` or `! MESSAGE`. This engine has to give the same. Where the program `gotemplate` is at
-//! hand (`WINDLASS_GOTEMPLATE`, see `tests/tools/gotemplate`), it is asked whether the files are right, and random templates are
-//! compared as well; with `WINDLASS_RECORD=1` it writes the answers into the files.
+//! The files in `tests/cases` have one template per line, followed by Go's result for the parameters in
+//! `tests/cases/data.json`: `= "TEXT"` or `! MESSAGE`. This engine must produce the same result.
+//!
+//! If `WINDLASS_GOTEMPLATE` points to the `gotemplate` binary (see `tests/tools/gotemplate`), the recorded results are
+//! verified and random templates are compared too. `WINDLASS_RECORD=1` writes Go's results into the files.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -25,10 +26,10 @@ use crate::program::Program;
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases");
 
-/// What a template gives: a text or Go's message.
+/// The result of a template: its output or Go's error message.
 type Answer = Result<String, String>;
 
-/// A template of a file, its options and the recorded answer.
+/// A template from a case file, with its options and recorded result.
 struct Case {
     line: usize,
     template: String,
@@ -60,7 +61,8 @@ fn recorded(answer: &Answer) -> String {
     }
 }
 
-/// Lines that begin with `#` are comments; `#options` sets the options of all that follows, and `⏎` breaks a line.
+/// Parses a case file. Lines starting with `#` are comments, `#options` sets the options for the following cases, and
+/// `⏎` is a newline.
 fn cases(text: &str) -> Vec<Case> {
     let mut cases: Vec<Case> = Vec::new();
     let mut options = Vec::new();
@@ -85,13 +87,13 @@ fn files() -> Vec<std::path::PathBuf> {
 }
 
 #[test]
-fn cases_give_what_go_gives() {
+fn cases_match_recorded_go_results() {
     let data = data();
     let (mut count, mut failures) = (0, Vec::new());
     for path in files() {
         for case in cases(&fs::read_to_string(&path).unwrap()) {
             count += 1;
-            let wanted = case.answer.unwrap_or_else(|| "nothing: record it".to_owned());
+            let wanted = case.answer.unwrap_or_else(|| "no recorded result: run with WINDLASS_RECORD=1".to_owned());
             let given = recorded(&ours(&case.template, &case.options, &data));
             if given != wanted {
                 let file = path.file_name().unwrap().display();
@@ -104,7 +106,7 @@ fn cases_give_what_go_gives() {
 }
 
 #[test]
-fn recorded_cases_are_what_go_says() {
+fn recorded_results_match_go() {
     let Some(mut program) = Program::start() else { return };
     let data = data();
     for path in files() {
@@ -136,15 +138,15 @@ fn recorded_cases_are_what_go_says() {
     }
 }
 
-/// What is wrong with a text in YAML or JSON, each parser says in its own words.
+/// Removes YAML and JSON parser details from an error message, because their wording differs from Go's.
 fn without_parser(message: String) -> String {
     let end = ["error calling fromYaml:", "error calling mustFromJson:"].iter().find_map(|words| message.find(words));
     message[..end.unwrap_or(message.len())].to_owned()
 }
 
-/// Prints the seed of a difference: `WINDLASS_SEED=N` begins there.
+/// A failure prints its seed. Set `WINDLASS_SEED=N` to start from that seed.
 #[test]
-fn random_templates_give_what_go_gives() {
+fn random_templates_match_go() {
     let Some(mut program) = Program::start() else { return };
     let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let first: u64 = number("WINDLASS_SEED", 0);
@@ -156,11 +158,11 @@ fn random_templates_give_what_go_gives() {
         let wanted = program.ask(&template, &data, &[]).map_err(without_parser);
         let given = ours(&template, &[], &data).map_err(without_parser);
         texts += usize::from(wanted.is_ok());
-        // Go has no limits.
+        // Ignore limit errors, because Go has no limits.
         if given != wanted && !given.as_ref().is_err_and(|message| message.starts_with("LIMIT")) {
             failures.push(format!("seed {seed}: {template}\n  Go:   {wanted:?}\n  here: {given:?}"));
         }
     }
-    assert!(texts > 100, "only {texts} templates gave a text, so little was compared");
+    assert!(texts > 100, "only {texts} templates rendered successfully, too few for a meaningful comparison");
     assert!(failures.is_empty(), "{} differences:\n{}", failures.len(), failures[..failures.len().min(40)].join("\n"));
 }

@@ -1,4 +1,4 @@
-//! Templates as people write them, and the promise that no text makes the renderer panic.
+//! Tests fasttemplate tags and Handlebars blocks, and that no input causes a panic.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -28,21 +28,21 @@ fn tags_are_replaced_trimmed_or_left() {
 }
 
 #[test]
-fn keys_are_rendered_and_texts_cannot_break_out() {
+fn keys_are_rendered_and_values_cannot_break_out() {
     let template = json!({"{{k}}": ["{{v}}", 1, null, true], "n": {"a": "{{v}}"}});
     let rendered =
         render_value(&template, &params(&[("k", "key"), ("v", "\"}, \"x\": {")]), &Limits::default()).unwrap();
     assert_eq!(rendered, json!({"key": ["\"}, \"x\": {", 1, null, true], "n": {"a": "\"}, \"x\": {"}}));
     let error =
         render_value(&json!({"a": {"{{k}}": 1, "x": 2}}), &params(&[("k", "x")]), &Limits::default()).unwrap_err();
-    assert_eq!(error.to_string(), "a.{{k}}: the keys of a map are no longer distinct: \"x\" appears twice");
+    assert_eq!((error.path.as_str(), error.kind), ("a.{{k}}", TemplateErrorKind::DuplicateKey { key: "x".to_owned() }));
 }
 
 const PROFILE: &str = "resources:\n  {{#if (eq size \"high\")}}\n  cpu: 4\n  {{else if (eq size 'medium')}}\n  cpu: 2\n  \
                        {{else}}\n  cpu: 1\n  {{/if}}\nname: {{name}}";
 
 #[test]
-fn a_block_chooses_one_branch_and_its_lines_vanish() {
+fn block_selects_one_branch_and_drops_its_tag_lines() {
     check(PROFILE, &[("size", "high"), ("name", "a")], "resources:\n  cpu: 4\nname: a");
     check(PROFILE, &[("size", "medium"), ("name", "a")], "resources:\n  cpu: 2\nname: a");
     check(PROFILE, &[("size", "low"), ("name", "a")], "resources:\n  cpu: 1\nname: a");
@@ -62,7 +62,7 @@ fn conditions_combine_and_blocks_nest() {
 }
 
 #[test]
-fn other_tools_blocks_stay() {
+fn blocks_for_other_tools_are_unchanged() {
     for text in [
         "{{#if .Values.x}}\n{{x}}\n{{/if}}",
         "{{#each items}}{{this}}{{else}}none{{/each}}",
@@ -122,7 +122,7 @@ fn limits_end_a_hostile_template() {
     assert_eq!(kind(&deep), TemplateErrorKind::Limit { name: "levels", limit: 10 });
 }
 
-/// Texts that are mostly made of what templates are made of.
+/// Returns a strategy for strings that consist mostly of template syntax.
 fn template_text() -> impl Strategy<Value = String> {
     let part = prop_oneof![
         Just("{{#if (eq a \"b\")}}"),
@@ -151,7 +151,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_no_parameter_stays_verbatim(text in prop_oneof![template_text(), ".{0,60}"]) {
+    fn tags_without_a_parameter_stay_verbatim(text in prop_oneof![template_text(), ".{0,60}"]) {
         if let Ok(rendered) = render_str(&text, &params(&[("absent", "x")])) {
             prop_assert_eq!(rendered, text);
         }

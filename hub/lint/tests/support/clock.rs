@@ -1,4 +1,4 @@
-//! A calendar without a clock: what names the 30th of February never opens, everything else does after an hour.
+//! A fake calendar for tests. A window scheduled for February 30 never opens, and any other opens after an hour.
 
 use windlass_hub_core::windows::{Calendar, Moment};
 use windlass_protocol::{resource::SyncWindow, time::Millis};

@@ -1,4 +1,4 @@
-//! Files in one text: after lines `-- PATH --`.
+//! Parses a text archive, in which each file starts with a line `-- PATH --`.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(crate) fn parse(text: &str) -> Files {
                 current = Some(path.to_owned());
             }
             (None, Some(path)) => files.get_mut(path).expect("begun").push_str(line),
-            // What stands before the first file says what the case is about.
+            // The text before the first file describes the test case.
             (None, None) => {}
         }
     }

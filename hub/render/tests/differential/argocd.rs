@@ -18,7 +18,8 @@ use self::{
 };
 use super::number;
 
-/// Random Applications in a default run. The repo-server starts Git and Helm or Kustomize several times for each.
+/// The number of random Applications in a default run. It is small because the repo-server starts several processes for
+/// each.
 const CASES: u64 = 40;
 
 /// The name of the tool and the resources, or an error message.

@@ -1,4 +1,4 @@
-//! Random trees of kustomizations: bases, overlays and components that use one another, with every field.
+//! Generates random trees of bases, overlays and components that include each other and use every kustomization field.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ pub(crate) type Files = BTreeMap<String, String>;
 /// The directory that is built.
 pub(crate) const TARGET: &str = "d0";
 
-/// One directory of the tree.
+/// A generated kustomization directory.
 struct Made {
     directory: String,
     is_component: bool,
-    /// The resources in and below it, as they were read.
+    /// The resources in this directory and its bases, before any transformation.
     resources: Vec<Value>,
 }
 
-/// A tree for a seed.
+/// Generates the files of a random kustomization tree from `seed`.
 pub(crate) fn tree(seed: u64) -> Files {
     let mut random = Random::new(seed);
     let mut files = Files::new();
@@ -107,7 +107,7 @@ impl Writer<'_> {
         }
     }
 
-    /// A resource that mostly does not clash with another one.
+    /// Generates a resource whose kind and name are usually unique.
     fn resource(&mut self) -> Value {
         let mut made = resource(self.random);
         let clashes = |made: &Value, known: &Value| {

@@ -1,9 +1,10 @@
-//! Random kustomizations, built here and by the real program: equal byte for byte, and refused where it refuses.
+//! Builds random kustomizations with Windlass and with the real `kustomize`. The output must be identical, or both must
+//! fail.
 //!
-//! `WINDLASS_KUSTOMIZE` names the program; without it nothing is compared. `WINDLASS_RENDER_CASES` is the number of
-//! cases and `WINDLASS_RENDER_SEED` the seed of the first, so that a long run is
-//! `WINDLASS_RENDER_CASES=100000 cargo test -p windlass-render --test differential -- --nocapture`. A case that differs is made smaller as long as
-//! it differs in the same way, and is left in the directory that the message names.
+//! `WINDLASS_KUSTOMIZE` points to the binary. Without it, nothing is compared. `WINDLASS_RENDER_CASES` is the number of
+//! cases and `WINDLASS_RENDER_SEED` the first seed, so a long run is `WINDLASS_RENDER_CASES=100000 cargo test -p
+//! windlass-render --test differential -- --nocapture`. A differing case is shrunk while it differs in the same way,
+//! and is saved in the directory that the failure message names.
 
 #![expect(clippy::indexing_slicing, reason = "a generator that indexes wrongly fails its own test")]
 
@@ -27,33 +28,33 @@ use windlass_render::{KustomizeFlags, Limits, MemoryTree, kustomize_build};
 
 use self::kustomization::{Files, TARGET};
 
-/// How many cases a run without wishes compares.
+/// The default number of cases to compare.
 const CASES: u64 = 150;
 
-/// How the two programs disagree.
+/// The way in which Windlass and `kustomize` disagree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Difference {
     /// Both build, with different output.
     Output,
-    /// Only the real program builds; how our refusal ends.
+    /// Only `kustomize` builds the case. Contains the end of our error message.
     Refused(String),
-    /// Only the real program refuses; how its refusal ends.
+    /// Only `kustomize` rejects the case. Contains the end of its error message.
     Accepted(String),
 }
 
-/// The last words of a message, so that a case does not turn into another one while it is made smaller.
+/// Returns a few words from the end of an error message, so that shrinking does not turn one failure into another.
 fn cause(message: &str) -> String {
     let last = message.trim().rsplit(": ").find(|part| part.contains(' ')).unwrap_or_default();
     last.split(' ').filter(|word| word.chars().all(char::is_alphabetic)).take(5).collect::<Vec<_>>().join(" ")
 }
 
-/// Runs both programs in a directory of its own.
+/// A runner that builds cases with both implementations in its own directory.
 pub(crate) struct Bench {
     program: PathBuf,
     directory: PathBuf,
 }
 
-/// What one program made of a case.
+/// The output or error message of one implementation.
 type Outcome = Result<String, String>;
 
 impl Bench {
@@ -80,7 +81,7 @@ fn compare(real: &Outcome, ours: &Outcome) -> Option<Difference> {
     match (real, ours) {
         (Ok(real), Ok(ours)) => (real != ours).then_some(Difference::Output),
         (Ok(_), Err(error)) => Some(Difference::Refused(cause(error))),
-        // A crash is no refusal.
+        // A crash of kustomize is not a rejection.
         (Err(error), Ok(_)) if error.starts_with("panic: ") => None,
         (Err(error), Ok(_)) => Some(Difference::Accepted(cause(error))),
         (Err(_), Err(_)) => None,
@@ -102,7 +103,7 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn random_kustomizations_build_as_with_the_real_program() {
+fn random_kustomizations_build_as_with_kustomize() {
     let Some(program) = skip::peer("WINDLASS_KUSTOMIZE") else { return };
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("differential");
     let bench = Bench { program, directory: root.join(format!("case-{}", std::process::id())) };

@@ -1,4 +1,4 @@
-//! Random patches, selectors and field paths that mostly fit the resources they are for.
+//! Generates random patches, selectors and field paths that usually match their target resources.
 
 use serde_json::{Map, Value, json};
 
@@ -8,7 +8,7 @@ use crate::{
     text::{RAW, document, raw},
 };
 
-/// Group, version, kind, name and namespace of a resource, as selectors spell them.
+/// Returns a selector with the resource's group, version, kind, name and namespace.
 pub(crate) fn identity(of: &Value) -> Value {
     let version = of["apiVersion"].as_str().unwrap_or_default();
     let (group, version) = version.split_once('/').unwrap_or(("", version));
@@ -22,7 +22,7 @@ pub(crate) fn identity(of: &Value) -> Value {
     made
 }
 
-/// A selector that selects the resource, and maybe more.
+/// Returns a random selector that is likely to match the resource, and possibly others.
 pub(crate) fn selector(random: &mut Random, of: &Value) -> Value {
     let mut made = identity(of);
     let map = made.as_object_mut().expect("an object");
@@ -40,7 +40,8 @@ pub(crate) fn selector(random: &mut Random, of: &Value) -> Value {
     made
 }
 
-/// A strategic merge patch for one of `known`: another resource of that kind, thinned out, with directives.
+/// Returns a strategic merge patch for one of `known`, made from a resource of the same kind with random changes and
+/// directives.
 pub(crate) fn strategic(random: &mut Random, known: &[Value]) -> Value {
     let of = random.pick(known).clone();
     let mut patch = of.clone();
@@ -68,7 +69,7 @@ pub(crate) fn strategic(random: &mut Random, known: &[Value]) -> Value {
     patch
 }
 
-/// Drops, nulls, changes and adds at random.
+/// Randomly removes, nulls, changes and adds fields.
 fn thin(random: &mut Random, value: &mut Value, depth: usize) {
     match value {
         Value::Object(map) => {
@@ -117,7 +118,7 @@ fn thin(random: &mut Random, value: &mut Value, depth: usize) {
     }
 }
 
-/// A JSON patch for a resource, as YAML or JSON.
+/// Returns a random JSON patch for a resource, as YAML or JSON.
 pub(crate) fn json(random: &mut Random, of: &Value) -> String {
     let mut operations = Vec::new();
     for _ in 0..=random.below(3) {
@@ -150,7 +151,7 @@ fn pointer(random: &mut Random, of: &Value) -> String {
     parts.iter().map(|part| format!("/{}", part.replace('~', "~0").replace('/', "~1"))).collect()
 }
 
-/// The path of some field, below `metadata.name` at least.
+/// Returns the path segments of a random field other than `apiVersion` and `kind`.
 fn steps(random: &mut Random, of: &Value) -> Vec<String> {
     let (mut here, mut parts) = (of, Vec::new());
     loop {
@@ -179,7 +180,7 @@ fn steps(random: &mut Random, of: &Value) -> Vec<String> {
     parts
 }
 
-/// A path as replacements spell it: with dots, `[name=x]` and `*`.
+/// Returns a random field path in replacement syntax, with dots, `[name=x]` and `*`.
 pub(crate) fn field_path(random: &mut Random, of: &Value) -> String {
     if random.chance(10) {
         return (*random.pick(&[
@@ -207,13 +208,13 @@ pub(crate) fn field_path(random: &mut Random, of: &Value) -> String {
         here = next;
     }
     match parts.join(".") {
-        // Kustomize keeps notes there while it builds, which a replacement then copies.
+        // Avoid these maps: Kustomize stores build state in them, which a replacement would copy.
         path if matches!(path.as_str(), "metadata.annotations" | "metadata.labels") => "metadata.name".to_owned(),
         path => path,
     }
 }
 
-/// A schema that knows how the items of a `Thing` merge.
+/// An OpenAPI schema with a merge key for the items of a `Thing`.
 pub(crate) const SCHEMA: &str = r#"{"definitions": {"example.com.v1.Thing": {"type": "object", "properties": {"spec": {"type": "object",
 "properties": {"items": {"type": "array", "items": {"type": "object"}, "x-kubernetes-patch-merge-key": "name",
 "x-kubernetes-patch-strategy": "merge"}}}}, "x-kubernetes-group-version-kind": [{"group": "example.com", "kind": "Thing", "version": "v1"}]}}}
@@ -231,7 +232,7 @@ pub(crate) fn configuration() -> Value {
     })
 }
 
-/// The configuration of a built-in transformer.
+/// Returns the configuration of a random built-in transformer plugin.
 pub(crate) fn transformer(random: &mut Random, known: &[Value]) -> Value {
     let specs = json!([{"path": "metadata/labels", "create": true}, {"path": "spec/template/metadata/labels", "kind": "Deployment", "create": random.chance(50)}]);
     let mut made = match random.below(10) {

@@ -1,4 +1,4 @@
-//! The only source of chance: SplitMix64 (Steele, Lea, Flood 2014), so that a seed repeats a case.
+//! The tests' only random number generator: SplitMix64 (Steele, Lea, Flood 2014), so that a seed reproduces a case.
 
 pub(crate) struct Random(u64);
 
@@ -15,7 +15,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which must not be 0.
+    /// Returns a random number below `bound`, which must not be 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound).expect("fits 64 bits");
         usize::try_from(self.next() % bound).expect("below a usize")

@@ -1,5 +1,5 @@
-//! Random resources: kinds that refer to one another by names from a small pool, with scalars that Go and YAML 1.1
-//! read in surprising ways.
+//! Generates random resources that refer to each other by names from a small pool, with scalars that Go and YAML 1.1
+//! parse in surprising ways.
 
 use serde_json::{Value, json};
 
@@ -22,7 +22,7 @@ const IMAGES: [&str; 10] = [
     "library/nginx:latest",
 ];
 
-/// YAML source of scalars.
+/// Scalars to test, as YAML source.
 const SCALARS: [&str; 74] = [
     "plain",
     "yes",
@@ -100,7 +100,7 @@ const SCALARS: [&str; 74] = [
     "$(V) and $$(W)",
 ];
 
-/// YAML source of longer texts.
+/// Long and multi-line strings to test, as YAML source.
 const TEXTS: [&str; 12] = [
     "|\nline one\nline two\n",
     "|-\nline one\n  indented\n\nline four",
@@ -125,12 +125,12 @@ pub(crate) fn scalar(random: &mut Random) -> Value {
     }
 }
 
-/// A scalar where Kubernetes wants a string.
+/// Returns a value for a string field, which is sometimes a scalar of another type.
 pub(crate) fn string(random: &mut Random) -> Value {
     if random.chance(30) { scalar(random) } else { json!(*random.pick(&["plain", "value", "other", "a.b", "x y"])) }
 }
 
-/// A scalar that is a string however odd it looks.
+/// Returns a string that may look like another YAML type.
 pub(crate) fn text(random: &mut Random) -> Value {
     json!(*random.pick(&[
         "plain",

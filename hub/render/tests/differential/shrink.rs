@@ -1,8 +1,8 @@
-//! Makes a case that differs small, by leaving out files and lines as long as the difference stays.
+//! Shrinks a failing case by removing files and lines while the same difference remains.
 
 use crate::{Bench, Difference, kustomization::Files};
 
-/// The smallest case found that differs in the same way.
+/// Returns the smallest variant of `files` found that still shows `difference`.
 pub(crate) fn smallest(bench: &Bench, mut files: Files, difference: &Difference) -> Files {
     let differs = |files: &Files| bench.difference(files).as_ref() == Some(difference);
     let mut before = usize::MAX;
@@ -25,7 +25,7 @@ fn size(files: &Files) -> usize {
     files.values().map(String::len).sum()
 }
 
-/// Leaves out ever smaller stretches of lines.
+/// Removes progressively smaller ranges of lines from one file.
 fn lines(files: &mut Files, path: &str, differs: &dyn Fn(&Files) -> bool) {
     let mut kept: Vec<String> = files[path].split_inclusive('\n').map(str::to_owned).collect();
     let mut length = kept.len().div_ceil(2);

@@ -5,15 +5,15 @@ use serde_json::{Map, Value};
 
 use crate::random::Random;
 
-/// Marks a string that is YAML source already: it is printed as it stands.
+/// The prefix that marks a string as raw YAML source, which is printed unchanged.
 pub(crate) const RAW: char = '\u{1}';
 
-/// A scalar given as YAML source.
+/// Returns a scalar that is printed as the given YAML source.
 pub(crate) fn raw(source: &str) -> Value {
     Value::String(format!("{RAW}{source}"))
 }
 
-/// Several documents in one text.
+/// Prints `values` as a multi-document YAML text.
 pub(crate) fn documents(random: &mut Random, values: &[Value]) -> String {
     let mut text = String::new();
     for (index, value) in values.iter().enumerate() {
@@ -130,7 +130,7 @@ impl Printer<'_> {
         }
     }
 
-    /// An anchored map whose entries are all in `map`.
+    /// Randomly returns the index of an anchored map whose entries are all in `map`, for use as a merge key.
     fn mergeable(&mut self, map: &Map<String, Value>) -> Option<usize> {
         let known = self.anchors.iter().position(|known| {
             known.as_object().is_some_and(|known| {
@@ -153,7 +153,7 @@ impl Printer<'_> {
         self.out.push_str(&" ".repeat(indent));
     }
 
-    /// A comment after the text of a block scalar would be text.
+    /// Returns whether the output may end inside a block scalar, where a comment would become content.
     fn in_block_scalar(&self) -> bool {
         let last = self.out.rsplit('\n').next().unwrap_or_default();
         !(last.contains(": ") || last.trim_start().starts_with("- ") || last.ends_with(':'))
@@ -205,7 +205,7 @@ impl Printer<'_> {
     }
 }
 
-/// Without YAML source in it, which may not fit into a flow collection.
+/// Returns whether `value` has no raw YAML source, which might be invalid inside a flow collection.
 fn is_simple(value: &Value) -> bool {
     match value {
         Value::String(text) => !text.starts_with(RAW),

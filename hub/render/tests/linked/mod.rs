@@ -1,4 +1,4 @@
-//! Files in memory with symbolic links, which the renderer's own tree in memory does not know.
+//! An in-memory file tree with symbolic links, which `MemoryTree` does not support.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,7 +6,7 @@ use windlass_render::{Entry, MemoryTree, Tree, TreeError};
 
 pub(crate) struct Linked {
     files: MemoryTree,
-    /// What each link holds, by its path.
+    /// The target of each link, by link path.
     links: BTreeMap<String, String>,
 }
 
@@ -15,7 +15,7 @@ impl Linked {
         Self { files, links }
     }
 
-    /// The path without links. Tests have no cycles of them.
+    /// Returns `path` with links resolved. The tests contain no link cycles.
     fn real(&self, path: &str) -> Result<String, TreeError> {
         let mut todo: Vec<String> = path.split('/').rev().map(str::to_owned).collect();
         let mut done: Vec<String> = Vec::new();

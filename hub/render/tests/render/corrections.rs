@@ -1,4 +1,5 @@
-//! Each correction applies from its state version on; before that, a source renders as in the previous release.
+//! Tests that each rendering correction applies from its state version on, and that earlier versions keep the old
+//! output.
 
 use serde_json::{Value, json};
 use windlass_render::{BuildEnvironment, Corrections};

@@ -1,4 +1,4 @@
-//! Ciphertext, placeholders and files that only a plugin can read are refused by name.
+//! Tests that ciphertext, secret placeholders and plugin-only files are rejected with errors that name them.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use proptest::prelude::*;
@@ -8,11 +8,11 @@ use windlass_render::{BuildEnvironment, ProblemKind};
 
 use super::{environment, run, run_in};
 
-/// Both contain `hidden`, which no message may quote.
+/// Sample ciphertext. Like the placeholder below, it contains `hidden`, which no message may quote.
 const CIPHERTEXT: &str = "ENC[AES256_GCM,data:hidden==,iv:aXY=,tag:dGFn,type:str]";
 const PLACEHOLDER: &str = "<path:kv/data/hidden#password>";
 const CHART: (&str, &str) = ("app/Chart.yaml", "apiVersion: v2\nname: shop\nversion: 1.0.0\n");
-/// Leaves no trace of the ciphertext in the output.
+/// A template that hashes the values, leaving no trace of the ciphertext in the output.
 const HASHING: (&str, &str) = (
     "app/templates/a.yaml",
     "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {sum: {{ toJson .Values | sha256sum | quote }}}\n",

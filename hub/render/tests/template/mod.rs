@@ -1,4 +1,4 @@
-//! `helm template` of a folder with a chart in it, by its arguments.
+//! A test helper that runs the equivalent of `helm template` on a directory, with command-line arguments.
 
 use std::{fs, path::Path};
 
@@ -9,7 +9,7 @@ use windlass_render::{
 
 const CIRCUMSTANCES: Circumstances = Circumstances { now_millis: 1_760_000_000_000, seed: [7; 32] };
 
-/// What is printed of the chart in `chart`; files that arguments name stand beside it.
+/// Renders the chart in `folder/chart`. File names in `arguments` are relative to `folder`.
 pub(crate) fn render(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
     let mut options = HelmOptions {
         release: "rel".to_owned(),
@@ -29,11 +29,11 @@ pub(crate) fn render(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, Strin
             "--is-upgrade" => options.is_upgrade = true,
             "--skip-crds" => {}
             option => {
-                let value = (*arguments.next().expect("a whole case")).to_owned();
+                let value = (*arguments.next().expect("a valid test case")).to_owned();
                 match option {
-                    "--values" => {
-                        values.files.push((value.clone(), fs::read(folder.join(&value)).expect("a whole case").into()))
-                    }
+                    "--values" => values
+                        .files
+                        .push((value.clone(), fs::read(folder.join(&value)).expect("a valid test case").into())),
                     "--show-only" => shown.push(value),
                     "--set" => values.typed.push(value),
                     "--set-string" => values.texts.push(value),
@@ -63,13 +63,14 @@ pub(crate) fn render(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, Strin
 }
 
 fn gather(directory: &Path, name: &str, tree: &mut MemoryTree) {
-    for entry in fs::read_dir(directory).expect("a whole case") {
-        let path = entry.expect("a whole case").path();
-        let name = format!("{name}/{}", path.file_name().expect("a whole case").to_str().expect("a whole case"));
+    for entry in fs::read_dir(directory).expect("a valid test case") {
+        let path = entry.expect("a valid test case").path();
+        let name =
+            format!("{name}/{}", path.file_name().expect("a valid test case").to_str().expect("a valid test case"));
         if path.is_dir() {
             gather(&path, &name, tree)
         } else {
-            tree.insert(&name, fs::read(&path).expect("a whole case"))
+            tree.insert(&name, fs::read(&path).expect("a valid test case"))
         }
     }
 }

@@ -1,10 +1,11 @@
-//! Keys and certificates, which are random: Go reads ours, and they are what sprig's are otherwise.
+//! Tests that Go can parse the generated keys and certificates, and that they match Sprig's apart from their random
+//! parts.
 
 use serde_json::json;
 
 use super::{ours, program::Program};
 
-/// What `$it` is and `$ca`, which signed it.
+/// Template prefixes that set `$it` to a certificate and `$ca` to the CA that signed it.
 const CASES: &[&str] = &[
     r#"{{ $it := genCA "My CA" 365 }}{{ $ca := $it }}"#,
     r#"{{ $it := genCAWithKey "ü" 7 (genPrivateKey "ecdsa") }}{{ $ca := $it }}"#,
@@ -16,12 +17,12 @@ const CASES: &[&str] = &[
 ];
 
 #[test]
-fn certificates_are_what_sprig_makes() {
+fn certificates_match_sprigs() {
     let Some(mut program) = Program::start() else { return };
     for case in CASES {
         let template = format!("{case}{{{{ $it.Cert }}}}|{{{{ $it.Key }}}}|{{{{ $ca.Cert }}}}");
         let made = ours(&template, &[], &json!({})).unwrap();
-        assert_eq!(made, ours(&template, &[], &json!({})).unwrap(), "rendered again, it is the same");
+        assert_eq!(made, ours(&template, &[], &json!({})).unwrap(), "rendering must be reproducible");
         let parts: Vec<&str> = made.split('|').collect();
         let [certificate, key, authority] = parts[..] else { panic!("{made}") };
         let data = json!({"certificate": certificate, "key": key, "authority": authority});

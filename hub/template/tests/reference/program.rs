@@ -1,4 +1,4 @@
-//! The program `gotemplate`, asked one template after the other.
+//! A client for the `gotemplate` binary, which renders templates with Go one at a time.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::skip;
 
-/// A running `gotemplate`.
+/// A running `gotemplate` process.
 pub(crate) struct Program {
     process: Child,
     questions: Option<ChildStdin>,
@@ -17,11 +17,12 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// None, and a word about it, when nobody built it. A program that is not there is an error.
+    /// Starts `gotemplate`. Returns `None` and prints a note if `WINDLASS_GOTEMPLATE` is unset, and panics if the
+    /// binary is missing.
     pub(crate) fn start() -> Option<Self> {
         let program = skip::peer("WINDLASS_GOTEMPLATE")?;
         let mut command = Command::new(&program);
-        // Here the local time is UTC.
+        // The engine's local time zone is always UTC.
         command.env("TZ", "UTC").stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap_or_else(|error| {
             panic!("{}: {error}: run tests/tools/gotemplate/build, or unset WINDLASS_GOTEMPLATE", program.display())
@@ -31,7 +32,7 @@ impl Program {
         Some(Self { process, questions, answers })
     }
 
-    /// What Go makes of a template.
+    /// Renders a template with Go and returns its output or error message.
     pub(crate) fn ask(&mut self, template: &str, data: &Value, options: &[String]) -> Result<String, String> {
         let question = json!({"template": template, "data": data, "options": options});
         writeln!(self.questions.as_mut().unwrap(), "{question}").unwrap();
@@ -47,7 +48,7 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It ends with its input.
+        // The process exits when its input is closed.
         drop(self.questions.take());
         let _ = self.process.wait();
     }

@@ -1,4 +1,4 @@
-//! Random templates out of a seed: mostly valid, sometimes just not.
+//! Generates random templates from a seed. Most are valid, and some are slightly malformed.
 
 /// A small generator of numbers (splitmix64), so that a seed gives the same template everywhere.
 struct Dice(u64);
@@ -17,19 +17,19 @@ impl Dice {
     }
 }
 
-/// The template of a seed.
+/// Generates a random template from `seed`.
 pub(crate) fn template(seed: u64) -> String {
     let mut dice = Dice(seed.wrapping_mul(0x2545_f491_4f6c_dd1d));
     let mut text = String::new();
     if dice.below(2) == 0 {
-        // A mistake ends a template, so a lone call shows more of a function.
+        // The first error aborts a template, so a single call covers more of a function's behavior.
         return format!("{{{{ {} | toJson }}}}", function(&mut dice, 1, 0));
     }
     for _ in 0..=dice.below(4) {
         text.push_str(&statement(&mut dice, 3));
     }
     if dice.below(40) == 0 {
-        // A torn template: what is left is seldom valid.
+        // Truncate the template, which usually makes it invalid.
         let cut = dice.below(text.len().max(1));
         text = text.chars().take(cut).collect();
     }
@@ -40,7 +40,7 @@ const FIELDS: &str = ".text .empty .yes .no .null .zero .one .ten .million .nega
      .map.c.d .map.a .map.c.d.e .blank .name .missing .missing.more .clusters .path.segments .unicode .html .lines \
      $ . $.text $.list $v";
 
-/// Parted by two blanks.
+/// Literal arguments, separated by two spaces.
 const LITERALS: &str = r#"0  1  2  -3  1.5  1e6  'x'  true  false  nil  ""  "a"  "b,c"  `raw\n`  "%v"  0x10  ","  "%v %s"  "%5.2v|%-4d"  "%#v %T"  "[a-c]+"  "a: 1"  "1.2.3"  "Hello World"  (list 1 "a")  (dict "a" 1)"#;
 
 fn statement(dice: &mut Dice, depth: usize) -> String {
@@ -91,7 +91,8 @@ fn argument(dice: &mut Dice, depth: usize) -> String {
     }
 }
 
-/// Functions by how many arguments they want. Those of a map's order, of time and of chance are left out.
+/// Function names, indexed by their number of arguments. Functions that depend on map order, time or randomness are
+/// omitted.
 const FUNCTIONS: [&str; 4] = [
     "",
     "len not println html js urlquery upper lower title untitle swapcase initials nospace trim camelcase snakecase kebabcase quote \

@@ -11,7 +11,7 @@ pub(super) const PROJECT: &str = "retail";
 pub(super) const BUILD_OPTIONS: &str = "--enable-helm";
 pub(super) const API_VERSIONS: [&str; 2] = ["monitoring.coreos.com/v1", "monitoring.coreos.com/v1/ServiceMonitor"];
 
-/// Ends of a template.
+/// The template endings to test, mostly block scalars with different trailing whitespace.
 const ENDINGS: [&str; 10] = [
     "|\n    line",
     "|\n    line\n",

@@ -19,7 +19,7 @@ pub(super) enum Form {
 }
 use Form::{Inline, IntOrString, Map, Message, RawJson, Scalar};
 
-/// JSON name, field number and form.
+/// The fields of a message, as (JSON name, field number, wire form).
 type Fields = &'static [(&'static str, u64, Form)];
 
 pub(super) const MANIFEST_REQUEST: Fields = &[

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// Prints all that a chart is given. `.Values.ending` is the end of the template.
+/// A template that prints all of a chart's inputs. It ends with `.Values.ending`.
 const REPORT: &str = "\
 apiVersion: v1
 kind: ConfigMap

@@ -24,10 +24,10 @@ use super::{
 use crate::{skip, write};
 
 const LOOPBACK: &str = "127.0.0.1";
-/// For a server to start, and for one response.
+/// The timeout for a server to start, and for each response.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The programs that the comparison needs.
+/// The paths of the binaries that the comparison needs.
 pub(super) struct Peers {
     argocd: PathBuf,
     redis: PathBuf,
@@ -157,7 +157,7 @@ impl RepoServer {
             .arg(format!("http://{LOOPBACK}:{}/repository.RepoServerService/GenerateManifest", self.port))
             .output()
             .expect("curl runs");
-        // After the flag for compression and the length.
+        // Skip the gRPC compression flag and length prefix.
         let Some(response) = output.stdout.get(5..) else {
             let headers = fs::read_to_string(home.join("headers")).unwrap_or_default();
             let error = headers.lines().find_map(|line| line.strip_prefix("grpc-message: "));
