@@ -1,10 +1,10 @@
-//! What scripts and fingers of `argocd` bring along: its variables, and flags that mean nothing here.
+//! Compatibility with scripts written for `argocd`: its environment variables, and its flags that have no effect here.
 
 use clap::Args;
 
 use crate::{args::Global, kubeconfig};
 
-/// Flags of every `argocd` command that are accepted and ignored.
+/// Global `argocd` flags that are accepted and ignored, so that existing scripts keep working.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Habits {
     #[arg(long, global = true, hide = true)]
@@ -19,8 +19,10 @@ pub(crate) struct Habits {
     http_retry_max: Option<u32>,
 }
 
-/// Takes the hub from `ARGOCD_SERVER`, `ARGOCD_AUTH_TOKEN` and `ARGOCD_OPTS` where nothing else names one: whoever has logged in here
-/// may still have them for an Argo CD.
+/// Fills in the hub address and token from `ARGOCD_SERVER`, `ARGOCD_AUTH_TOKEN` and `ARGOCD_OPTS`.
+///
+/// The variables are ignored if a context or kubeconfig is specified, or if the user has logged in to a hub: they may
+/// then still point at an Argo CD server.
 pub(crate) fn take_variables(global: &mut Global, variable: impl Fn(&str) -> Option<String>) {
     if global.context.is_some() || global.kubeconfig.is_some() || kubeconfig::has_login() {
         return;

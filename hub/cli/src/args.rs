@@ -1,4 +1,4 @@
-//! The command line: options of every command, and the tree of commands.
+//! Definition of the command line: the global options and the tree of commands.
 
 use std::{ffi::OsStr, path::PathBuf};
 
@@ -6,7 +6,9 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 use crate::{argocd::Habits, command};
 
-/// GitOps delivery for fleets of Kubernetes clusters.
+/// Deploy from Git to fleets of Kubernetes clusters
+///
+/// Most commands send requests to a hub, the Windlass server. Run `windlass login` first, or pass --server and --token.
 #[derive(Debug, Parser)]
 #[command(name = "windlass", version, max_term_width = 110, propagate_version = false)]
 pub(crate) struct Arguments {
@@ -16,37 +18,37 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// Options of every command: which hub, as whom.
+/// Global options that select the hub and the credentials.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Global {
-    /// Kubeconfig file; several may stand in KUBECONFIG [default: ~/.kube/config]
+    /// Path to the kubeconfig file [default: the files in KUBECONFIG, or ~/.kube/config]
     #[arg(long, global = true, env = "WINDLASS_KUBECONFIG", value_name = "FILE", help_heading = HUB)]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig [default: the one that `windlass login` wrote, else the current one]
+    /// Kubeconfig context to use [default: the context that `windlass login` wrote, or the current context]
     #[arg(long, global = true, env = "WINDLASS_CONTEXT", value_name = "NAME", help_heading = HUB)]
     pub(crate) context: Option<String>,
-    /// Hub to talk to, host:port or URL, instead of the context's
+    /// Address of the hub (HOST:PORT or URL); overrides the server of the context
     #[arg(long, global = true, env = "WINDLASS_SERVER", value_name = "SERVER", help_heading = HUB)]
     pub(crate) server: Option<String>,
-    /// Bearer token, instead of the context's
+    /// Bearer token for the hub; overrides the credentials of the context
     #[arg(
         long, global = true, env = "WINDLASS_TOKEN", hide_env_values = true, value_name = "TOKEN",
         alias = "auth-token", help_heading = HUB
     )]
     pub(crate) token: Option<String>,
-    /// Certificates (PEM) that the hub's certificate must chain to
+    /// File with the CA certificates (PEM) that verify the hub's certificate
     #[arg(long, global = true, value_name = "FILE", alias = "server-crt", alias = "certificate-authority", help_heading = HUB)]
     pub(crate) ca_file: Option<PathBuf>,
-    /// Name to look for in the hub's certificate instead of the host
+    /// Server name to expect in the hub's certificate [default: the host in the hub's address]
     #[arg(long, global = true, value_name = "NAME", help_heading = HUB)]
     pub(crate) tls_server_name: Option<String>,
-    /// Do not verify the hub's certificate: anyone in between reads your token
+    /// Skip verification of the hub's certificate; anyone who intercepts the connection can read your token
     #[arg(long, global = true, alias = "insecure", help_heading = HUB)]
     pub(crate) insecure_skip_tls_verify: bool,
-    /// Namespace in the hub [default: the context's, else argocd]
+    /// Namespace on the hub that contains the objects [default: the namespace of the context, or argocd]
     #[arg(short, long, global = true, value_name = "NAMESPACE", aliases = ["app-namespace", "appset-namespace"], short_alias = 'N', help_heading = HUB)]
     pub(crate) namespace: Option<String>,
-    /// Seconds that one request may take
+    /// Timeout for each request to the hub, in seconds
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600), help_heading = HUB)]
     pub(crate) request_timeout: u64,
     #[command(flatten)]
@@ -55,7 +57,9 @@ pub(crate) struct Global {
 
 const HUB: &str = "Hub";
 
-/// The command line without variables that are set to nothing: CI systems write them all, and kubectl takes them for unset, too.
+/// Returns the command tree, set up to ignore environment variables that are empty.
+///
+/// CI systems often define unused variables as empty strings, and kubectl also treats those as unset.
 pub(crate) fn command() -> clap::Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     Arguments::command().mut_args(|arg| match arg.get_env().is_some_and(is_empty) {
@@ -66,81 +70,110 @@ pub(crate) fn command() -> clap::Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Verify a hub and write a kubeconfig context for it
+    /// Log in to a hub and save a kubeconfig context for it
+    ///
+    /// The hub's certificate and your credentials are verified first, so a failed login does not change the kubeconfig.
+    /// Without --username, --sso or --client-crt, the command expects a token. kubectl can use the same context.
     Login(command::login::Login),
-    /// Log in again at the hub of a context
+    /// Log in again to the hub of an existing context
+    ///
+    /// If you last logged in with a password or with single sign-on, the same method is used by default.
     Relogin(command::login::Relogin),
-    /// End the session of a context, and forget its credentials
+    /// End the login session of a context and remove its credentials
+    ///
+    /// The hub's address stays in the kubeconfig, so you can log in again with `windlass relogin`.
     Logout(command::context::Logout),
-    /// Print a token of a session for kubectl, which runs this by itself
+    /// Print the token of a login session as a kubectl exec credential
+    ///
+    /// kubectl runs this command automatically. The token is renewed if it is about to expire.
     Credential(command::login::Credential),
-    /// List, switch and delete contexts
+    /// List, switch or delete kubeconfig contexts
     #[command(visible_alias = "ctx")]
     Context(command::context::Context),
-    /// Applications
+    /// Manage Applications
     #[command(subcommand, visible_alias = "apps")]
     App(command::app::App),
-    /// ApplicationSets
+    /// Manage ApplicationSets
     #[command(subcommand, visible_alias = "appsets")]
     Appset(command::appset::Appset),
-    /// Projects
+    /// Manage projects (AppProjects)
     #[command(subcommand, visible_alias = "projects")]
     Proj(command::proj::Proj),
-    /// Repositories and their credentials
+    /// Manage repositories and their credentials
     #[command(subcommand, visible_alias = "repos")]
     Repo(command::repo::Repo),
-    /// Keys of ssh servers and authorities of https servers
+    /// Manage the SSH host keys and TLS certificates of repository servers
     #[cfg(feature = "demo")]
     #[command(subcommand)]
     Cert(command::cert::Cert),
-    /// Public keys that commits are verified with
+    /// Manage the GPG public keys that verify commit signatures
     #[cfg(feature = "demo")]
     #[command(subcommand)]
     Gpg(command::gpg::Gpg),
-    /// Credentials for all repositories below a URL
+    /// Manage credentials that apply to all repositories with a URL prefix
     #[command(subcommand)]
     Repocreds(command::repocreds::Repocreds),
-    /// Accounts, their passwords and tokens
+    /// Manage accounts, their passwords and their tokens
     #[command(subcommand)]
     Account(command::account::Account),
-    /// Clusters and their join tokens
+    /// Manage clusters and the join tokens of their agents
     #[command(subcommand, visible_alias = "clusters")]
     Cluster(command::cluster::Cluster),
-    /// Rollouts
+    /// Inspect and control rollouts
+    ///
+    /// A rollout delivers one change, such as a commit, to the Applications that it affects. With a RolloutPolicy, the
+    /// rollout proceeds in steps and can roll back automatically.
     #[command(subcommand, visible_alias = "rollouts")]
     Rollout(command::rollout::Rollout),
-    /// Who did what, and what was decided about rollouts
+    /// List, export and verify the audit log
+    ///
+    /// The audit log records requests to the hub and decisions about rollouts.
     #[command(subcommand)]
     Audit(command::audit::Audit),
-    /// The hub itself
+    /// Inspect and manage the hubs, the servers of Windlass
     #[command(subcommand)]
     Hub(command::hub::Hub),
-    /// Backups, export and import, and settings to try
+    /// Back up, restore, export and import the hub's data, and test settings
     #[command(subcommand)]
     Admin(command::admin::Admin),
-    /// Create or change objects from files
+    /// Create or update objects on the hub from YAML or JSON files
+    ///
+    /// Like `kubectl apply`, this command does a three-way merge, so you can use both tools on the same object. It
+    /// accepts only the kinds that the hub stores, such as Applications and AppProjects.
     Apply(command::apply::Apply),
-    /// Explain the traps of a GitOps repository, and mend them
+    /// Find and fix misconfigurations in a GitOps repository
+    ///
+    /// The command runs locally and needs no hub. It reads the whole repository, but reports only findings in the
+    /// specified paths. It exits with 1 if it finds an error.
     Lint(command::lint::Lint),
-    /// Build a kustomization on this machine, as `kustomize build` does
+    /// Render a kustomization or an Application locally
+    ///
+    /// With a directory or a URL, this command replaces `kustomize build`. With --app, it prints the manifests that the
+    /// hub would deploy for an Application. It needs no hub.
     Render(command::render::Render),
-    /// Render a chart on this machine, as `helm template` does
+    /// Render Helm charts locally, without the helm binary
     #[command(subcommand)]
     Helm(command::helm::Helm),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completion(command::completion::Completion),
-    /// Run three hubs, agents and embedded clusters on this machine, and watch a commit arrive
+    /// Run a local demo with three hubs and simulated clusters
+    ///
+    /// The demo deploys an application, kills the leader hub during a rollout, and rolls back a broken commit. It then
+    /// keeps running until you press Ctrl-C. It needs only git.
     #[cfg(feature = "demo")]
     Demo(crate::demo::DemoArgs),
-    /// One hub of the demonstration
+    /// Run one hub process of `windlass demo`
     #[cfg(feature = "demo")]
     #[command(hide = true)]
     DemoHub(crate::demo::DemoHubArgs),
-    /// Print the versions of client and hub
+    /// Print the versions of the CLI and the hub
     Version(command::version::Version),
 }
 
-/// To argocd `--namespace` chooses among resources. Beside `NAMESPACE/NAME` it would choose nothing here, and the wrong one be deleted.
+/// Returns whether `--namespace` was probably meant as the namespace of a resource, as it is in `argocd`.
+///
+/// Here the flag is the Application's namespace, and it is ignored if the Application is specified as `NAMESPACE/NAME`.
+/// The command could then delete the wrong resource.
 pub(crate) fn mistakes_namespace(given: &clap::ArgMatches) -> bool {
     let verb = std::iter::successors(Some(given), |it| Some(it.subcommand()?.1)).last().unwrap_or(given);
     let text = |id| verb.try_get_one::<String>(id).ok().flatten();
@@ -161,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn global_options_stand_anywhere() {
+    fn global_options_are_accepted_in_any_position() {
         for line in [
             &["windlass", "-n", "team", "app", "list"][..],
             &["windlass", "app", "list", "--app-namespace", "team"],
@@ -173,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_a_usage_error() {
+    fn invalid_command_lines_are_usage_errors() {
         for line in [
             &["windlass"][..],
             &["windlass", "app", "get"],
@@ -190,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_that_would_choose_nothing_is_a_mistake() {
+    fn an_ignored_namespace_flag_is_detected() {
         for (rest, is_mistake) in
             [("a/web --namespace b", true), ("web --namespace b", false), ("a/web --resource-namespace b", false)]
         {

@@ -1,6 +1,6 @@
-//! The hub's API, as this program speaks to it: ordinary Kubernetes REST with a bearer token.
+//! Client for the hub's API, which is Kubernetes-style REST with a bearer token.
 //!
-//! Objects are JSON values; nothing is lost on the way through. Every error says what to do.
+//! Objects are untyped JSON values, so fields that this version does not know are preserved.
 
 mod connect;
 mod error;
@@ -35,7 +35,8 @@ pub(crate) use self::{
 };
 use crate::args::Global;
 
-/// The hub, and the namespace that commands work in. Clones speak to the same hub, also after one of them has found another.
+/// A client for the hub's API, with a default namespace. Clones share the connection, so a failover applies to all of
+/// them.
 #[derive(Clone)]
 pub(crate) struct Client {
     link: Arc<RwLock<Link>>,
@@ -45,30 +46,36 @@ pub(crate) struct Client {
     is_strict: bool,
 }
 
-/// Narrows a list.
+/// Filters for a list request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
-    /// Label selector as kubectl writes it.
+    /// Label selector in kubectl syntax.
     pub(crate) selector: Option<String>,
 }
 
 impl Client {
-    /// Finds the hub that the options, the environment and the kubeconfig name. Does not connect yet.
+    /// Creates a client for the hub that the flags, the environment and the kubeconfig select. Sends no API request
+    /// yet.
     pub(crate) async fn new(global: &Global) -> Result<Self> {
         connect::connect(global).await
     }
 
-    /// The hub that a cluster of a kubeconfig names, or one of the `others` of its group, for a user of a kubeconfig.
+    /// Creates a client from the `cluster` and `user` entries of a kubeconfig. `others` are the URLs of the failover
+    /// hubs.
     pub(crate) async fn of(cluster: &Value, user: &Value, others: &[String], timeout_seconds: u64) -> Result<Self> {
         connect::of_entries(cluster, user, NAMESPACE, others.to_vec(), timeout_seconds).await
     }
 
-    /// The same for who judges by what is read: an answer that may be outdated is an error, which passes with the hub's next leader.
+    /// Returns a client that treats a possibly stale response as a transient error.
+    ///
+    /// Use it for commands whose result depends on the current state. The error ends when the hubs have elected a
+    /// leader.
     pub(crate) fn strict(&self) -> Self {
         Self { is_strict: true, ..self.clone() }
     }
 
-    /// Goes on with the next hub of the context where the present one takes no connection any more, and gives the sentence that says so.
+    /// Fails over to another hub of the context if the current hub refuses connections. Returns a message about the
+    /// failover, if one happened.
     pub(crate) async fn find_living(&self) -> Option<String> {
         let mut group = self.group.lock().await;
         let moved = group.find_living().await?;
@@ -77,7 +84,7 @@ impl Client {
         Some(moved)
     }
 
-    /// Whether the hub takes connections, as far as there is another one to go to.
+    /// Returns whether the current hub accepts connections. Returns true without a check if failover is not possible.
     pub(crate) async fn is_living(&self) -> bool {
         self.group.lock().await.is_living().await
     }
@@ -90,12 +97,12 @@ impl Client {
         self.link.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The namespace that commands work in.
+    /// Returns the default namespace of commands.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// Namespace and name of an object written `NAME` or, as Argo CD prints it, `NAMESPACE/NAME`.
+    /// Splits `NAMESPACE/NAME` into namespace and name. A plain `NAME` gets the default namespace.
     pub(crate) fn qualified(&self, name: &str) -> (String, String) {
         match name.split_once('/') {
             Some((namespace, name)) => (namespace.to_owned(), name.to_owned()),
@@ -103,12 +110,12 @@ impl Client {
         }
     }
 
-    /// The object at a path.
+    /// Fetches the object at an API path.
     pub(crate) async fn get(&self, path: &str) -> Result<Value, ApiError> {
         self.request(Method::GET, path, None).await
     }
 
-    /// The bytes at a path, as they come.
+    /// Sends a GET request and returns the response body as a stream.
     pub(crate) async fn stream(&self, path: &str) -> Result<Body, ApiError> {
         let request = Request::builder().method(Method::GET).uri(path).body(Body::empty());
         let request =
@@ -125,14 +132,14 @@ impl Client {
         Err(ApiError::status(&server, path, status.as_u16(), &bytes))
     }
 
-    /// What the hub does within the time of one request.
+    /// Runs `work` and fails if it takes longer than the request timeout.
     pub(crate) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, ApiError> {
         let server = self.server();
         let late = |_| ApiError::Timeout { server, seconds: self.timeout.as_secs() };
         tokio::time::timeout(self.timeout, work).await.map_err(late)
     }
 
-    /// The object at a path, or nothing.
+    /// Fetches the object at an API path, or returns `None` if it does not exist.
     pub(crate) async fn find(&self, path: &str) -> Result<Option<Value>, ApiError> {
         match self.get(path).await {
             Ok(value) => Ok(Some(value)),
@@ -141,7 +148,7 @@ impl Client {
         }
     }
 
-    /// Every object of a kind, page by page; `namespace` is `None` for all.
+    /// Lists all objects of a kind, following pagination. A `namespace` of `None` lists all namespaces.
     pub(crate) async fn list(
         &self,
         kind: Kind,
@@ -180,17 +187,19 @@ impl Client {
         self.request(Method::PUT, path, Some((JSON, object))).await
     }
 
-    /// Changes the object at a path by a JSON merge patch.
+    /// Applies a JSON merge patch to the object at an API path.
     pub(crate) async fn patch(&self, path: &str, patch: &Value) -> Result<Value, ApiError> {
         self.request(Method::PATCH, path, Some((MERGE_PATCH, patch))).await
     }
 
-    /// The same for who does not read the answer: an Application with thousands of objects is long.
+    /// Applies a JSON merge patch and discards the response.
+    ///
+    /// Only metadata is requested back, because an Application with thousands of resources is large.
     pub(crate) async fn change(&self, path: &str, patch: &Value) -> Result<(), ApiError> {
         self.request_as(METADATA, Method::PATCH, path, Some((MERGE_PATCH, patch))).await.map(drop)
     }
 
-    /// Changes the object at a path by a patch of any kind.
+    /// Applies a patch with the content type `media` to the object at an API path.
     pub(crate) async fn patch_as(&self, path: &str, media: &str, patch: &Value) -> Result<Value, ApiError> {
         self.request(Method::PATCH, path, Some((media, patch))).await
     }
@@ -200,10 +209,11 @@ impl Client {
         self.request(Method::DELETE, path, Some((JSON, options))).await
     }
 
-    /// Every object of a kind as it is now, then each change; `namespace` is `None` for all.
+    /// Starts a watch that returns every existing object of a kind and then each change. A `namespace` of `None`
+    /// watches all namespaces.
     ///
     /// # Errors
-    /// The hub cannot be reached, or refuses.
+    /// The hub is unreachable or rejects the request.
     pub(crate) async fn watch(
         &self,
         kind: Kind,
@@ -245,7 +255,9 @@ impl Client {
         match response.headers().get(READ) {
             Some(_) if self.is_strict => return Err(ApiError::Outdated { server }),
             Some(read) if read == "stale" => {
-                tell_warning(&format!("the hub at {server} reaches no majority: this may be long outdated"));
+                tell_warning(&format!(
+                    "the hub at {server} cannot reach a majority of the hubs, so this output may be outdated"
+                ));
             }
             _ => {}
         }
@@ -267,7 +279,7 @@ impl Client {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the client itself: it holds the token.
+        // The inner client is omitted because it contains the token.
         f.debug_struct("Client")
             .field("server", &self.server())
             .field("namespace", &self.namespace)
@@ -275,7 +287,8 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// The path of a collection, or of an object in it. A namespace given for a kind without namespaces is left out.
+/// Returns the API path of a collection, or of the object `name` in it. The namespace is ignored for cluster-scoped
+/// kinds.
 pub(crate) fn path(kind: Kind, namespace: Option<&str>, name: Option<&str>) -> String {
     let info = kind.info();
     let mut path = if info.group.is_empty() {
@@ -293,7 +306,7 @@ pub(crate) fn path(kind: Kind, namespace: Option<&str>, name: Option<&str>) -> S
     path
 }
 
-/// Items of a list may leave out what the list says about all of them.
+/// Adds `apiVersion` and `kind` to a list item, because list responses may omit them.
 fn with_kind(mut item: Value, api_version: &str, kind: &str) -> Value {
     if let Value::Object(map) = &mut item {
         map.entry("apiVersion").or_insert_with(|| json!(api_version));
@@ -302,11 +315,11 @@ fn with_kind(mut item: Value, api_version: &str, kind: &str) -> Value {
     item
 }
 
-/// Tells a warning, or what a warning header says: `299 - "text"`.
+/// Prints a warning to stderr. Accepts plain text or the value of an HTTP `Warning` header (`299 - "text"`).
 fn tell_warning(header: &str) {
     use std::io::Write as _;
 
-    // Nobody is left to be warned when stderr is closed.
+    // If stderr is closed, there is nowhere to report the failure.
     let _ = writeln!(std::io::stderr(), "Warning: {}", crate::output::clean(&warning(header)));
 }
 
@@ -316,20 +329,21 @@ fn warning(header: &str) -> String {
     text.map_or_else(|| header.to_owned(), |text| text.replace("\\\"", "\"").replace("\\\\", "\\"))
 }
 
-/// The header of an answer that may not hold everything that was acknowledged before.
+/// The response header that marks a possibly stale read, which may lack writes that were already acknowledged.
 const READ: &str = "windlass-read";
 const JSON: &str = "application/json";
-/// An object's metadata alone.
+/// The `Accept` header value that requests only an object's metadata.
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
-/// Objects asked for at a time, as kubectl.
+/// The page size of list requests, the same as kubectl's.
 const PAGE: usize = 500;
 
-/// The longest answer that is read: 500 objects of 1 MiB would be 500 MiB, which no page reaches in earnest.
+/// The size limit of a response body. A page of 500 objects of 1 MiB each would exceed it, but real pages are far
+/// smaller.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// The namespace when neither an option nor the context names one.
+/// The default namespace if neither a flag nor the context specifies one.
 const NAMESPACE: &str = CONTROL_NAMESPACE;
 
 #[cfg(test)]
@@ -337,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_are_read_as_they_were_meant() {
+    fn warning_headers_are_unquoted() {
         assert_eq!(warning("299 - \"unknown field \\\"spec.sorce\\\"\""), "unknown field \"spec.sorce\"");
         assert_eq!(warning("the hub is old"), "the hub is old");
     }

@@ -1,4 +1,4 @@
-//! The commands, one module a noun.
+//! The implementations of the commands, with one module for each top-level command.
 
 pub(crate) mod account;
 pub(crate) mod admin;
@@ -40,7 +40,7 @@ use crate::{
     output::Output,
 };
 
-/// Runs a command; what was printed before an error stays printed.
+/// Runs a command and flushes its output, even if the command fails.
 pub(crate) async fn run(arguments: Arguments, output: &mut Output) -> Result<()> {
     let result = dispatch(arguments, output).await;
     output.flush()?;
@@ -84,7 +84,9 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         #[cfg(feature = "demo")]
         Command::Demo(command) => crate::demo::run(&command).await,
         #[cfg(feature = "demo")]
-        Command::DemoHub(_) => Err(anyhow::anyhow!("a hub is started before anything else")),
+        Command::DemoHub(_) => {
+            Err(anyhow::anyhow!("internal error: `demo-hub` must be handled before the async runtime starts"))
+        }
         Command::Version(command) => version::run(&global, &command, output).await,
     }
 }

@@ -1,7 +1,9 @@
-//! Exit codes, and how an error is told.
+//! Exit codes and error reporting.
 //!
-//! 0: done. 1: it failed, or a condition that was waited for did not come. 2: the command line is wrong (clap's own code).
-//! 20 is kept for errors of commands whose 1 means "there is a difference".
+//! - 0: success.
+//! - 1: the command failed, or an awaited condition was not reached.
+//! - 2: the command line is invalid (the same code as clap's).
+//! - 20: an error in a command that uses 1 to report a difference.
 
 use std::{
     fmt,
@@ -9,7 +11,7 @@ use std::{
     process::ExitCode,
 };
 
-/// A failure with an exit code of its own; every other error ends 1.
+/// An error with a specific exit code. All other errors exit with 1.
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: u8,
@@ -17,22 +19,22 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Something failed in a way that has been explained: exit code 1.
+    /// Creates an error with exit code 1.
     pub(crate) fn new(message: impl Into<String>) -> Self {
         Self { code: FAILED, message: message.into() }
     }
 
-    /// Something failed, with an exit code of the command's own.
+    /// Creates an error with a command-specific exit code.
     pub(crate) fn with_code(code: u8, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 
-    /// An answer that is an exit code: nothing is told.
+    /// Creates an error that only sets the exit code and prints nothing.
     pub(crate) fn quiet(code: u8) -> Self {
         Self { code, message: String::new() }
     }
 
-    /// The command line asks for something that cannot be: exit code 2.
+    /// Creates an error for an invalid command line, with exit code 2.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self { code: USAGE, message: message.into() }
     }
@@ -46,7 +48,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The exit code of an error; `None` for a reader that went away, which is no error of ours.
+/// Returns the exit code for an error, or `None` for a broken pipe, which is not treated as a failure.
 pub(crate) fn code(error: &anyhow::Error) -> Option<u8> {
     let io = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
     if io.into_iter().any(|error| error.kind() == io::ErrorKind::BrokenPipe) {
@@ -55,13 +57,13 @@ pub(crate) fn code(error: &anyhow::Error) -> Option<u8> {
     Some(error.downcast_ref::<Failure>().map_or(FAILED, |failure| failure.code))
 }
 
-/// Tells an error on stderr and gives its exit code.
+/// Prints an error to stderr and returns its exit code.
 pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
     let Some(code) = code(error) else { return ExitCode::SUCCESS };
     if error.downcast_ref::<Failure>().is_some_and(|failure| failure.message.is_empty()) {
         return ExitCode::from(code);
     }
-    // Nobody is left to be told when stderr is closed.
+    // If stderr is closed, there is nowhere to report the failure.
     let _ = writeln!(io::stderr(), "error: {error:#}");
     ExitCode::from(code)
 }

@@ -1,7 +1,8 @@
-//! Following Applications: the newest version of each whenever one changes.
+//! Tracks objects on the hub and returns their latest version whenever they change.
 //!
-//! A watch is the signal and a period the safety net, so that a watch that breaks, or that a hub cuts off, costs seconds
-//! and no answer. Where a hub goes away, the next one of the context is asked, or the hub is waited for; a token that is refused is not.
+//! Changes arrive through a watch, and the objects are also re-read periodically, so a broken watch only causes a delay
+//! of seconds. If a hub becomes unreachable, the client fails over to the next hub of the context or retries. A
+//! rejected token is not retried.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,10 +24,10 @@ use crate::{
     output::Output,
 };
 
-/// Namespace and name.
+/// The namespace and name of an object.
 pub(crate) type Key = (String, String);
 
-/// Follows objects of one kind.
+/// Tracks a fixed set of objects of one kind and reports their changes.
 pub(crate) struct Follow {
     client: Client,
     kind: Kind,
@@ -34,29 +35,30 @@ pub(crate) struct Follow {
     events: SelectAll<BoxStream<'static, Signal>>,
     period: Interval,
     patience: Patience,
-    /// Whether everything was read since the hub was away: until then a watch may tell what was long ago.
+    /// Whether all objects were re-read since the last connection failure. Until then, watch events may be stale and
+    /// are ignored.
     is_read: bool,
     has_broken: bool,
 }
 
-/// What one watch has seen.
+/// An event from the watch of one namespace.
 struct Signal {
     namespace: String,
     change: Change,
 }
 
-/// What [`changes`] gives.
+/// An item of the stream that [`changes`] returns.
 pub(crate) enum Change {
     Event(WatchEvent<Value>),
-    /// Another hub is asked from here on: the sentence that says so.
+    /// The client failed over to another hub. Contains the message for the user.
     Moved(String),
 }
 
-/// What is known now: `None` for an object that is gone.
+/// The latest version of each changed object, or `None` for a deleted object.
 pub(crate) type News = BTreeMap<Key, Option<Value>>;
 
 impl Follow {
-    /// Begins to follow. The first [`Follow::next`] gives every object.
+    /// Starts tracking the objects in `keys`. The first call of [`Follow::next`] returns all of them.
     pub(crate) fn new(client: &Client, kind: Kind, keys: BTreeSet<Key>) -> Self {
         let mut names: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
         for (namespace, name) in &keys {
@@ -78,21 +80,23 @@ impl Follow {
         Self { client, kind, keys, events, period, patience, is_read: false, has_broken: false }
     }
 
-    /// Bears a hub that is away for as long as somebody is ready to wait.
+    /// Extends the time for which an unreachable hub is retried to the command's timeout, if that is longer.
     pub(crate) fn patient(mut self, limit: Option<Duration>) -> Self {
         self.patience.limit = self.patience.limit.max(limit.unwrap_or_default());
         self
     }
 
-    /// Whether a hub was away since this was asked last: what was known before says nothing of now.
+    /// Returns whether the hub connection was interrupted since the last call, and resets the flag.
+    ///
+    /// After an interruption, earlier observations may be outdated.
     pub(crate) const fn take_break(&mut self) -> bool {
         std::mem::replace(&mut self.has_broken, false)
     }
 
-    /// Waits for news.
+    /// Waits for the next update of the tracked objects.
     ///
     /// # Errors
-    /// The hub refuses, or could not be reached for longer than is borne.
+    /// The hub rejected a request, or stayed unreachable for longer than the retry limit.
     pub(crate) async fn next(&mut self, output: &mut Output) -> Result<News> {
         loop {
             tokio::select! {
@@ -165,7 +169,7 @@ impl Follow {
     }
 }
 
-/// Bears hubs that do not answer, for a limited time.
+/// Retries requests that fail with a transient error, for a limited time.
 #[derive(Debug)]
 pub(crate) struct Patience {
     limit: Duration,
@@ -178,7 +182,10 @@ impl Patience {
         Self { limit, since: None, has_complained: false }
     }
 
-    /// Comes back when it is time to ask again, where that makes sense: at once with the next hub of the context, if there is one.
+    /// Returns whether the request should be retried after `error`.
+    ///
+    /// Before it returns true, it fails over to another hub of the context or, if there is none, waits for the retry
+    /// delay.
     pub(crate) async fn bears(&mut self, client: &Client, error: &ApiError, output: &mut Output) -> bool {
         let since = *self.since.get_or_insert_with(Instant::now);
         if !error.is_passing() || since.elapsed() > self.limit {
@@ -189,13 +196,13 @@ impl Patience {
             return true;
         }
         if !std::mem::replace(&mut self.has_complained, true) {
-            output.say(format!("Warning: {error}; trying again"));
+            output.say(format!("Warning: {error}; retrying"));
         }
         tokio::time::sleep(AGAIN).await;
         true
     }
 
-    /// A hub has answered.
+    /// Resets the retry timer after a successful request.
     pub(crate) const fn end(&mut self) {
         self.since = None;
     }
@@ -207,8 +214,10 @@ impl std::fmt::Debug for Follow {
     }
 }
 
-/// Every object as it is now, and each change from there on. A watch that ends begins anew, with the next hub of the context where its own
-/// is gone; what it misses meanwhile, and that no hub answers at all, is found by the period.
+/// Returns an endless stream with every existing object of a kind, followed by each change.
+///
+/// The watch restarts when it ends, on another hub of the context if necessary. Callers must poll periodically to find
+/// missed changes and to detect that no hub is reachable.
 pub(crate) fn changes(
     client: &Client,
     (kind, namespace): (Kind, Option<&str>),
@@ -220,7 +229,7 @@ pub(crate) fn changes(
         async move {
             let mut moved = None;
             if count > 0 {
-                // A hub that ends watches at once is not asked without a pause.
+                // Pause between watches, in case the hub closes each watch immediately.
                 tokio::time::sleep(AGAIN).await;
                 moved = client.find_living().await;
             }
@@ -234,7 +243,7 @@ pub(crate) fn changes(
     watches.flatten().boxed()
 }
 
-/// The events of a watch until it ends, or its hub is gone without a word.
+/// Forwards the events of a watch until it ends, or until it is idle and the hub no longer accepts connections.
 fn while_living(
     client: Client,
     events: BoxStream<'static, kube::Result<WatchEvent<Value>>>,
@@ -250,11 +259,11 @@ fn while_living(
     stream::unfold((client, events), next).boxed()
 }
 
-/// How often everything is read afresh.
+/// The interval at which all tracked objects are re-read.
 const PERIOD: Duration = Duration::from_secs(5);
-/// How soon it is tried again when the hub does not answer.
+/// The delay before a failed request or a closed watch is retried.
 pub(crate) const AGAIN: Duration = Duration::from_secs(1);
-/// How long a hub may be away at least: longer than an election and a restart.
+/// The minimum time for which an unreachable hub is retried. It is longer than a leader election plus a restart.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
-/// More objects than this are listed instead of fetched one by one.
+/// The maximum number of objects that are fetched individually. More objects are read with a list request.
 const GETS: usize = 8;

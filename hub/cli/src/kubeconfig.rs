@@ -1,7 +1,7 @@
-//! Kubeconfig files: which context to use, and what `login` writes.
+//! Reads and edits kubeconfig files: selects the context to use, and stores the result of `windlass login`.
 //!
-//! A file is kept as the JSON value that it is, so that whatever we do not know survives being written. Files are written
-//! whole, readable by their owner alone.
+//! A kubeconfig is handled as untyped JSON, so unknown fields are preserved. Files are replaced atomically and are
+//! readable only by their owner.
 
 mod file;
 
@@ -15,24 +15,24 @@ use windlass_protocol::json;
 pub(crate) use self::file::{read, write};
 use crate::{args::Global, failure::Failure};
 
-/// Names of contexts that `login` writes begin so.
+/// The default name of the context that `windlass login` writes, and the prefix of the names for further hubs.
 pub(crate) const CONTEXT: &str = "windlass";
 
-/// Extension of a context of a hub, which lists the others of its group.
+/// The name of the kubeconfig extension that marks a context as a hub context and lists its failover hubs.
 const HUBS: &str = "windlass.io/hubs";
-/// More hubs than a group has.
+/// The maximum number of failover hubs that are read from a context. No installation has this many.
 const HUBS_MAX: usize = 16;
 
-/// Where kubeconfig files are, in the order of their authority.
+/// The kubeconfig files to read, highest precedence first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files {
     paths: Vec<PathBuf>,
-    /// A file that was asked for by name has to exist.
+    /// Whether a missing file is an error, which is the case for a file specified with `--kubeconfig`.
     required: bool,
 }
 
 impl Files {
-    /// The named file, else `KUBECONFIG`, else `~/.kube/config`.
+    /// Selects the file `named` if specified, otherwise the files in `KUBECONFIG`, otherwise `~/.kube/config`.
     pub(crate) fn find(named: Option<&Path>) -> Self {
         if let Some(path) = named {
             return Self { paths: vec![path.to_owned()], required: true };
@@ -46,7 +46,7 @@ impl Files {
         Self { paths: home.into_iter().collect(), required: false }
     }
 
-    /// All files as one: of entries with the same name the first wins.
+    /// Reads and merges all files. If several entries have the same name, the first is used.
     pub(crate) fn load(&self) -> Result<Value> {
         let mut merged = json!({});
         for path in &self.paths {
@@ -56,7 +56,8 @@ impl Files {
                     merge(&mut merged, value);
                 }
                 None if self.required => bail!(
-                    "the kubeconfig {} does not exist: create one with `windlass login`, or name another with --kubeconfig",
+                    "the kubeconfig {} does not exist: create it with `windlass login`, or pass another file with \
+                     --kubeconfig",
                     path.display()
                 ),
                 None => {}
@@ -65,20 +66,24 @@ impl Files {
         Ok(merged)
     }
 
-    /// The file that `login` changes: the first that exists, else the first.
+    /// Returns the file that `windlass login` writes: the first that exists, or the first in the list if none exists.
     pub(crate) fn target(&self) -> Result<PathBuf> {
         let found = self.paths.iter().find(|path| path.exists()).or_else(|| self.paths.first());
-        found.cloned().context("there is no home directory to write a kubeconfig to: name a file with --kubeconfig")
+        found
+            .cloned()
+            .context("cannot locate the kubeconfig because there is no home directory: pass a file with --kubeconfig")
     }
 }
 
-/// Whether a hub is named, by an option or by a `login`: the current context is usually a cluster of `kubectl`'s.
+/// Returns whether the user selected a hub, with a flag or by logging in.
+///
+/// The current context alone is not enough, because it usually points at an ordinary Kubernetes cluster.
 pub(crate) fn names_hub(global: &Global) -> bool {
     let named = global.server.is_some() || global.context.is_some() || global.kubeconfig.is_some();
     named || has_login()
 }
 
-/// Whether a context is a hub's: `login` has named or marked it.
+/// Returns whether a context points at a hub, judging by its name or by the Windlass extension.
 fn is_hub(config: &Value, name: &str) -> bool {
     is_ours(name) || entry(config, "contexts", name).is_some_and(is_marked)
 }
@@ -87,27 +92,28 @@ fn is_marked(context: &Value) -> bool {
     noted(context).next().is_some()
 }
 
-/// What stands in a context's extension of ours.
+/// Returns the contents of a context's `windlass.io/hubs` extension.
 fn noted(context: &Value) -> impl Iterator<Item = &Value> {
     let extensions = context.get("extensions").and_then(Value::as_array).into_iter().flatten();
     let ours = extensions.filter(|extension| json::text(extension, &["name"]) == HUBS);
     ours.map(|extension| extension.get("extension").unwrap_or(&Value::Null))
 }
 
-/// Says that a context is a hub's, whatever its name.
+/// Marks a context as a hub context, regardless of its name.
 pub(crate) fn mark(config: &mut Value, context: &str) {
     if !entry(config, "contexts", context).is_some_and(is_marked) {
         note(config, context, json!({"servers": [], "login": false}));
     }
 }
 
-/// Whether a context has credentials that `login` did not write: nobody knows of another copy.
+/// Returns whether a context has credentials that `windlass login` did not write. The kubeconfig may be their only
+/// copy.
 pub(crate) fn holds_only_copy(config: &Value, context: &str) -> bool {
     let is_login = |context| noted(context).any(|noted| noted.get("login") != Some(&Value::Bool(false)));
     has_credentials(config, context) && !entry(config, "contexts", context).is_some_and(is_login)
 }
 
-/// Whether somebody is logged in at a hub.
+/// Returns whether the default kubeconfig has a hub context with credentials.
 pub(crate) fn has_login() -> bool {
     let is_login = |config: &Value, name: &str| is_hub(config, name) && has_credentials(config, name);
     Files::find(None).load().is_ok_and(|config| names(&config, "contexts").any(|name| is_login(&config, name)))
@@ -117,11 +123,12 @@ fn has_credentials(config: &Value, context: &str) -> bool {
     user(config, context).and_then(Value::as_object).is_some_and(|user| !user.is_empty())
 }
 
-/// The context to use when none is named: ours before the current one, because the current one is usually a cluster of
-/// `kubectl`'s.
+/// Returns the context to use when none is specified.
+///
+/// A hub context is preferred to the current context, which usually points at an ordinary Kubernetes cluster.
 ///
 /// # Errors
-/// Several contexts of ours and none of them is current.
+/// There are several hub contexts, and none of them is current or named `windlass`.
 pub(crate) fn choose(config: &Value) -> Result<Option<String>> {
     let current = json::text(config, &["current-context"]);
     let ours: Vec<&str> = names(config, "contexts").filter(|name| is_hub(config, name)).collect();
@@ -134,7 +141,8 @@ pub(crate) fn choose(config: &Value) -> Result<Option<String>> {
         several => match several.iter().find(|name| **name == CONTEXT) {
             Some(name) => Ok(Some((*name).to_owned())),
             None => Err(Failure::usage(format!(
-                "several hubs are known: choose one with --context ({}), or make it current with `kubectl config use-context`",
+                "the kubeconfig has contexts for several hubs ({}): select one with --context, or with `kubectl \
+                 config use-context`",
                 several.join(", ")
             ))
             .into()),
@@ -142,32 +150,35 @@ pub(crate) fn choose(config: &Value) -> Result<Option<String>> {
     }
 }
 
-/// The context that is named, else the one that commands use.
+/// Returns the context `named` if specified, otherwise the default context.
 ///
 /// # Errors
-/// There is none, or no such one.
+/// The context does not exist, or there is no default context.
 pub(crate) fn chosen(config: &Value, named: Option<&str>) -> Result<String> {
     let name = match named {
         Some(name) => Some(name.to_owned()),
         None => choose(config)?,
     };
     let Some(name) = name else {
-        return Err(Failure::usage("no hub is known here: log in with `windlass login HOST:PORT`").into());
+        return Err(Failure::usage("no hub is configured: log in with `windlass login HOST:PORT`").into());
     };
     if entry(config, "contexts", &name).is_none() {
         let known: Vec<&str> = names(config, "contexts").collect();
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-        return Err(Failure::usage(format!("the kubeconfig has no context {name:?}; it has: {known}")).into());
+        return Err(Failure::usage(format!(
+            "context {name:?} not found in the kubeconfig; available contexts: {known}"
+        ))
+        .into());
     }
     Ok(name)
 }
 
-/// The credentials of a context.
+/// Returns the user entry that contains a context's credentials.
 pub(crate) fn user<'a>(config: &'a Value, context: &str) -> Option<&'a Value> {
     entry(config, "users", json::text(entry(config, "contexts", context)?, &["user"]))
 }
 
-/// Replaces the credentials of a context; `false` when it names no user.
+/// Replaces the credentials of a context. Returns false if the context has no user.
 pub(crate) fn set_user(config: &mut Value, context: &str, inner: &Value) -> bool {
     let user = entry(config, "contexts", context).map(|context| json::text(context, &["user"]).to_owned());
     let Some(user) = user.filter(|user| !user.is_empty()) else { return false };
@@ -175,12 +186,12 @@ pub(crate) fn set_user(config: &mut Value, context: &str, inner: &Value) -> bool
     true
 }
 
-/// Notes the other hubs of a context's group, where kubeconfigs leave room for such things.
+/// Stores the URLs of the failover hubs in the context's Windlass extension.
 pub(crate) fn set_hubs(config: &mut Value, context: &str, servers: &[String]) {
     note(config, context, json!({"servers": servers}));
 }
 
-/// Notes how somebody logged in, for the next time.
+/// Stores the login method in the context, so that `windlass relogin` can repeat it.
 pub(crate) fn set_way(config: &mut Value, context: &str, way: Value) {
     let mut all =
         entry(config, "contexts", context).and_then(|it| noted(it).next().cloned()).unwrap_or_else(|| json!({}));
@@ -188,7 +199,7 @@ pub(crate) fn set_way(config: &mut Value, context: &str, way: Value) {
     note(config, context, all);
 }
 
-/// What [`set_way`] has noted.
+/// Returns the login method that [`set_way`] stored.
 pub(crate) fn way<'a>(config: &'a Value, context: &str) -> Option<&'a Value> {
     noted(entry(config, "contexts", context)?).next()?.get("way")
 }
@@ -204,7 +215,7 @@ fn note(config: &mut Value, context: &str, noted: Value) {
     json::set(inner, &["extensions"], Value::Array(extensions));
 }
 
-/// The other hubs that a context notes.
+/// Returns the URLs of the failover hubs that are stored in a context.
 pub(crate) fn hubs(context: &Value) -> Vec<String> {
     let servers = noted(context).filter_map(|noted| noted.get("servers")?.as_array()).flatten();
     servers.filter_map(Value::as_str).map(str::to_owned).take(HUBS_MAX).collect()
@@ -215,7 +226,7 @@ pub(crate) fn switch(config: &mut Value, context: &str) {
     json::set(config, &["current-context"], json!(context));
 }
 
-/// Removes a context, and its cluster and user where no other context names them.
+/// Removes a context. Also removes its cluster and user entries unless another context refers to them.
 pub(crate) fn remove(config: &mut Value, context: &str) {
     let Some(gone) = entry(config, "contexts", context).cloned() else { return };
     drop_entry(config, "contexts", context);
@@ -238,43 +249,45 @@ fn drop_entry(config: &mut Value, list: &str, name: &str) {
     }
 }
 
-/// The entry `name` of `contexts`, `clusters` or `users`: what stands under its `context`, `cluster` or `user`.
+/// Finds the entry `name` in the list `contexts`, `clusters` or `users`, and returns its inner `context`, `cluster` or
+/// `user` object.
 pub(crate) fn entry<'a>(config: &'a Value, list: &str, name: &str) -> Option<&'a Value> {
     let entries = config.get(list)?.as_array()?;
     let found = entries.iter().find(|entry| json::text(entry, &["name"]) == name)?;
     found.get(list.strip_suffix('s').unwrap_or(list))
 }
 
-/// The names in `contexts`, `clusters` or `users`.
+/// Returns the names of all entries in the list `contexts`, `clusters` or `users`.
 pub(crate) fn names<'a>(config: &'a Value, list: &str) -> impl Iterator<Item = &'a str> {
     let entries = config.get(list).and_then(Value::as_array).into_iter().flatten();
     entries.map(|entry| json::text(entry, &["name"]))
 }
 
-/// What `login` found out about a hub.
+/// The connection settings that `windlass login` writes to the kubeconfig.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
-    /// Name of context, cluster and user.
+    /// The name of the context, cluster and user entries.
     pub(crate) name: String,
     pub(crate) server: String,
-    /// The certificates that may sign the hub's, in PEM.
+    /// The CA certificates that verify the hub's certificate, in PEM format.
     pub(crate) authority: Option<Vec<u8>>,
-    /// Name in the hub's certificate, when it is not the host.
+    /// The name to expect in the hub's certificate, if it differs from the host.
     pub(crate) tls_server_name: Option<String>,
-    /// Whether the hub's certificate is accepted without a look.
+    /// Whether verification of the hub's certificate is skipped.
     pub(crate) insecure: bool,
     pub(crate) namespace: String,
 }
 
-/// Whether the context becomes the current one.
+/// Specifies when a newly written context becomes the current context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Current {
     Always,
-    /// Only when no other context is current.
+    /// Only if the kubeconfig has no current context.
     WhenNone,
 }
 
-/// Puts the session's cluster and context into a kubeconfig, in place of entries of the same name; [`set_user`] adds credentials.
+/// Adds the cluster and context entries for a hub, replacing entries with the same name. Use [`set_user`] to add
+/// credentials.
 pub(crate) fn upsert(config: &mut Value, session: &Session, current: Current) {
     if !config.is_object() {
         *config = json!({});
@@ -303,7 +316,7 @@ pub(crate) fn upsert(config: &mut Value, session: &Session, current: Current) {
     }
 }
 
-/// `windlass` for the first hub, `windlass-<host>` when that name belongs to another hub already.
+/// Returns the default context name for a hub: `windlass`, or `windlass-<host>` if another hub already uses that name.
 pub(crate) fn context_name(config: &Value, server: &str) -> String {
     let host = host(server);
     let named = format!("{CONTEXT}-{host}");
@@ -314,7 +327,7 @@ pub(crate) fn context_name(config: &Value, server: &str) -> String {
     if serves(&named) == Some(true) || serves(CONTEXT) == Some(false) { named } else { CONTEXT.to_owned() }
 }
 
-/// Host of a URL, without port.
+/// Returns the host of a URL, without the port.
 pub(crate) fn host(server: &str) -> String {
     let uri: Option<http::Uri> = server.parse().ok();
     let host = uri.as_ref().and_then(http::Uri::host).unwrap_or(server);
@@ -325,7 +338,7 @@ fn is_ours(name: &str) -> bool {
     name == CONTEXT || name.strip_prefix(CONTEXT).is_some_and(|rest| rest.starts_with('-'))
 }
 
-/// Puts an entry in place of the one with its name.
+/// Adds an entry to a kubeconfig list, replacing any entry with the same name.
 fn put(config: &mut Value, list: &str, name: &str, entry: Value) {
     let Value::Object(map) = config else { return };
     let entries = map.entry(list.to_owned()).or_insert_with(|| json!([]));
@@ -362,7 +375,7 @@ fn merge(merged: &mut Value, other: Value) {
     }
 }
 
-/// Paths inside of a kubeconfig are relative to its directory.
+/// Makes the file paths in a kubeconfig absolute. They are relative to `directory`, which contains the kubeconfig.
 fn absolute(config: &mut Value, directory: &Path) {
     for (list, inner, keys) in [
         ("clusters", "cluster", &["certificate-authority"][..]),

@@ -1,8 +1,8 @@
-//! `windlass`: the operator's command line.
+//! `windlass`: the command-line client.
 //!
-//! A thin client of the hub's Kubernetes-style API and nothing else: whatever it does can be done with `kubectl` and the
-//! same kubeconfig. It keeps no state of its own beyond a context in that kubeconfig, and decides nothing that the hub
-//! decides. Data goes to stdout, talk to stderr.
+//! It is a thin client of the hub's Kubernetes-style API, so `kubectl` can send the same requests with the same
+//! kubeconfig. Its only state is a context in that kubeconfig, and it leaves all decisions to the hub. Data is written
+//! to stdout, and progress messages and warnings to stderr.
 
 mod argocd;
 mod args;
@@ -36,15 +36,16 @@ fn main() -> ExitCode {
     let given = args::command().get_matches_from(switches::plain(args::command(), std::env::args_os()));
     let mut arguments = args::Arguments::from_arg_matches(&given).unwrap_or_else(|error| error.exit());
     if args::mistakes_namespace(&given) {
-        let words = "--namespace is that of the Application: write --resource-namespace for that of a resource";
+        let words = "--namespace is the namespace of the Application: use --resource-namespace to select a resource by \
+             its namespace";
         return failure::report(&failure::Failure::usage(words).into());
     }
-    // The name that argocd's users expect, beside our own.
+    // Also accept the name that matches `ARGOCD_AUTH_TOKEN`, which argocd users expect.
     if arguments.global.token.is_none() {
         arguments.global.token = std::env::var("WINDLASS_AUTH_TOKEN").ok().filter(|token| !token.is_empty());
     }
     argocd::take_variables(&mut arguments.global, |name| std::env::var(name).ok());
-    // A hub brings its own runtime.
+    // A hub creates its own async runtime.
     #[cfg(feature = "demo")]
     if let args::Command::DemoHub(options) = &arguments.command {
         return demo::serve(options);
@@ -52,7 +53,7 @@ fn main() -> ExitCode {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = match runtime.enable_all().thread_stack_size(windlass_render::STACK_BYTES).build() {
         Ok(runtime) => runtime,
-        Err(error) => return failure::report(&anyhow::Error::new(error).context("cannot start")),
+        Err(error) => return failure::report(&anyhow::Error::new(error).context("cannot start the async runtime")),
     };
     let mut output = output::Output::standard();
     match runtime.block_on(command::run(arguments, &mut output)) {

@@ -1,7 +1,7 @@
-//! Manifests in files, directories and standard input: YAML or JSON, many documents a file.
+//! Reads YAML or JSON manifests from files, directories and standard input. A file may contain several documents.
 //!
-//! Keys that stand twice are merged in objects of `argoproj.io`, with a warning that names file and line, because Argo CD
-//! users have such files; anywhere else they are an error.
+//! Duplicate keys in `argoproj.io` objects are merged with a warning, because Argo CD users have such files. In all
+//! other objects they are an error.
 
 use std::{
     fs,
@@ -18,34 +18,34 @@ use windlass_protocol::{
 
 use crate::output::Output;
 
-/// An object, and where it stands.
+/// A parsed Kubernetes object with its source location.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Manifest {
     pub(crate) object: Value,
-    /// `file:line`, for messages.
+    /// The location as `file:line`, for error messages.
     pub(crate) place: String,
 }
 
-/// Whether directories inside of directories are read.
+/// Specifies whether subdirectories are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
     Flat,
     Recursive,
 }
 
-/// What was read: the objects, and one message for each file or document that cannot be used.
+/// The result of reading manifests: the valid objects, and an error message for each invalid file or document.
 #[derive(Debug, Default)]
 pub(crate) struct Read {
-    /// In the order of files and documents.
+    /// The valid objects, in the order in which they were read.
     pub(crate) manifests: Vec<Manifest>,
-    /// With file and line.
+    /// The error messages, each with its file and line.
     pub(crate) problems: Vec<String>,
 }
 
-/// Reads files, directories and `-`.
+/// Reads manifests from files and directories, or from standard input for the path `-`.
 ///
 /// # Errors
-/// A path that does not exist or cannot be read. Bad content becomes a problem of its file.
+/// A path does not exist or cannot be read. Invalid content is not an error; it is reported in `problems`.
 pub(crate) fn read(paths: &[PathBuf], depth: Depth, output: &mut Output) -> Result<Read> {
     let mut read = Read::default();
     for path in paths {
@@ -58,7 +58,10 @@ pub(crate) fn read(paths: &[PathBuf], depth: Depth, output: &mut Output) -> Resu
         }
         let files = if path.is_dir() { files(path, depth)? } else { vec![path.clone()] };
         if files.is_empty() {
-            bail!("{} holds no .yaml, .yml or .json file (-R reads the directories below it)", path.display());
+            bail!(
+                "{} contains no .yaml, .yml or .json file (`windlass apply -R` also reads subdirectories)",
+                path.display()
+            );
         }
         for file in files {
             let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -84,7 +87,7 @@ fn parse(file: &str, bytes: &[u8], read: &mut Read, output: &mut Output) {
     }
 }
 
-/// A List counts as its items.
+/// Adds an object to the result, expanding a `List` into its items.
 fn flatten(object: Value, place: &str, read: &mut Read) {
     let kind = json::text(&object, &["kind"]);
     if kind.ends_with("List") && object.get("items").is_some_and(Value::is_array) {
@@ -97,21 +100,21 @@ fn flatten(object: Value, place: &str, read: &mut Read) {
         return;
     }
     if kind.is_empty() || json::text(&object, &["apiVersion"]).is_empty() {
-        read.problems.push(format!("{place}: no Kubernetes object: `apiVersion` and `kind` are needed"));
+        read.problems.push(format!("{place}: not a Kubernetes object: `apiVersion` and `kind` are required"));
     } else {
         read.manifests.push(Manifest { object, place: place.to_owned() });
     }
 }
 
-/// Manifest files of a directory, sorted, files before directories.
+/// Returns the manifest files in a directory, sorted by name. Files in subdirectories come last.
 fn files(directory: &Path, depth: Depth) -> Result<Vec<PathBuf>> {
-    let told = || format!("cannot read the directory {}", directory.display());
+    let context = || format!("cannot read the directory {}", directory.display());
     let (mut found, mut deeper) = (Vec::new(), Vec::new());
-    for entry in fs::read_dir(directory).with_context(told)? {
-        let path = entry.with_context(told)?.path();
+    for entry in fs::read_dir(directory).with_context(context)? {
+        let path = entry.with_context(context)?.path();
         let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
         if path.is_dir() {
-            // A link to a directory could lead in a circle; hidden ones hold no manifests.
+            // Skip symlinks, which could form a cycle, and hidden directories, which contain no manifests.
             let hidden = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.'));
             if !path.is_symlink() && !hidden {
                 deeper.push(path);
@@ -143,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_and_lists_become_objects_with_places() {
+    fn documents_and_lists_become_objects_with_locations() {
         let text = "apiVersion: v1\nkind: Namespace\n---\n# nothing\n---\napiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: ConfigMap\n";
         let (read, _) = read_text(text);
         let kinds: Vec<&str> = read.manifests.iter().map(|manifest| json::text(&manifest.object, &["kind"])).collect();
@@ -153,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn double_keys_are_merged_for_argo_and_an_error_elsewhere() {
+    fn duplicate_keys_are_merged_for_argo_and_an_error_elsewhere() {
         let body = "metadata: {name: x}\nspec:\n  a: 1\nspec:\n  b: 2\n";
         let (read, talk) = read_text(&format!("apiVersion: argoproj.io/v1alpha1\nkind: Application\n{body}"));
         assert_eq!(read.manifests[0].object["spec"], serde_json::json!({"a": 1, "b": 2}));
@@ -164,13 +167,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_named() {
+    fn a_document_without_a_kind_is_reported_with_its_location() {
         let (read, _) = read_text("resources: [a.yaml]\n");
-        assert!(read.problems[0].starts_with("a.yaml:1: no Kubernetes object"));
+        assert!(read.problems[0].starts_with("a.yaml:1: ") && read.problems[0].contains("`kind`"));
     }
 
     #[test]
-    fn directories_are_sorted_and_flat_unless_asked() {
+    fn directories_are_sorted_and_recursion_is_optional() {
         let folder = tempfile::tempdir().unwrap();
         for name in ["b.yaml", "a.json", "c.txt", "deep/d.yml", ".git/e.yaml"] {
             let path = folder.path().join(name);

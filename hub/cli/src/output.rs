@@ -1,7 +1,7 @@
-//! What reaches the terminal: tables, documents, talk.
+//! Terminal output: tables, JSON and YAML documents, and messages for the user.
 //!
-//! Data goes to `out`, talk to `err`. Colours appear only on a terminal and without `NO_COLOR`. Whatever comes from a
-//! cluster is printed without control characters: a resource's message must not move the cursor.
+//! Data is written to stdout and messages to stderr. Colours are used only on a terminal and if `NO_COLOR` is not set.
+//! Control characters are removed from text that comes from a cluster, so a resource's message cannot move the cursor.
 
 mod table;
 
@@ -18,16 +18,16 @@ use windlass_protocol::yaml;
 pub(crate) use self::table::{Table, clean};
 use crate::failure::Failure;
 
-/// `-o` of commands that print tables.
+/// The values of `-o` for commands that print tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ListFormat {
-    /// The table
+    /// The default table
     #[default]
     #[value(hide = true)]
     Table,
-    /// The table with more columns
+    /// A table with additional columns
     Wide,
-    /// One name a line
+    /// One name per line
     #[value(aliases = ["url", "server"])]
     Name,
     /// The objects as JSON
@@ -36,7 +36,7 @@ pub(crate) enum ListFormat {
     Yaml,
 }
 
-/// `-o` of commands whose ordinary output is text.
+/// The values of `-o` for commands that print plain text by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Document {
     /// JSON
@@ -45,7 +45,7 @@ pub(crate) enum Document {
     Yaml,
 }
 
-/// How strongly a text is set off.
+/// A text colour for highlighting a status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Colour {
     Green,
@@ -53,18 +53,18 @@ pub(crate) enum Colour {
     Red,
 }
 
-/// Where a command prints: data to one writer, talk to the other, so that data can be piped.
+/// The output streams of a command. Data and user messages go to separate writers, so that the data can be piped.
 pub(crate) struct Output {
     out: Box<dyn Write + Send>,
     err: Box<dyn Write + Send>,
     colour: bool,
     questions: bool,
-    /// What was printed can be drawn again in place.
+    /// Whether stdout is a terminal on which printed lines can be redrawn.
     live: bool,
 }
 
 impl Output {
-    /// Standard output and standard error.
+    /// Creates an output that writes to stdout and stderr.
     pub(crate) fn standard() -> Self {
         let no_colour = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Self {
@@ -76,7 +76,7 @@ impl Output {
         }
     }
 
-    /// Any two writers, without colours and questions.
+    /// Creates an output for tests that writes to the given writers, without colours or prompts.
     #[cfg(test)]
     pub(crate) fn to(out: Box<dyn Write + Send>, err: Box<dyn Write + Send>) -> Self {
         Self { out, err, colour: false, questions: false, live: false }
@@ -86,25 +86,25 @@ impl Output {
         writeln!(self.out, "{}", text.as_ref()).context("cannot write to standard output")
     }
 
-    /// Data as it is.
+    /// Writes bytes to stdout unchanged.
     pub(crate) fn raw(&mut self, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<()> {
         self.out.write_all(text.as_ref()).context("cannot write to standard output")
     }
 
-    /// A line for the person at the terminal.
+    /// Writes a message for the user to stderr.
     pub(crate) fn say(&mut self, text: impl AsRef<str>) {
-        // Talk that nobody hears is no failure of the command.
+        // A failed write to stderr does not fail the command.
         let _ = writeln!(self.err, "{}", text.as_ref());
     }
 
-    /// `Key:   value`, the value in Argo CD's column.
+    /// Prints a `Key:   value` line, with the value aligned as in `argocd` output.
     pub(crate) fn field(&mut self, key: &str, value: &str) -> Result<()> {
         let key = format!("{key}:");
         let value = self.paint(value, &clean(value));
         self.line(format!("{key:<19} {value}").trim_end())
     }
 
-    /// A line of a unified diff.
+    /// Prints one line of a unified diff, coloured by its first character.
     pub(crate) fn diff_line(&mut self, text: &str) -> Result<()> {
         let shown = text.replace('\t', "  ");
         let colour = match shown.chars().next() {
@@ -125,21 +125,21 @@ impl Output {
         self.raw(&text)
     }
 
-    /// The last row of a table whose others are printed, in their columns.
+    /// Prints only the last row of a table, aligned with the rows that were printed before.
     pub(crate) fn last_row(&mut self, table: &Table) -> Result<()> {
         let text = table.render_last(self.colour);
         self.raw(&text)
     }
 
-    /// Whether [`Self::redraw`] can replace what it has drawn.
+    /// Returns whether [`Self::redraw`] can overwrite earlier output.
     pub(crate) const fn is_live(&self) -> bool {
         self.live
     }
 
-    /// Draws lines in place of those drawn before, which took `drawn` rows of the screen.
+    /// Overwrites the previous `drawn` screen rows with `lines`, and updates `drawn`.
     pub(crate) fn redraw(&mut self, lines: &[String], drawn: &mut usize) -> Result<()> {
         if *drawn > 0 {
-            // Up to the first of them, then clear to the end of the screen.
+            // Move the cursor up to the first drawn row, then clear to the end of the screen.
             self.raw(&format!("\u{1b}[{drawn}A\u{1b}[J"))?;
         }
         let (Width(width), Height(height)) = terminal_size().unwrap_or((Width(80), Height(24)));
@@ -147,7 +147,7 @@ impl Output {
         *drawn = 0;
         for line in lines {
             let rows = line.chars().count().div_ceil(width).max(1);
-            // What scrolls away could not be drawn over.
+            // Rows that scroll off the screen could not be overwritten later.
             if *drawn + rows >= height {
                 break;
             }
@@ -157,7 +157,7 @@ impl Output {
         self.flush()
     }
 
-    /// A value as JSON or YAML.
+    /// Prints a value as JSON or YAML.
     pub(crate) fn document(&mut self, format: Document, value: &Value) -> Result<()> {
         match format {
             Document::Json => {
@@ -168,40 +168,44 @@ impl Output {
         }
     }
 
-    /// A part of a line in a colour, where there are colours.
+    /// Returns `text` in the given colour, or unchanged if colours are disabled.
     pub(crate) fn tint(&self, text: &str, colour: Colour) -> String {
         if self.colour { painted(text, colour) } else { text.to_owned() }
     }
 
-    /// Sends what is buffered on its way.
+    /// Flushes buffered output to stdout.
     pub(crate) fn flush(&mut self) -> Result<()> {
         self.out.flush().context("cannot write to standard output")
     }
 
-    /// Asks before something that cannot be taken back. Where nobody can be asked, `--yes` is demanded.
+    /// Prompts the user to confirm an irreversible action. Without a terminal, fails and tells the user to pass
+    /// `--yes`.
     pub(crate) fn confirm(&mut self, question: &str) -> Result<bool> {
         if !self.questions {
             return Err(Failure::usage(format!(
-                "{question} Nobody can be asked here (standard input is not a terminal): pass --yes"
+                "{question} Cannot prompt for confirmation because standard input is not a terminal: pass --yes \
+                 to confirm"
             ))
             .into());
         }
         self.flush()?;
-        write!(self.err, "{question} [y/N] ").and_then(|()| self.err.flush()).context("cannot ask")?;
+        write!(self.err, "{question} [y/N] ")
+            .and_then(|()| self.err.flush())
+            .context("cannot write the confirmation prompt")?;
         let mut answer = String::new();
-        io::stdin().lock().read_line(&mut answer).context("cannot read the answer")?;
+        io::stdin().lock().read_line(&mut answer).context("cannot read the confirmation from standard input")?;
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
-    /// Whether somebody is there to answer.
+    /// Returns whether the user can be prompted, which requires stdin and stderr to be terminals.
     pub(crate) fn asks(&self) -> bool {
         self.questions
     }
 
-    /// Asks for input, where a person is there to give it.
+    /// Prints an input prompt if the session is interactive.
     pub(crate) fn ask_for(&mut self, what: &str) {
         if self.questions {
-            // A prompt that cannot be shown still lets the answer be typed.
+            // The user can still type the input if the prompt cannot be written.
             let _ = write!(self.err, "{what}").and_then(|()| self.err.flush());
         }
     }
@@ -220,7 +224,7 @@ impl fmt::Debug for Output {
     }
 }
 
-/// The colour of a status word; other words have none.
+/// Returns the colour for a status such as `Healthy`, or `None` for any other text.
 fn colour_of(word: &str) -> Option<Colour> {
     match word {
         "Synced" | "Healthy" | "Succeeded" | "Connected" | "Completed" | "Successful" | "Active" => Some(Colour::Green),

@@ -1,16 +1,19 @@
-//! Three-way merge, as `kubectl apply` does it for custom resources.
+//! The three-way merge that `kubectl apply` uses for custom resources.
 //!
-//! The patch is an RFC 7396 merge patch. A field is deleted when the last applied version had it and the new one has not;
-//! it is set when the new one differs from the live object; whatever others wrote stays. Lists are replaced as a whole. The
-//! last applied version stands in kubectl's own annotation, so that both tools may be used on the same object.
+//! The result is an RFC 7396 merge patch. A field is deleted if the last applied version had it and the new version
+//! does not. A field is set if the new version differs from the live object. Fields written by other clients are kept,
+//! and lists are replaced as a whole.
+//!
+//! The last applied version is stored in kubectl's annotation, so both tools can manage the same object.
 
 use serde_json::{Map, Value, json};
 use windlass_protocol::json;
 
-/// Where kubectl keeps what was applied last.
+/// The annotation in which kubectl stores the last applied version of an object.
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The merge patch that brings `live` to `wanted`, given what was applied last; `None` when there is nothing to do.
+/// Returns the merge patch that turns `live` into `wanted`, given the `last` applied version. Returns `None` if nothing
+/// changes.
 pub(crate) fn three_way(last: Option<&Value>, wanted: &Value, live: &Value) -> Option<Value> {
     let empty = Map::new();
     let as_map = |value: &Value| value.as_object().cloned();
@@ -20,12 +23,12 @@ pub(crate) fn three_way(last: Option<&Value>, wanted: &Value, live: &Value) -> O
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
-/// What was applied last, from a live object.
+/// Returns the last applied version from the annotation of a live object.
 pub(crate) fn last_applied(live: &Value) -> Option<Value> {
     serde_json::from_str(json::text(live, &["metadata", "annotations", LAST_APPLIED])).ok()
 }
 
-/// The object with the annotation that records it.
+/// Returns a copy of the object with its own JSON stored in the last-applied annotation.
 pub(crate) fn with_last_applied(object: &Value) -> Value {
     let mut recorded = object.clone();
     drop(json::remove(&mut recorded, &["metadata", "annotations", LAST_APPLIED]));
@@ -65,7 +68,7 @@ fn merge(last: &Map<String, Value>, wanted: &Map<String, Value>, live: &Map<Stri
     patch
 }
 
-/// A null inside of a merge patch deletes; in a manifest it means "nothing".
+/// Removes null fields. In a manifest null means "unset", but in a merge patch it would delete the field.
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
@@ -85,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_set_deleted_and_left_to_others() {
+    fn fields_are_set_and_deleted_and_foreign_fields_are_kept() {
         let live = json!({"spec": {"a": 1, "old": 1, "theirs": 1, "list": [1, 2]}, "status": {"x": 1}});
         let last = json!({"spec": {"a": 1, "old": 1, "never": 1}});
         let wanted = json!({"spec": {"a": 2, "list": [2], "new": {"deep": 1, "nothing": null}}});
@@ -94,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_wanted_gives_no_patch() {
+    fn an_up_to_date_object_needs_no_patch() {
         let live = json!({"spec": {"a": 1, "theirs": 1}});
         check(json!({"spec": {"a": 1}}), json!({"spec": {"a": 1, "b": null}}), live.clone(), None);
         assert_eq!(three_way(None, &json!({"spec": {"a": 1}}), &live), None);

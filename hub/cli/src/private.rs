@@ -1,4 +1,4 @@
-//! Files that only their owner may read: what the hub says may hold secrets.
+//! Creates files that only their owner can read, because responses from the hub may contain secrets.
 
 use std::{
     fs::{self, File},
@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-/// Makes a new file; one that is there already is an error.
+/// Creates a file with mode 0600. Fails if the file already exists.
 pub(crate) fn create_new(path: &Path) -> io::Result<File> {
     let mut options = fs::OpenOptions::new();
     options.write(true).create_new(true);
@@ -18,7 +18,7 @@ pub(crate) fn create_new(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Makes a draft, in place of one that an interrupted run of the same process id has left.
+/// Creates a temporary file with mode 0600, replacing any file that an interrupted run left at the path.
 pub(crate) fn create_draft(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -26,7 +26,7 @@ pub(crate) fn create_draft(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Writes a text to a file that was just made, and syncs it.
+/// Writes `text` to a newly created file and syncs it to disk.
 pub(crate) fn write(mut file: File, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_draft_is_private_whatever_lay_there() {
+    fn a_temporary_file_is_private_even_if_it_replaces_a_public_one() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("draft");
         fs::write(&path, "left behind").unwrap();

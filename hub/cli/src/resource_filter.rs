@@ -1,11 +1,12 @@
-//! `--resource GROUP:KIND:NAME`: which resources of an Application a command is about.
+//! The flag `--resource GROUP:KIND:NAME`, which limits a command to some resources of an Application.
 
 use std::str::FromStr;
 
 use serde_json::{Value, json};
 use windlass_protocol::json;
 
-/// One `--resource`: `*` matches anything in a place, a leading `!` excludes, the name may be `NAMESPACE/NAME`.
+/// One `--resource` value. `*` matches any group, kind or name, a leading `!` excludes, and the name may be
+/// `NAMESPACE/NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ResourceFilter {
     exclude: bool,
@@ -23,11 +24,11 @@ impl FromStr for ResourceFilter {
         let parts: Vec<&str> = rest.splitn(3, ':').collect();
         let [group, kind, name] = parts.as_slice() else {
             return Err(
-                "write GROUP:KIND:NAME, such as apps:Deployment:web, or :Service:web for the core group".to_owned()
+                "expected GROUP:KIND:NAME, such as apps:Deployment:web, or :Service:web for the core group".to_owned()
             );
         };
         if kind.is_empty() || name.is_empty() {
-            return Err("kind and name must not be empty (`*` stands for any)".to_owned());
+            return Err("kind and name must not be empty; use `*` to match any value".to_owned());
         }
         let (namespace, name) = match name.split_once('/') {
             Some((namespace, name)) => (Some(namespace.to_owned()), name),
@@ -37,10 +38,10 @@ impl FromStr for ResourceFilter {
     }
 }
 
-/// The entries of an operation's `resources`, out of what the Application's status lists.
+/// Returns the `resources` entries for a sync operation: the resources in the Application's status that match the
+/// filters.
 ///
-/// A filter that names one resource exactly is taken at its word also when the status does not list it: it may be new in
-/// Git.
+/// A filter without wildcards is included even if the status does not list the resource, because it may be new in Git.
 pub(crate) fn select(filters: &[ResourceFilter], resources: &[Value]) -> Vec<Value> {
     let mut chosen: Vec<Value> = resources.iter().filter(|resource| picks(filters, resource)).map(entry).collect();
     for filter in filters.iter().filter(|filter| filter.is_exact()) {
@@ -55,7 +56,8 @@ pub(crate) fn select(filters: &[ResourceFilter], resources: &[Value]) -> Vec<Val
     chosen
 }
 
-/// Whether the filters include a resource: the exclusions never do; without an inclusion everything else does.
+/// Returns whether a resource passes the filters. Exclusions take precedence, and without an including filter every
+/// other resource passes.
 pub(crate) fn picks(filters: &[ResourceFilter], resource: &Value) -> bool {
     let (excluding, including): (Vec<_>, Vec<_>) = filters.iter().partition(|filter| filter.exclude);
     !excluding.iter().any(|filter| filter.matches(resource))
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_choose_as_in_argo_cd() {
+    fn filters_select_resources_as_in_argo_cd() {
         assert_eq!(chosen(&["apps:Deployment:web"]), ["apps:Deployment:a:web", "apps:Deployment:b:web"]);
         assert_eq!(chosen(&["apps:Deployment:b/web"]), ["apps:Deployment:b:web"]);
         assert_eq!(chosen(&["*:*:*"]).len(), 3);
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn short_forms_are_refused() {
+    fn incomplete_filters_are_rejected() {
         for text in ["", "Deployment", "apps:Deployment", "apps::web", "apps:Deployment:"] {
             assert!(text.parse::<ResourceFilter>().is_err(), "{text:?}");
         }

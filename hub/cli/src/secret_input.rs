@@ -1,4 +1,4 @@
-//! Secrets from standard input or from a person, never shown.
+//! Reads secrets from standard input or from an interactive prompt, without displaying them.
 
 use std::io::{self, BufRead as _, Read as _};
 
@@ -6,17 +6,17 @@ use anyhow::{Context as _, Result};
 
 use crate::output::Output;
 
-/// Longer than any password or key.
+/// The size limit for a secret, which is larger than any real password or key.
 const BYTES_MAX: u64 = 64 * 1024;
 
-/// All of standard input without the line end: `--password-stdin`.
+/// Reads all of standard input and removes the trailing newline, as for `--password-stdin`.
 pub(crate) fn from_stdin(what: &str) -> Result<String> {
     let mut text = String::new();
     io::stdin().take(BYTES_MAX).read_to_string(&mut text).with_context(|| format!("cannot read the {what}"))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Asks a person, without showing what is typed; `None` where nobody can be asked.
+/// Prompts for a secret without echoing the input. Returns `None` if the session is not interactive.
 pub(crate) fn ask(output: &mut Output, what: &str) -> Result<Option<String>> {
     if !output.asks() {
         return Ok(None);
@@ -31,7 +31,7 @@ pub(crate) fn ask(output: &mut Output, what: &str) -> Result<Option<String>> {
     Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
-/// The terminal does not show what is typed, as long as this lives.
+/// A guard that disables terminal echo until it is dropped.
 struct Hidden(bool);
 
 impl Hidden {
@@ -48,7 +48,7 @@ impl Drop for Hidden {
     }
 }
 
-/// Through `stty`, which stands wherever there is a terminal to speak of; elsewhere the text is shown.
+/// Changes terminal echo with `stty`, and returns whether that succeeded. Without `stty`, typed text stays visible.
 fn echo(setting: &str) -> bool {
     std::process::Command::new("stty").arg(setting).status().is_ok_and(|status| status.success())
 }

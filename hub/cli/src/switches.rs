@@ -1,10 +1,11 @@
-//! `--prune=false`: Go's programs take a value for every switch, and scripts write `--prune=$PRUNE`.
+//! Support for `--flag=true` and `--flag=false`. Go tools accept a value for every boolean flag, and scripts write
+//! `--prune=$PRUNE`.
 
 use std::ffi::OsString;
 
 use clap::{ArgAction, Command};
 
-/// The same command line with switches that stand alone, or are left out.
+/// Rewrites the arguments for clap: for boolean flags, `--flag=true` becomes `--flag`, and `--flag=false` is removed.
 pub(crate) fn plain(command: Command, arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut command = command;
     command.build();
@@ -51,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_take_values_as_in_go() {
+    fn boolean_flags_accept_values_as_in_go() {
         check("windlass app sync web --prune=false --force=true", "windlass app sync web --force");
         check("windlass app sync web --prune --revision=false", "windlass app sync web --prune --revision=false");
         check("windlass app diff web --exit-code=false", "windlass app diff web --exit-code=false");

@@ -1,4 +1,4 @@
-//! Commands against a small server that plays the hub's API, over loopback.
+//! Tests that run commands against a fake hub API on a loopback port.
 
 mod api;
 mod away;
@@ -17,12 +17,12 @@ use std::{
 
 use crate::output::Output;
 
-/// What was written to one of the two streams.
+/// A writer that captures the output of stdout or stderr.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Captured(Arc<Mutex<Vec<u8>>>);
 
 impl Captured {
-    /// All of it.
+    /// Returns everything that was written so far.
     pub(crate) fn text(&self) -> String {
         let bytes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         String::from_utf8_lossy(&bytes).into_owned()
@@ -39,7 +39,7 @@ impl Write for Captured {
     }
 }
 
-/// An output with what reaches stdout and stderr.
+/// Returns an [`Output`] for tests, with the captures of its stdout and stderr.
 pub(crate) fn captured() -> (Output, Captured, Captured) {
     let (data, talk) = (Captured::default(), Captured::default());
     (Output::to(Box::new(data.clone()), Box::new(talk.clone())), data, talk)

@@ -1,4 +1,4 @@
-//! From options, environment and kubeconfig to a client.
+//! Builds a client from the flags, the environment and the kubeconfig.
 
 use std::{
     fs,
@@ -20,14 +20,14 @@ use crate::{
     kubeconfig::{self, Files},
 };
 
-/// Port of the API when an address names none.
+/// The default port of the hub's API.
 pub(super) const PORT: u16 = 7443;
-/// Name of the entries that are made up from the options.
+/// The name of the context, cluster and user in the in-memory kubeconfig that is built from the flags.
 const CHOSEN: &str = "chosen";
 
 pub(super) async fn connect(global: &Global) -> Result<Client> {
     let files = Files::find(global.kubeconfig.as_deref());
-    // With server and token given nothing of the file is needed, so that it may be absent.
+    // With both a server and a token, the kubeconfig is not needed and may be missing.
     let complete = global.server.is_some() && global.token.is_some();
     let known = match files.load() {
         Ok(config) => config,
@@ -37,13 +37,13 @@ pub(super) async fn connect(global: &Global) -> Result<Client> {
     let chosen = choose(global, &known)?;
     let namespace = global.namespace.clone().unwrap_or(chosen.namespace);
     if let Some(session) = SessionFile::of(&chosen.user) {
-        // The client runs the exec credential, too, but would bury what it says.
+        // The kube client also runs the exec credential plugin, but it would hide the plugin's error message.
         Box::pin(session.credential(global.request_timeout)).await?;
     }
     of_entries(&chosen.cluster, &chosen.user, &namespace, chosen.others, global.request_timeout).await
 }
 
-/// The cluster that the options and the kubeconfig name, and the other hubs of its group.
+/// Returns the kubeconfig cluster entry of the selected hub, and the URLs of its failover hubs.
 pub(crate) fn hub_of(global: &Global) -> Result<(Value, Vec<String>)> {
     let chosen = choose(global, &Files::find(global.kubeconfig.as_deref()).load()?)?;
     Ok((chosen.cluster, chosen.others))
@@ -73,12 +73,12 @@ pub(super) async fn of_entries(
     Ok(Client { link, group, namespace, timeout, is_strict: false })
 }
 
-/// The URL of a hub written as `host`, `host:port` or URL.
+/// Converts a hub address (`host`, `host:port` or URL) to a URL.
 ///
 /// # Errors
-/// Not an address; or plain http to another machine, which would show the token to everyone in between.
+/// The address is invalid, or it uses plain HTTP to a remote host, which would expose the token.
 pub(crate) fn server_url(text: &str) -> Result<String> {
-    let bad = || Failure::usage(format!("{text:?} is no address of a hub: write host, host:port or https://host:port"));
+    let bad = || Failure::usage(format!("invalid hub address {text:?}: use HOST, HOST:PORT or https://HOST:PORT"));
     let text = text.trim();
     let url = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
     let url = url.trim_end_matches('/').to_owned();
@@ -91,20 +91,19 @@ pub(crate) fn server_url(text: &str) -> Result<String> {
             Ok(format!("https://{host}:{port}{path}"))
         }
         Some("http") if is_loopback(host) => Ok(url),
-        Some("http") => Err(Failure::usage(format!(
-            "plain http to {host} would show your token to everyone in between: use https://"
-        ))
-        .into()),
+        Some("http") => {
+            Err(Failure::usage(format!("plain HTTP to {host} would send your token unencrypted: use https://")).into())
+        }
         _ => Err(bad().into()),
     }
 }
 
-/// What a client is made of: entries of a kubeconfig.
+/// The connection settings that were selected from the flags and the kubeconfig.
 struct Chosen {
     cluster: Value,
     user: Value,
     namespace: String,
-    /// URLs of the other hubs of the group.
+    /// The URLs of the other hubs, for failover.
     others: Vec<String>,
 }
 
@@ -122,7 +121,7 @@ fn choose(global: &Global, known: &Value) -> Result<Chosen> {
         Some(name) => kubeconfig::entry(known, "contexts", name).ok_or_else(|| unknown_context(known, name))?.clone(),
         None if global.server.is_some() => json!({}),
         None => {
-            let message = "no hub is known here: log in with `windlass login HOST:PORT`, or give --server and --token";
+            let message = "no hub is configured: log in with `windlass login HOST:PORT`, or pass --server and --token";
             return Err(Failure::usage(message).into());
         }
     };
@@ -135,7 +134,10 @@ fn choose(global: &Global, known: &Value) -> Result<Chosen> {
     }
     if json::text(&cluster, &["server"]).is_empty() {
         let name = context_name.unwrap_or_default();
-        return Err(Failure::usage(format!("context {name:?} of the kubeconfig names no cluster with a server")).into());
+        return Err(Failure::usage(format!(
+            "kubeconfig context {name:?} does not refer to a cluster with a server address"
+        ))
+        .into());
     }
     trust(global, &mut cluster)?;
     let user = match &global.token {
@@ -147,7 +149,7 @@ fn choose(global: &Global, known: &Value) -> Result<Chosen> {
     Ok(Chosen { cluster, user, namespace: namespace.to_owned(), others })
 }
 
-/// Options about the certificate go before the context's.
+/// Applies the TLS flags to a kubeconfig cluster entry, overriding its own settings.
 fn trust(global: &Global, cluster: &mut Value) -> Result<()> {
     if let Some(path) = &global.ca_file {
         drop(json::remove(cluster, &["certificate-authority"]));
@@ -164,17 +166,17 @@ fn trust(global: &Global, cluster: &mut Value) -> Result<()> {
     Ok(())
 }
 
-/// A file of certificates.
+/// Reads a file and checks that it contains at least one PEM certificate.
 pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>> {
-    let pem = fs::read(path).with_context(|| format!("cannot read the certificates {}", path.display()))?;
+    let pem = fs::read(path).with_context(|| format!("cannot read the certificate file {}", path.display()))?;
     if !pem.windows(MARK.len()).any(|part| part == MARK) {
-        let message = format!("{} holds no certificate in PEM form (-----BEGIN CERTIFICATE-----)", path.display());
+        let message = format!("{} contains no PEM certificate (-----BEGIN CERTIFICATE-----)", path.display());
         return Err(Failure::usage(message).into());
     }
     Ok(pem)
 }
 
-/// The context for a server, or for a group that it belongs to; ours before others.
+/// Returns the context whose server or failover hubs include `server`. Contexts named `windlass*` are preferred.
 fn serving(known: &Value, server: &str) -> Option<String> {
     let serves = |name: &&str| {
         let context = kubeconfig::entry(known, "contexts", name);
@@ -188,8 +190,9 @@ fn serving(known: &Value, server: &str) -> Option<String> {
     found.first().map(|name| (*name).to_owned())
 }
 
-/// The context that counts otherwise, if its hub is believed by a root of its own: another hub below the same one is of the same group, and
-/// nobody else is shown the token.
+/// Returns the default context if it specifies its own CA.
+///
+/// Its token can safely be sent to another address: only hubs of the same installation have a certificate from that CA.
 fn of_own_root(known: &Value) -> Option<String> {
     let name = kubeconfig::choose(known).ok().flatten()?;
     let cluster = json::text(kubeconfig::entry(known, "contexts", &name)?, &["cluster"]);
@@ -201,7 +204,7 @@ fn of_own_root(known: &Value) -> Option<String> {
 fn unknown_context(known: &Value, name: &str) -> Failure {
     let names: Vec<&str> = kubeconfig::names(known, "contexts").collect();
     let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    Failure::usage(format!("the kubeconfig has no context {name:?}; it has: {names}"))
+    Failure::usage(format!("context {name:?} not found in the kubeconfig; available contexts: {names}"))
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -232,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_given_takes_certificate_and_token_of_its_context_only() {
+    fn the_server_flag_reuses_a_token_only_with_the_ca_of_its_context() {
         let known = json!({
             "contexts": [{"name": "other", "context": {"cluster": "o", "user": "o"}},
                 {"name": "windlass", "context": {"cluster": "w", "user": "w", "namespace": "ns"}}],
@@ -246,9 +249,9 @@ mod tests {
         let chosen = choose(&global("w2"), &known).unwrap();
         assert_eq!(chosen.user, json!({"token": "tw"}));
         let cluster = json!({"server": "https://w2:7443", "certificate-authority-data": "UEVN"});
-        assert_eq!(chosen.cluster, cluster, "only a hub below the same root sees the token");
-        let stranger = Global { insecure_skip_tls_verify: true, ..global("stranger") };
-        assert_eq!(choose(&stranger, &known).unwrap().user, json!({}), "a token is not shown to a stranger");
+        assert_eq!(chosen.cluster, cluster, "only a hub with a certificate from the same CA gets the token");
+        let unverified = Global { insecure_skip_tls_verify: true, ..global("unverified") };
+        assert_eq!(choose(&unverified, &known).unwrap().user, json!({}), "an unverified server gets no token");
         let missing = Global { context: Some("nope".to_owned()), ..Global::default() };
         assert!(choose(&missing, &known).err().unwrap().to_string().contains("other, windlass"));
         assert!(choose(&Global::default(), &json!({})).err().unwrap().to_string().contains("windlass login"));

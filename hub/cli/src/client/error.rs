@@ -1,37 +1,41 @@
-//! What can go wrong between this program and the hub, in sentences that say what to do.
+//! Errors of requests to the hub. Each message includes the next step for the user, if there is one.
 
 use std::error::Error;
 
 use serde_json::Value;
 use windlass_protocol::json;
 
-/// Why a request has no answer that can be used.
+/// The reason why a request to the hub failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
     #[error(
-        "cannot reach the hub at {server}: {reason}. Is it running, and is this its address? (--server, --context)"
+        "cannot reach the hub at {server}: {reason}. Check that the hub is running and that the address is \
+         correct (--server, --context)"
     )]
     Unreachable { server: String, reason: String },
     #[error(
-        "the certificate of {server} is not trusted: {reason}. Log in again with --root-pin (printed by the hub's \
-         administrator) or --ca-file; if the name is what differs, give --tls-server-name"
+        "the certificate of {server} is not trusted: {reason}. Log in again with --root-pin or --ca-file (the \
+         hub's administrator has both). If only the host name does not match, pass --tls-server-name"
     )]
     Untrusted { server: String, reason: String },
-    #[error("the hub at {server} did not answer within {seconds} s (--request-timeout)")]
+    #[error("the hub at {server} did not respond within {seconds} s; use --request-timeout to wait longer")]
     Timeout { server: String, seconds: u64 },
-    #[error("the hub at {server} reaches no leader: what it knows may be outdated")]
+    #[error("the hub at {server} cannot reach the leader hub, so its data may be outdated")]
     Outdated { server: String },
-    #[error("the hub at {server} asks for a valid token ({message}): log in with `windlass login {server}`")]
+    #[error("the hub at {server} requires a valid token ({message}): log in with `windlass login {server}`")]
     Unauthorized { server: String, message: String },
     #[error("not allowed: {message}")]
     Forbidden { message: String },
-    /// There is no such object.
+    /// The requested object does not exist.
     #[error("{message}")]
     NotFound { message: String },
-    /// The hub has no such route.
-    #[error("{server} does not know {path}: is it a Windlass hub, and not older than this program?")]
+    /// The hub does not serve the requested API path.
+    #[error(
+        "{server} does not serve the API path {path}: check that it is a Windlass hub and that it is not older \
+         than this CLI"
+    )]
     UnknownPath { server: String, path: String },
-    /// Any other refusal.
+    /// Any other error status from the hub.
     #[error("{message}")]
     Refused {
         code: u16,
@@ -39,15 +43,15 @@ pub(crate) enum ApiError {
         reason: String,
         message: String,
     },
-    /// The answer broke off or is not JSON.
-    #[error("the answer of {server} cannot be used: {reason}")]
+    /// The response body was truncated or is not JSON.
+    #[error("cannot read the response from {server}: {reason}")]
     Body { server: String, reason: String },
-    #[error("{path:?} is not a path: {reason}")]
+    #[error("invalid API path {path:?}: {reason}")]
     Request { path: String, reason: String },
 }
 
 impl ApiError {
-    /// From a failure before any answer.
+    /// Classifies a failure that occurred before the hub responded.
     pub(super) fn connect(server: &str, error: &kube::Error) -> Self {
         let mut words = Vec::new();
         let mut cause: Option<&dyn Error> = Some(error);
@@ -56,24 +60,24 @@ impl ApiError {
             cause = error.source();
         }
         let server = server.to_owned();
-        // The outer layers say "service error", "client error (Connect)": only the innermost is worth telling.
+        // The outer errors are generic ("service error", "client error (Connect)"), so report only the innermost.
         let reason = words.last().cloned().unwrap_or_default();
         let is_certificate = words.iter().any(|word| CERTIFICATE.iter().any(|sign| word.contains(sign)));
         if is_certificate { Self::Untrusted { server, reason } } else { Self::Unreachable { server, reason } }
     }
 
-    /// From an answer that is no success.
+    /// Classifies a response with an HTTP error status.
     pub(super) fn status(server: &str, path: &str, code: u16, body: &[u8]) -> Self {
         let status: Option<Value> =
             serde_json::from_slice(body).ok().filter(|value| json::text(value, &["kind"]) == "Status");
         let field = |name: &str| status.as_ref().map(|value| json::text(value, &[name]).to_owned()).unwrap_or_default();
         let (mut message, reason) = (field("message"), field("reason"));
-        let mut is_said = status.is_some();
+        let mut is_api_error = status.is_some();
         if message.is_empty() {
-            // The paths of Argo CD's API answer in its shape.
-            let said: Value = serde_json::from_slice(body).unwrap_or_default();
-            message = json::text(&said, &["message"]).to_owned();
-            is_said = !message.is_empty() && message != NO_SUCH_ROUTE;
+            // The Argo CD-compatible paths return errors in Argo CD's format.
+            let error: Value = serde_json::from_slice(body).unwrap_or_default();
+            message = json::text(&error, &["message"]).to_owned();
+            is_api_error = !message.is_empty() && message != NO_SUCH_ROUTE;
         }
         if message.is_empty() {
             let text = String::from_utf8_lossy(body.get(..200).unwrap_or(body)).trim().to_owned();
@@ -84,28 +88,28 @@ impl ApiError {
         match code {
             401 => Self::Unauthorized { server, message },
             403 => Self::Forbidden { message },
-            404 if is_said && !message.contains(NO_SUCH_PATH) => Self::NotFound { message },
+            404 if is_api_error && !message.contains(NO_SUCH_PATH) => Self::NotFound { message },
             404 => Self::UnknownPath { server, path: path.to_owned() },
             _ => Self::Refused { code, reason, message },
         }
     }
 
-    /// There is no such object.
+    /// Returns whether the requested object does not exist.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound { .. })
     }
 
-    /// There is such an object already.
+    /// Returns whether an object with the same name already exists.
     pub(crate) fn is_already_exists(&self) -> bool {
         matches!(self, Self::Refused { reason, .. } if reason == "AlreadyExists")
     }
 
-    /// Somebody else changed the object in the meantime.
+    /// Returns whether another client changed the object since it was read.
     pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, Self::Refused { code: 409, reason, .. } if reason != "AlreadyExists")
     }
 
-    /// May pass by itself: the hub restarts, elects a leader, is overloaded.
+    /// Returns whether a retry may succeed, for example because the hub is restarting, electing a leader or overloaded.
     pub(crate) fn is_passing(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::Timeout { .. } | Self::Outdated { .. } | Self::Body { .. } => true,
@@ -120,12 +124,12 @@ impl ApiError {
     }
 }
 
-/// Argo CD's words for a path that a server does not know.
+/// Argo CD's error message for an unknown API path.
 const NO_SUCH_ROUTE: &str = "Not Found";
-/// Kubernetes' sentence for the same.
+/// Kubernetes' error message for an unknown API path.
 const NO_SUCH_PATH: &str = "could not find the requested resource";
 
-/// Words in which rustls and the platform's verifiers speak of certificates.
+/// Substrings that identify a certificate error from rustls or from the platform's verifier.
 const CERTIFICATE: [&str; 4] = ["certificate", "UnknownIssuer", "NotValidForName", "unknown issuer"];
 
 #[cfg(test)]
@@ -134,20 +138,20 @@ mod tests {
 
     use super::*;
 
-    fn told(code: u16, body: &Value) -> String {
+    fn message(code: u16, body: &Value) -> String {
         ApiError::status("https://hub:7443", "/apis/x", code, body.to_string().as_bytes()).to_string()
     }
 
     #[test]
-    fn refusals_say_what_to_do() {
+    fn error_statuses_are_classified_and_name_the_next_step() {
         let status = |reason: &str, message: &str| json!({"kind": "Status", "reason": reason, "message": message});
-        assert!(told(401, &status("Unauthorized", "token expired")).contains("windlass login https://hub:7443"));
-        assert_eq!(told(403, &status("Forbidden", "no")), "not allowed: no");
+        assert!(message(401, &status("Unauthorized", "token expired")).contains("windlass login https://hub:7443"));
+        assert_eq!(message(403, &status("Forbidden", "no")), "not allowed: no");
         let absent = r#"applications.argoproj.io "a" not found"#;
-        assert_eq!(told(404, &status("NotFound", absent)), absent);
-        let plain = ApiError::status("https://hub:7443", "/apis/x", 404, b"404 page not found").to_string();
-        assert!(plain.contains("/apis/x") && plain.contains("is it a Windlass hub"), "{plain}");
-        assert_eq!(told(500, &json!({})), "HTTP status 500: {}");
+        assert_eq!(message(404, &status("NotFound", absent)), absent);
+        let plain = ApiError::status("https://hub:7443", "/apis/x", 404, b"404 page not found");
+        assert!(matches!(plain, ApiError::UnknownPath { .. }) && plain.to_string().contains("/apis/x"), "{plain}");
+        assert_eq!(message(500, &json!({})), "HTTP status 500: {}");
         let exists = ApiError::status("s", "p", 409, status("AlreadyExists", "x").to_string().as_bytes());
         assert!(exists.is_already_exists() && !exists.is_conflict());
     }

@@ -1,4 +1,4 @@
-//! The hubs that a context knows, and which of them is spoken to.
+//! Failover between the hubs that a kubeconfig context lists.
 
 use std::time::Duration;
 
@@ -10,17 +10,17 @@ use windlass_protocol::json;
 use super::connect::PORT;
 use crate::kubeconfig;
 
-/// The way to one hub.
+/// An HTTP client for one hub, with that hub's URL.
 #[derive(Clone)]
 pub(super) struct Link {
     pub(super) inner: kube::Client,
     pub(super) server: String,
 }
 
-/// The hub of a kubeconfig's current context, and the others of its group.
+/// The hub that is currently in use, and the other hubs to fail over to.
 pub(super) struct Group {
     config: Value,
-    /// URLs, in the order in which they are tried.
+    /// The URLs of the failover hubs, in the order in which they are tried.
     others: Vec<String>,
 }
 
@@ -29,8 +29,10 @@ impl Group {
         Self { config, others }
     }
 
-    /// Takes the next hub of the group when the present one does not even take a connection, and says so. All of them have the same
-    /// root, so that the token goes to nobody else.
+    /// Switches to the next reachable hub if the current hub does not accept connections, and returns a message about
+    /// the switch.
+    ///
+    /// All hubs are verified with the same root certificate, so the token cannot reach any other server.
     pub(super) async fn find_living(&mut self) -> Option<String> {
         if self.is_living().await {
             return None;
@@ -39,17 +41,20 @@ impl Group {
         for place in 0..self.others.len() {
             let Some(other) = self.others.get(place).cloned() else { break };
             if answers(&other).await {
-                // Whoever is away now may be the only one that is there later.
+                // Keep the unreachable hub in the list: later it may be the only reachable one.
                 self.others.remove(place);
                 self.others.push(own.clone());
                 self.turn_to(&other);
-                return Some(format!("the hub at {own} does not answer: using {other}"));
+                return Some(format!("the hub at {own} is unreachable: using {other} instead"));
             }
         }
         None
     }
 
-    /// Whether the hub takes a connection; where there is no choice, nobody asks.
+    /// Returns whether the current hub accepts TCP connections.
+    ///
+    /// Returns true without a check if there is no failover hub, if certificates are not verified, or if a proxy is
+    /// used.
     pub(super) async fn is_living(&self) -> bool {
         let cluster = self.cluster();
         let verified = json::at(cluster, &["insecure-skip-tls-verify"]) != Some(&json!(true));
@@ -58,7 +63,7 @@ impl Group {
         self.others.is_empty() || !verified || proxied || answers(self.server()).await
     }
 
-    /// Sets up the way to the present hub. Does not connect yet.
+    /// Builds an HTTP client for the current hub. Does not connect yet.
     pub(super) async fn link(&self) -> Result<Link> {
         let config: Kubeconfig = serde_json::from_value(self.config.clone()).context("the kubeconfig is not valid")?;
         let mut config = Config::from_custom_kubeconfig(config, &KubeConfigOptions::default())
@@ -67,9 +72,9 @@ impl Group {
         config.proxy_url =
             windlass_transport::proxy::to(&config.cluster_url, json::text(self.cluster(), &["proxy-url"]))?;
         config.connect_timeout = Some(CONNECT);
-        // Commands retry where it makes sense; elsewhere a person wants to know now.
+        // Commands that wait retry on their own. All other commands should report a failure immediately.
         config.default_retry = false;
-        let inner = kube::Client::try_from(config).context("cannot set up the connection")?;
+        let inner = kube::Client::try_from(config).context("cannot set up the connection to the hub")?;
         Ok(Link { inner, server: self.server().to_owned() })
     }
 
@@ -100,7 +105,7 @@ impl Group {
     }
 }
 
-/// Whether a hub takes a connection.
+/// Returns whether the hub at the URL `server` accepts a TCP connection.
 async fn answers(server: &str) -> bool {
     let Ok(uri) = server.parse::<http::Uri>() else { return false };
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
@@ -109,6 +114,6 @@ async fn answers(server: &str) -> bool {
     matches!(connected, Ok(Ok(_)))
 }
 
-/// A hub that is there takes a connection within this time.
+/// The timeout of the TCP connection that checks whether a hub is reachable.
 const LIVES: Duration = Duration::from_secs(2);
 const CONNECT: Duration = Duration::from_secs(10);

@@ -1,6 +1,7 @@
-//! The session of a login by password or single sign-on: a private file beside the kubeconfig, and the exec credential that reads it.
+//! Login sessions from a password or single sign-on. Each session is stored in a private file next to the kubeconfig
+//! and is read through an exec credential plugin.
 //!
-//! The file names its hubs itself, so that what renews the session goes to nobody else, whatever becomes of the kubeconfig.
+//! The file contains the hub addresses, so a change to the kubeconfig cannot send the refresh token to another server.
 
 use std::{
     fs::{self, File},
@@ -14,18 +15,19 @@ use windlass_protocol::{ids::Digest, json, time::Millis};
 use super::{ApiError, Client, connect};
 use crate::{command::now, failure::Failure, kubeconfig};
 
-/// Where a hub gives the tokens of sessions.
+/// The API path at which the hub issues and renews session tokens.
 pub(crate) const TOKEN_PATH: &str = "/auth/token";
 const API_VERSION: &str = "client.authentication.k8s.io/v1";
 const ARGUMENTS: [&str; 2] = ["credential", "--session"];
-/// A token with less left is renewed: clients ask again a minute before its end.
+/// A token is renewed when it expires within this time. Clients request a new token one minute before it expires.
 const MARGIN: Millis = Millis::from_secs(120);
 
+/// The path of the file that stores the tokens of one login session.
 #[derive(Debug)]
 pub(crate) struct SessionFile(pub(crate) PathBuf);
 
 impl SessionFile {
-    /// Keeps what a hub has answered at [`TOKEN_PATH`]; `cluster` is the hub's entry of the kubeconfig.
+    /// Creates a session file from the hub's response at [`TOKEN_PATH`]. `cluster` is the hub's kubeconfig entry.
     pub(crate) fn create(kubeconfig: &Path, cluster: &Value, others: &[String], answer: &Value) -> Result<Self> {
         let name: String = Digest::of(answer.to_string().as_bytes()).to_string().chars().take(16).collect();
         let file = Self(std::path::absolute(kubeconfig)?.with_file_name("windlass-sessions").join(name));
@@ -33,26 +35,26 @@ impl SessionFile {
         Ok(file)
     }
 
-    /// The one that a user of a kubeconfig names.
+    /// Returns the session file that a kubeconfig user entry refers to, if any.
     pub(crate) fn of(user: &Value) -> Option<Self> {
         let (file, command) = json::at(user, &["exec", "args"])?.as_array()?.split_last()?;
         file.as_str().filter(|_| *command == ARGUMENTS).map(|file| Self(file.into()))
     }
 
-    /// The user of a kubeconfig that names it.
+    /// Returns a kubeconfig user entry that gets its token from this session file.
     pub(crate) fn user(&self) -> Result<Value> {
-        let program = std::env::current_exe().context("cannot tell where this program lies")?;
+        let program = std::env::current_exe().context("cannot determine the path of the windlass binary")?;
         let [command, flag] = ARGUMENTS;
         Ok(json!({"exec": {
             "apiVersion": API_VERSION, "interactiveMode": "Never",
             "command": program.to_string_lossy(), "args": [command, flag, self.0.to_string_lossy()],
-            "installHint": "windlass has moved since the login: run `windlass relogin`",
+            "installHint": "the windlass binary has moved since you logged in: run `windlass relogin`",
         }}))
     }
 
-    /// An `ExecCredential` with a token that is good now.
+    /// Returns an `ExecCredential` with a valid token, renewing the token if it is about to expire.
     pub(crate) async fn credential(&self, timeout: u64) -> Result<Value> {
-        let ended = || Failure::new("the session has ended: log in again with `windlass relogin`");
+        let ended = || Failure::new("your login session has ended: log in again with `windlass relogin`");
         let _turn = self.turn().await;
         let mut kept = kubeconfig::read(&self.0)?.ok_or_else(ended)?;
         if Millis::parse_rfc3339(json::text(&kept, &["expiresAt"])).is_none_or(|end| end < now().plus(MARGIN)) {
@@ -66,7 +68,7 @@ impl SessionFile {
         Ok(json!({"apiVersion": API_VERSION, "kind": "ExecCredential", "status": status}))
     }
 
-    /// Ends the session at the hub.
+    /// Revokes the session on the hub.
     pub(crate) async fn end(&self, timeout: u64) -> Result<()> {
         let Some(kept) = kubeconfig::read(&self.0)? else { return Ok(()) };
         let client = hub(&kept, &json!({"token": kept.get("refreshToken")}), timeout).await?;
@@ -74,7 +76,7 @@ impl SessionFile {
         Ok(())
     }
 
-    /// Deletes the file, if it is that of a session.
+    /// Deletes the file, but only if it really is a session file.
     pub(crate) fn forget(&self) -> Result<()> {
         if kubeconfig::read(&self.0).ok().flatten().is_some_and(|kept| kept.get("refreshToken").is_some()) {
             fs::remove_file(&self.0).with_context(|| format!("cannot delete {}", self.0.display()))?;
@@ -82,14 +84,16 @@ impl SessionFile {
         Ok(())
     }
 
-    /// Of programs that start at once, one renews and the others take its token. Without locks each renews.
+    /// Locks the session file, so that only one of several concurrent processes renews the token.
+    ///
+    /// Returns `None` if locking is not possible. Each process then renews the token separately.
     async fn turn(&self) -> Option<File> {
         let file = File::open(&self.0).ok().filter(|_| cfg!(unix))?;
         tokio::task::spawn_blocking(move || file.lock().ok().map(|()| file)).await.ok()?
     }
 
     fn keep(&self, kept: &mut Value, answer: &Value) -> Result<()> {
-        // By this machine's clock, which may differ from the hub's.
+        // Compute the expiry time with the local clock, which may differ from the hub's.
         let life = Millis::from_secs(answer.get("expiresIn").and_then(Value::as_u64).unwrap_or_default());
         json::set(kept, &["expiresAt"], json!(now().plus(life).rfc3339()));
         for field in ["token", "refreshToken"] {

@@ -1,7 +1,7 @@
-//! `windlass admin`: backups of the hub, and a new group from one.
+//! `windlass admin`: backup, restore, export, import, and local tests of settings.
 //!
-//! A backup is fetched through the API like anything else. What needs the operator key (a restore, and a look inside of a
-//! backup) is done by the program that has it, `windlass-hub`: this one only finds and runs it.
+//! A backup is downloaded through the hub's API. Restoring or decrypting a backup needs the operator key, so those
+//! commands run the `windlass-hub` binary.
 
 mod backup;
 mod export;
@@ -16,25 +16,35 @@ use crate::{args::Global, client::Client, output::Output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Admin {
-    /// Write a backup of the hub, encrypted with its operator key, to a file
+    /// Download an encrypted backup of the hub's data
+    ///
+    /// The backup is encrypted with the operator key, the key with which hubs encrypt stored data. You need that key to
+    /// restore the backup.
     Backup(backup::Backup),
-    /// Write all objects as YAML
+    /// Export the hub's objects as YAML
+    ///
+    /// An export is not a backup: it omits status, accounts and agent reports. Secrets are included only with
+    /// --with-secrets.
     Export(export::Export),
-    /// Create and change objects from what `export` wrote
+    /// Create or update objects from a file that `windlass admin export` wrote
     Import(export::Import),
-    /// Try settings and policies before the hub gets them
+    /// Test resource customizations and RBAC policies before you apply them
     #[command(subcommand)]
     Settings(settings::Settings),
-    /// Make the first node of a new group out of a backup: runs `windlass-hub restore` with the same flags
+    /// Restore a backup as the first hub of a new hub cluster
+    ///
+    /// This command runs `windlass-hub restore` with the flags that follow BACKUP. The windlass-hub binary must be in
+    /// the same directory as windlass, or in PATH.
     Restore(Restore),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// The backup: a file, - for standard input, or s3://BUCKET/PREFIX/NAME
+    /// Backup to restore: a file, - for standard input, or s3://BUCKET/PREFIX/NAME
     #[arg(value_name = "BACKUP")]
     backup: String,
-    /// Flags of `windlass-hub restore`, such as --data DIR --operator-key-file FILE --advertise HOST:PORT --new-admin-token
+    /// Flags for `windlass-hub restore`, such as --data DIR --operator-key-file FILE --advertise HOST:PORT
+    /// --new-admin-token
     #[arg(value_name = "FLAG", trailing_var_arg = true, allow_hyphen_values = true, required = true)]
     flags: Vec<String>,
 }

@@ -1,7 +1,7 @@
-//! `windlass apply`: files become objects of the hub.
+//! `windlass apply`: creates or updates objects on the hub from files.
 //!
-//! A three-way merge with kubectl's own annotation (see `patch`), so that both tools may be used on the same object. Secrets
-//! are replaced instead: an annotation with their content would show it to everyone who reads the object.
+//! It does a three-way merge with kubectl's last-applied annotation (see `patch`), so both tools can manage the same
+//! object. Secrets are replaced instead, because the annotation would expose their data to every reader of the object.
 
 use std::{fmt, path::PathBuf};
 
@@ -24,20 +24,20 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Apply {
-    /// Files, directories, or - for standard input
+    /// File or directory to apply, or - for standard input; can be repeated
     #[arg(short, long = "filename", value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Read directories inside of directories too
+    /// Also read the subdirectories of each directory
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Change nothing; `server` lets the hub check everything
+    /// Print the result without changing anything; with --dry-run=server, the hub also validates the objects
     #[arg(
         long, value_enum, default_value = "none", default_missing_value = "client", num_args = 0..=1, require_equals = true
     )]
     dry_run: DryRun,
 }
 
-/// `--dry-run`.
+/// The values of `--dry-run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum DryRun {
     None,
@@ -50,7 +50,7 @@ enum Verb {
     Created,
     Configured,
     Unchanged,
-    /// It goes, with what was written.
+    /// The object is being deleted, so the applied changes will be lost.
     Deleting,
 }
 
@@ -65,14 +65,14 @@ impl fmt::Display for Verb {
     }
 }
 
-/// Applies every object that can be, then fails if one could not.
+/// Applies all objects, continuing after errors, and then fails if any object could not be applied.
 pub(crate) async fn run(client: &Client, options: Apply, output: &mut Output) -> Result<()> {
     let depth = if options.recursive { Depth::Recursive } else { Depth::Flat };
     let mut read = manifest::read(&options.files, depth, output)?;
     if read.manifests.is_empty() && read.problems.is_empty() {
-        return Err(Failure::new("there is no object in the files").into());
+        return Err(Failure::new("the files contain no objects to apply").into());
     }
-    // The only order that matters: whatever else is missing turns up by itself, a missing namespace refuses its objects.
+    // Apply Namespaces first, because the hub rejects objects in a missing namespace. Other dependencies resolve later.
     read.manifests.sort_by_key(|manifest| json::text(&manifest.object, &["kind"]) != Kind::Namespace.info().name);
     let mut failures = read.problems;
     for manifest in read.manifests {
@@ -90,7 +90,7 @@ async fn apply(client: &Client, manifest: &Manifest, dry: DryRun) -> Result<Stri
     let name = json::text(&object, &["metadata", "name"]).to_owned();
     if name.is_empty() {
         return Err(Failure::new(
-            "metadata.name is missing, or is no text (quotes make it one): apply has to know which object is meant",
+            "metadata.name is missing or is not a string; quote a name that looks like a number or a boolean",
         )
         .into());
     }
@@ -99,14 +99,17 @@ async fn apply(client: &Client, manifest: &Manifest, dry: DryRun) -> Result<Stri
     if info.namespaced {
         json::set(&mut object, &["metadata", "namespace"], json!(namespace));
     }
-    // What the hub writes is not ours to apply; the status of a decision is made elsewhere.
+    // The hub manages status. The exception is a PlacementDecision, whose status comes from outside the hub.
     if kind != Kind::PlacementDecision {
         json::remove(&mut object, &["status"]);
     }
     let address = Address { kind, namespace, name };
     let verb = merge(client, &address, &object, dry).await?;
     if verb == Verb::Deleting {
-        let message = format!("{}/{} is being deleted: apply it again once it is gone", info.singular, address.name);
+        let message = format!(
+            "{}/{} is being deleted: apply it again after the deletion has finished",
+            info.singular, address.name
+        );
         return Err(Failure::new(message).into());
     }
     let group = if info.group.is_empty() { String::new() } else { format!(".{}", info.group) };
@@ -124,7 +127,7 @@ struct Address {
     name: String,
 }
 
-/// Somebody else may write in between: that is tried again a few times.
+/// Creates or patches one object, and retries a few times if another client changes it concurrently.
 async fn merge(client: &Client, address: &Address, object: &Value, dry: DryRun) -> Result<Verb> {
     let mut last = None;
     for _ in 0..ATTEMPTS {
@@ -134,7 +137,7 @@ async fn merge(client: &Client, address: &Address, object: &Value, dry: DryRun) 
         }
     }
     Err(last.map_or_else(|| anyhow::anyhow!("no attempt was made"), anyhow::Error::new))
-        .context("others keep changing the object")
+        .context("cannot apply the object because another client keeps changing it")
 }
 
 async fn attempt(client: &Client, address: &Address, object: &Value, dry: DryRun) -> Result<Verb, ApiError> {
@@ -183,7 +186,8 @@ async fn attempt(client: &Client, address: &Address, object: &Value, dry: DryRun
     }
 }
 
-/// The hub writes passwords there, which no file knows.
+/// Copies the account passwords from the live `argocd-secret` into `wanted`. The hub stores them there, so the applied
+/// file lacks them.
 fn keep_passwords(wanted: &mut Value, live: &Value) {
     for (key, value) in live.get("data").and_then(Value::as_object).into_iter().flatten() {
         let is_password = key.ends_with(".password") || key.ends_with(".passwordMtime");
@@ -193,24 +197,24 @@ fn keep_passwords(wanted: &mut Value, live: &Value) {
     }
 }
 
-/// Whether an object is on its way out. One without finalizers is gone with this answer.
+/// Returns whether an object is being deleted and is waiting for finalizers.
 fn is_going(object: &Value) -> bool {
     !json::text(object, &["metadata", "deletionTimestamp"]).is_empty() && !finalizers(object).is_empty()
 }
 
-/// The kind of an object, if it is one of the hub's.
+/// Returns the kind of an object, or an error if the hub does not store that kind.
 fn kind(object: &Value) -> Result<Kind> {
     let (version, name) = (json::text(object, &["apiVersion"]), json::text(object, &["kind"]));
     Kind::of(version, name).ok_or_else(|| {
         let known: Vec<&str> = KINDS.iter().map(|info| info.name).collect();
         Failure::new(format!(
-            "{name} of {version} is no object of the hub, which keeps {}; what belongs into a cluster is deployed by an \
-             Application",
+            "the hub does not store {name} ({version}); supported kinds: {}. To deploy a resource to a cluster, \
+             use an Application",
             known.join(", ")
         ))
         .into()
     })
 }
 
-/// How often an object that others change meanwhile is tried again.
+/// The maximum number of attempts to apply an object that is being changed concurrently.
 const ATTEMPTS: usize = 5;

@@ -1,4 +1,4 @@
-//! `windlass appset`: ApplicationSets.
+//! `windlass appset`: manages ApplicationSets.
 
 mod brake;
 mod offline;
@@ -33,21 +33,28 @@ pub(crate) enum Appset {
     /// List ApplicationSets
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show one ApplicationSet
+    /// Show an ApplicationSet with its conditions and its latest rollout
     Get(GetOptions),
     /// Create ApplicationSets from files
     Create(Create),
-    /// Print the Applications that a file would make, without creating anything
+    /// Preview the Applications that an ApplicationSet would generate
     ///
-    /// The hub that you are logged in to is asked, with its clusters and repositories. Without one, or with --clusters or --repo,
-    /// everything happens on this machine.
+    /// Nothing is created. If you are logged in, the hub runs the generators with its clusters and repositories.
+    /// Otherwise, or with --clusters or --repo, the generators run locally.
     Generate(Generate),
-    /// Delete ApplicationSets and the Applications that they made
+    /// Delete ApplicationSets and the Applications that they generated
     #[command(visible_alias = "rm")]
     Delete(Delete),
-    /// Let a set do what it waits for: delete or move more Applications than its budget
+    /// Approve the pending deletions of an ApplicationSet
+    ///
+    /// An ApplicationSet waits for approval when a change would delete or move more Applications than its deletion
+    /// budget allows. This command shows the pending change and approves only that change.
     Approve(brake::Approve),
-    /// Bring back Applications that a set took away
+    /// Restore Applications that an ApplicationSet deleted
+    ///
+    /// The resources of a deleted Application keep running for a grace period, 5 minutes by default. During that time
+    /// the Application is restored unchanged. For a day after the deletion, it can be recreated from the manifests that
+    /// it last ran.
     Undelete(brake::Undelete),
 }
 
@@ -55,69 +62,70 @@ pub(crate) enum Appset {
 pub(crate) struct List {
     #[command(flatten)]
     options: ListOptions,
-    /// Only whose template is of these projects
+    /// List only ApplicationSets whose template uses one of these projects
     #[arg(short, long, value_name = "PROJECT", value_delimiter = ',')]
     project: Vec<String>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// Files, or - for standard input
+    /// File with ApplicationSets, or - for standard input; can be repeated
     #[arg(short, long = "file", value_name = "FILE", required_unless_present = "paths")]
     files: Vec<PathBuf>,
-    /// Files, as argocd takes them
+    /// Files with ApplicationSets; the same as --file
     #[arg(value_name = "FILE")]
     paths: Vec<PathBuf>,
-    /// Change one that exists and differs
+    /// Update the ApplicationSet if it already exists with a different spec
     #[arg(long)]
     upsert: bool,
-    /// Let the hub check everything and store nothing
+    /// Validate the ApplicationSet on the hub without storing it
     #[arg(long)]
     dry_run: bool,
-    /// Print what the hub answers instead of one line each
+    /// Print the resulting ApplicationSets as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Generate {
-    /// File, or - for standard input
+    /// File with ApplicationSets, or - for standard input
     #[arg(short, long = "file", value_name = "FILE", required_unless_present = "path")]
     file: Option<PathBuf>,
-    /// File, as argocd takes it
+    /// File with ApplicationSets; the same as --file
     #[arg(value_name = "FILE", conflicts_with = "file")]
     path: Option<PathBuf>,
-    /// Clusters for the generators: Cluster objects, Argo CD's cluster Secrets, or `argocd cluster list -o json`
+    /// Generate locally with the clusters in this file: Cluster objects, Argo CD cluster Secrets, or the output of
+    /// `argocd cluster list -o json`
     ///
-    /// Secrets and ConfigMaps in it are there for generators that ask a forge or a plugin; WINDLASS_PROVIDER_TOKEN stands in for
-    /// tokens that it lacks.
+    /// The SCM provider, pull request and plugin generators also read their Secrets and ConfigMaps from this file. If a
+    /// Secret is missing, they use the token in WINDLASS_PROVIDER_TOKEN.
     #[arg(long, value_name = "FILE")]
     clusters: Option<PathBuf>,
-    /// Directory to read in place of repositories that cannot be reached
+    /// Generate locally, and read this directory in place of any repository that cannot be fetched
     #[arg(long, value_name = "DIR")]
     repo: Option<PathBuf>,
-    /// Print the Applications themselves, or their names, instead of the table
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
-    /// Names, or NAMESPACE/NAME
+    /// ApplicationSets to delete, each as NAME or NAMESPACE/NAME
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// What happens to its Applications: orphan keeps them
+    /// Deletion propagation policy; orphan keeps the generated Applications
     #[arg(long, value_enum, default_value = "background", value_name = "HOW")]
     cascade: Propagation,
-    /// Come back once they are gone
+    /// Wait until the deletion has finished, for up to 10 minutes
     #[arg(long)]
     wait: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
 
-/// `--cascade`.
+/// The values of `--cascade`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Propagation {
     Background,
@@ -195,7 +203,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     applications(output, &set)
 }
 
-/// The Applications with their step, when the status lists them.
+/// Prints each Application's rollout step and status, if the ApplicationSet's status lists them.
 fn applications(output: &mut Output, set: &Value) -> Result<()> {
     let mut statuses = view::items(set, &["status", "applicationStatus"]).peekable();
     if statuses.peek().is_none() {
@@ -225,8 +233,11 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
             Some(live) => match patch::three_way(live.get("spec"), spec(&wanted), spec(&live)) {
                 None => (live, "unchanged"),
                 Some(_) if !options.upsert => {
-                    let message =
-                        format!("{}: the ApplicationSet {name} exists and differs: change it with --upsert", set.place);
+                    let message = format!(
+                        "{}: ApplicationSet {name} already exists with a different spec: pass --upsert to \
+                             update it",
+                        set.place
+                    );
                     return Err(Failure::new(message).into());
                 }
                 Some(spec) => (client.patch(&format!("{address}{dry}"), &json!({"spec": spec})).await?, "updated"),
@@ -242,13 +253,13 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
 }
 
 impl Generate {
-    /// Whether no hub is to be asked, whatever is known.
+    /// Returns whether the flags request local generation, even if a hub is configured.
     pub(crate) const fn is_offline(&self) -> bool {
         self.clusters.is_some() || self.repo.is_some()
     }
 }
 
-/// Generates from files on this machine, without a hub.
+/// Runs the generators locally, without a hub, and prints the Applications.
 pub(crate) async fn generate_offline(options: Generate, output: &mut Output) -> Result<()> {
     let files: Vec<PathBuf> = options.file.or(options.path).into_iter().collect();
     let offline = Arc::new(offline::Offline::new(options.clusters.as_deref(), options.repo.as_deref(), output)?);
@@ -275,7 +286,8 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
     print_generated(&all, options.output, output)
 }
 
-/// Columns of `app list` for what has not run yet: those of the status would only say Unknown.
+/// The table columns for generated Applications: those of `app list` without the status columns, which would all be
+/// Unknown.
 const GENERATED: &[&str] = &["NAME", "CLUSTER", "NAMESPACE", "PROJECT", "SYNCPOLICY", "REPO", "PATH", "TARGET"];
 
 fn print_generated(all: &[Value], format: ListFormat, output: &mut Output) -> Result<()> {
@@ -306,7 +318,7 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         let (namespace, name) = client.qualified(name);
         let shown = format!("{namespace}/{name}");
         if !options.yes && !output.confirm(&format!("Are you sure you want to delete {shown} {what}?"))? {
-            output.say(format!("{shown} is kept"));
+            output.say(format!("cancelled: {shown} was not deleted"));
             continue;
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy});
@@ -319,7 +331,7 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
     Ok(())
 }
 
-/// Comes back once an object is not there any more.
+/// Waits until the object at the API path `address` no longer exists.
 async fn gone(client: &Client, address: &str, shown: &str) -> Result<()> {
     for _ in 0..LOOKS_MAX {
         if client.find(address).await?.is_none() {
@@ -328,23 +340,25 @@ async fn gone(client: &Client, address: &str, shown: &str) -> Result<()> {
         tokio::time::sleep(BETWEEN_LOOKS).await;
     }
     let seconds = BETWEEN_LOOKS.as_secs().saturating_mul(u64::from(LOOKS_MAX));
-    Err(Failure::new(format!("{shown} is still being deleted after {seconds} s: see its finalizers")).into())
+    Err(Failure::new(format!("{shown} is still being deleted after {seconds} s: check its finalizers")).into())
 }
 
-/// The ApplicationSets of files; anything else in them is an error.
+/// Reads ApplicationSets from files. Any other kind of object is an error.
 fn read_sets(files: &[PathBuf], output: &mut Output) -> Result<Vec<Manifest>> {
     let mut read = manifest::read(files, Depth::Flat, output)?;
     for manifest in &read.manifests {
         let kind = json::text(&manifest.object, &["kind"]);
         if kind != Kind::ApplicationSet.info().name {
-            read.problems
-                .push(format!("{}: {kind} is no ApplicationSet (`windlass apply` takes any kind)", manifest.place));
+            read.problems.push(format!(
+                "{}: expected an ApplicationSet, found {kind}; use `windlass apply` for other kinds",
+                manifest.place
+            ));
         } else if json::text(&manifest.object, &["metadata", "name"]).is_empty() {
             read.problems.push(format!("{}: metadata.name is missing", manifest.place));
         }
     }
     if read.problems.is_empty() && read.manifests.is_empty() {
-        read.problems.push("there is no ApplicationSet in the files".to_owned());
+        read.problems.push("the files contain no ApplicationSet".to_owned());
     }
     if read.problems.is_empty() { Ok(read.manifests) } else { Err(Failure::new(read.problems.join("\n")).into()) }
 }
@@ -354,7 +368,7 @@ fn namespace(client: &Client, object: &Value) -> String {
     if own.is_empty() { client.namespace() } else { own }.to_owned()
 }
 
-/// `spec.template.spec`, null where there is none.
+/// Returns `spec.template.spec` of an ApplicationSet, or null if it is missing.
 fn template(set: &Value) -> &Value {
     json::at(set, &["spec", "template", "spec"]).unwrap_or(&Value::Null)
 }
@@ -364,7 +378,7 @@ fn applications_sync(set: &Value) -> &str {
     if text.is_empty() { "sync" } else { text }
 }
 
-/// The conditions that hold, `Type=Status` for those that do not.
+/// Formats the conditions of an ApplicationSet as a comma-separated list of `Type=Status`.
 fn conditions(set: &Value) -> String {
     let text =
         |condition: &Value| format!("{}={}", json::text(condition, &["type"]), json::text(condition, &["status"]));
@@ -372,11 +386,12 @@ fn conditions(set: &Value) -> String {
     if all.is_empty() { "<none>".to_owned() } else { all.join(",") }
 }
 
-/// How often and how long `delete --wait` looks.
+/// The interval at which `delete --wait` polls the hub.
 const BETWEEN_LOOKS: std::time::Duration = std::time::Duration::from_secs(1);
+/// The maximum number of polls before `delete --wait` times out.
 const LOOKS_MAX: u32 = 600;
 
-/// `spec` of an object; null where it has none.
+/// Returns the `spec` of an object, or null if it is missing.
 fn spec(object: &Value) -> &Value {
     object.get("spec").unwrap_or(&Value::Null)
 }

@@ -1,4 +1,4 @@
-//! `windlass audit`: the chained records of what was done and decided.
+//! `windlass audit`: lists, exports and verifies the hash-chained audit log.
 
 use std::{
     fs::File,
@@ -27,60 +27,64 @@ use crate::{
 
 const RECORDS: &str = "/apis/windlass.io/v1alpha1/auditrecords?";
 const DECISIONS: &str = "/apis/windlass.io/v1alpha1/rolloutdecisions?";
-/// Records cannot be watched.
+/// The polling interval of `export --follow`. Audit records cannot be watched.
 const FOLLOW_EVERY: Duration = Duration::from_secs(2);
-/// Questions in a row that may fail while hubs are followed: a minute, enough for an election.
+/// The number of consecutive failed polls that `export --follow` tolerates. This is one minute, enough for a leader
+/// election.
 const FAILURES_MAX: usize = 30;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Audit {
-    /// List who did what, the oldest first
+    /// List audit records, oldest first
     #[command(visible_alias = "ls")]
     List(List),
-    /// Check that no record was changed, removed or added; fails with the first that was
+    /// Verify that no audit record was changed, removed or inserted
+    ///
+    /// The command checks the hash chain and fails at the first invalid record. On success it prints NUMBER:HASH of the
+    /// last record. Save that value and pass it to a later run with --noted.
     Verify(Verify),
-    /// Print every record as a line of JSON
+    /// Print all audit records as JSON, one per line
     Export(Export),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Only of subjects with this text in their name
+    /// Show only records whose subject (the acting user) contains this text
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
-    /// Only about objects with this text in their kind, namespace and name
+    /// Show only records whose object kind, namespace or name contains this text
     #[arg(long, value_name = "TEXT")]
     object: Option<String>,
-    /// Only allowed, denied, or one decision about rollouts, such as approve
+    /// Show only records with this result: allowed, denied, or a rollout decision such as approve
     #[arg(long)]
     verdict: Option<String>,
-    /// Only of this last time, such as 24h, or from this moment on, such as 2026-01-31T08:00:00Z
+    /// Show only records newer than a duration, such as 24h, or a time, such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Option<Millis>,
-    /// Only the newest so many
+    /// Show only the last COUNT records
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000))]
     tail: Option<u64>,
-    /// Print all of each record
+    /// Print the complete records as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Export {
-    /// Go on after the record of this number; fails at the end if some between are not kept any more
+    /// Start after the record with this number; exits with 1 if later records have already expired
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
-    /// Go on printing new records
+    /// Keep running and print new records as they are written
     #[arg(short, long)]
     follow: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Verify {
-    /// What an earlier `verify` printed: that record has to be there still, unless it is too old to be kept
+    /// Checkpoint that an earlier run printed; that record must be unchanged, unless it has expired
     #[arg(long, value_name = "NUMBER:HASH", value_parser = noted)]
     noted: Option<(u64, Digest)>,
-    /// Check what `export` wrote, without a hub
+    /// Verify a file that `windlass audit export` wrote, without contacting a hub
     #[arg(short, long)]
     file: Option<PathBuf>,
 }
@@ -102,7 +106,7 @@ async fn list(client: &Client, options: List, output: &mut Output) -> Result<()>
     let filters = [
         ("subject", options.subject),
         ("object", options.object),
-        // As policies write them.
+        // Also accept the spelling of RBAC policies, `allow` and `deny`.
         (
             "verdict",
             options.verdict.map(|word| match word.as_str() {
@@ -139,14 +143,17 @@ async fn export(client: &Client, options: &Export, output: &mut Output) -> Resul
             }
             Err(_) if options.follow && after.is_some() && failures < FAILURES_MAX => {
                 failures += 1;
-                client.find_living().await.into_iter().for_each(|said| output.say(said));
+                client.find_living().await.into_iter().for_each(|message| output.say(message));
                 Vec::new()
             }
             Err(error) => return Err(error),
         };
         for link in &links {
             if let Some(next) = after.replace(link.number).map(|after| after + 1).filter(|next| *next < link.number) {
-                output.say(format!("records {next} to {} are not kept any more", link.number - 1));
+                output.say(format!(
+                    "audit records {next} to {} have expired and are missing from this export",
+                    link.number - 1
+                ));
                 has_gap = true;
             }
             output.line(flat(link).to_string())?;
@@ -160,7 +167,7 @@ async fn export(client: &Client, options: &Export, output: &mut Output) -> Resul
     }
 }
 
-/// A record with what is searched for as fields of its own, beside what its hash is made of.
+/// Returns an audit record as JSON: the hashed data, plus top-level copies of the fields that users search by.
 fn flat(link: &Link) -> Value {
     let Link { number, previous, decision, hash } = link;
     let or = |name, other| Some(input(decision, name)).filter(|text| !text.is_empty()).unwrap_or(other);
@@ -178,7 +185,7 @@ fn exported(file: &Path) -> Result<impl Iterator<Item = Result<Link>>> {
         let read = || {
             let record: Value = serde_json::from_str(line?.trim_start_matches('\u{feff}'))?;
             let link: Link = serde_json::from_value(record.clone())?;
-            anyhow::ensure!(flat(&link) == record, "record {} was changed", link.number);
+            anyhow::ensure!(flat(&link) == record, "audit record {} was changed after the export", link.number);
             Ok(link)
         };
         read().with_context(|| format!("{}:{number}", file.display()))
@@ -193,19 +200,19 @@ fn verify(links: impl Iterator<Item = Result<Link>>, noted: Option<(u64, Digest)
         verifier.check(&link)?;
     }
     let Some((first, (last, hash))) = first.zip(verifier.finish()?) else {
-        return output.line("there are no records yet");
+        return output.line("the audit log has no records yet");
     };
     if let Some((number, _)) = noted.filter(|(number, _)| *number < first) {
-        output.say(format!("record {number} is not among them: what was noted proves nothing"));
+        output.say(format!("cannot check --noted: record {number} is older than the first available record"));
     }
-    output.line(format!("records {first} to {last} are whole"))?;
+    output.line(format!("records {first} to {last} are intact"))?;
     output.line(format!("{last}:{hash}"))
 }
 
 async fn page(client: &Client, address: &str, after: u64) -> Result<Vec<Link>> {
     let answer: Value = client.get(&format!("{address}after={after}")).await?;
     let mut links: Vec<Link> = serde_json::from_value(answer.get("items").cloned().unwrap_or_default())?;
-    // A server that does not go on must not keep anybody for ever.
+    // Drop records that were already returned, so that a server that repeats a page cannot cause an endless loop.
     links.retain(|link| link.number > after);
     Ok(links)
 }
@@ -221,7 +228,8 @@ async fn fetch(client: &Client, address: &str) -> Result<Vec<Link>> {
     }
 }
 
-/// The decisions about the rollouts of one owner; a hub of the last release has none.
+/// Returns the decisions about the rollouts of one ApplicationSet, Application or project. An older hub without this
+/// API returns none.
 pub(super) async fn known(client: &Client, owner: &str) -> Result<Vec<Link>> {
     match fetch(client, &format!("{DECISIONS}owner={owner}&")).await {
         Err(error) if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_not_found) => Ok(Vec::new()),
@@ -233,7 +241,7 @@ fn moment(text: &str) -> Result<Millis, &'static str> {
     let ago = || Millis::parse_duration(text).map(|time| super::now().since(time));
     Millis::parse_rfc3339(text)
         .or_else(ago)
-        .ok_or("must be a time such as 90m or 24h, or a moment such as 2026-01-31T08:00:00Z")
+        .ok_or("must be a duration such as 90m or 24h, or a time such as 2026-01-31T08:00:00Z")
 }
 
 pub(super) fn table<'a>(links: impl Iterator<Item = &'a Link>) -> Table {

@@ -1,4 +1,4 @@
-//! `windlass cert`: keys of ssh servers, and authorities of https servers.
+//! `windlass cert`: manages the SSH host keys and TLS CA certificates of repository servers.
 
 use std::path::PathBuf;
 
@@ -21,40 +21,40 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cert {
-    /// Add keys of ssh servers, as `ssh-keyscan` prints them
+    /// Add SSH host keys, in the format that `ssh-keyscan` prints
     AddSsh {
         #[command(flatten)]
         input: Input,
-        /// Accepted: any number of lines is read
+        /// Accepted for argocd compatibility; several keys are always allowed
         #[arg(long)]
         batch: bool,
     },
-    /// Trust authorities (PEM) for one https server
+    /// Add the CA certificates (PEM) to trust for an HTTPS repository server
     AddTls {
-        /// Name of the server, without a port
+        /// Host name of the server, without a port
         host: String,
         #[command(flatten)]
         input: Input,
     },
-    /// List keys and certificates
+    /// List SSH host keys and TLS certificates
     #[command(visible_alias = "ls")]
     List {
-        /// Only of these servers
+        /// List only entries whose host name matches this pattern
         #[arg(long, value_name = "PATTERN", default_value = "*")]
         hostname_pattern: String,
         #[command(flatten)]
         filter: Filter,
-        /// Order of the rows
+        /// Column to sort by
         #[arg(long, value_parser = ["hostname", "type"], default_value = "hostname")]
         sort: String,
-        /// Print names, JSON or YAML
+        /// Output format
         #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
         output: ListFormat,
     },
-    /// Remove the keys and certificates of servers
+    /// Remove the SSH host keys and TLS certificates of a server
     #[command(visible_alias = "remove")]
     Rm {
-        /// Name of the server, or a pattern
+        /// Host name of the server, or a pattern
         host: String,
         #[command(flatten)]
         filter: Filter,
@@ -66,17 +66,17 @@ pub(crate) struct Input {
     /// File to read [default: standard input]
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Replace what the server has already
+    /// Replace the server's existing keys or certificates
     #[arg(long)]
     upsert: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Filter {
-    /// Only of this kind
+    /// Select only entries of this type
     #[arg(long, value_enum)]
     cert_type: Option<Type>,
-    /// Only ssh keys of this algorithm, such as ssh-ed25519
+    /// Select only SSH keys with this algorithm, such as ssh-ed25519
     #[arg(long, value_name = "ALGORITHM")]
     cert_sub_type: Option<String>,
 }
@@ -91,7 +91,7 @@ impl Filter {
     fn ssh(&self, pattern: &str, line: &str) -> Option<KnownHost> {
         let key = KnownHost::parse(line).filter(|_| self.cert_type != Some(Type::Https))?;
         let names = key.names();
-        // A name that is hashed can only be asked for.
+        // A hashed host name cannot be matched by a pattern, only by the exact name.
         let is_named = names == pattern
             || names.starts_with('|') && key.is_for(pattern)
             || names.split(',').any(|name| KnownHost::fits(pattern, name));
@@ -128,22 +128,22 @@ async fn add_ssh(client: &Client, input: &Input, output: &mut Output) -> Result<
         text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
     {
         let key = KnownHost::parse(line)
-            .with_context(|| format!("{name}:{number}: write HOST TYPE KEY, as `ssh-keyscan` does"))?;
+            .with_context(|| format!("{name}:{number}: expected HOST TYPE KEY, as printed by `ssh-keyscan`"))?;
         ensure!(
             !line.starts_with("@cert-authority"),
-            "{name}:{number}: certificates of hosts are not read; add their keys"
+            "{name}:{number}: @cert-authority lines are not supported; add the keys of the hosts instead"
         );
         given.push((line, key));
     }
-    ensure!(!given.is_empty(), "{name} holds no keys of ssh servers");
-    let rivals = |one: &KnownHost, other: &KnownHost| {
+    ensure!(!given.is_empty(), "{name} contains no SSH host keys");
+    let conflicts = |one: &KnownHost, other: &KnownHost| {
         one.algorithm() == other.algorithm()
             && one.names().split(',').any(|name| other.names().split(',').any(|it| it == name))
     };
-    let same = |one: &KnownHost, other: &KnownHost| rivals(one, other) && one.fingerprint() == other.fingerprint();
+    let same = |one: &KnownHost, other: &KnownHost| conflicts(one, other) && one.fingerprint() == other.fingerprint();
     let is_replaced = |old: &KnownHost| {
         !old.names().starts_with('@')
-            && given.iter().any(|(_, new)| rivals(old, new))
+            && given.iter().any(|(_, new)| conflicts(old, new))
             && !given.iter().any(|(_, new)| same(old, new))
     };
     let change = |data: &mut Data| {
@@ -152,7 +152,7 @@ async fn add_ssh(client: &Client, input: &Input, output: &mut Output) -> Result<
         if let Some(old) = known.iter().find(|old| is_replaced(old)) {
             ensure!(
                 input.upsert,
-                "{} has another key of type {}: replace it with --upsert",
+                "{} already has a different host key of type {}: pass --upsert to replace it",
                 old.names(),
                 old.algorithm()
             );
@@ -165,7 +165,7 @@ async fn add_ssh(client: &Client, input: &Input, output: &mut Output) -> Result<
             let Some(old) = KnownHost::parse(line).filter(is_replaced) else { return Some(line.to_owned()) };
             let (names, key) = line.trim().split_once(char::is_whitespace)?;
             let is_given = |name: &str| {
-                given.iter().any(|(_, new)| rivals(&old, new) && new.names().split(',').any(|it| it == name))
+                given.iter().any(|(_, new)| conflicts(&old, new) && new.names().split(',').any(|it| it == name))
             };
             let others: Vec<&str> = names.split(',').filter(|name| !is_given(name)).collect();
             (!others.is_empty()).then(|| format!("{} {key}", others.join(",")))
@@ -182,16 +182,20 @@ async fn add_ssh(client: &Client, input: &Input, output: &mut Output) -> Result<
 
 async fn add_tls(client: &Client, host: &str, input: &Input, output: &mut Output) -> Result<()> {
     if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) {
-        return Err(Failure::usage(format!("{host:?}: write the name of the server, without scheme or port")).into());
+        return Err(Failure::usage(format!(
+            "invalid server name {host:?}: specify a host name without a scheme or port"
+        ))
+        .into());
     }
     let (bytes, name) = trusted::input(input.from.as_deref())?;
     let pem = String::from_utf8_lossy(&bytes);
-    let count = subjects::of(&pem).with_context(|| format!("{name} must hold certificates (PEM), and no keys"))?.len();
+    let count =
+        subjects::of(&pem).with_context(|| format!("{name} must contain PEM certificates and no private keys"))?.len();
     let change = |data: &mut Data| {
         let old = data.insert(host.to_owned(), pem.to_string());
         ensure!(
             input.upsert || old.is_none_or(|old| old == pem),
-            "{host} has other certificates: replace them with --upsert"
+            "{host} already has different certificates: pass --upsert to replace them"
         );
         Ok(())
     };
@@ -199,7 +203,7 @@ async fn add_tls(client: &Client, host: &str, input: &Input, output: &mut Output
     output.line(format!("Created entry for repository server {host} with {count} PEM certificates"))
 }
 
-/// As Argo CD's `RepositoryCertificate`.
+/// Returns the matching SSH keys and TLS certificates in the format of Argo CD's `RepositoryCertificate`.
 async fn find(client: &Client, pattern: &str, filter: &Filter) -> Result<Vec<Value>> {
     let known = trusted::read(client, KNOWN_HOSTS_CONFIG_MAP).await?.remove(KNOWN_HOSTS_KEY).unwrap_or_default();
     let mut found = Vec::new();
@@ -219,10 +223,13 @@ async fn find(client: &Client, pattern: &str, filter: &Filter) -> Result<Vec<Val
 
 async fn remove(client: &Client, pattern: &str, filter: &Filter, output: &mut Output) -> Result<()> {
     if pattern == "*" {
-        return Err(Failure::usage("* would remove everything: name servers").into());
+        return Err(Failure::usage(
+            "the pattern * would remove all keys and certificates: specify a host name or a narrower pattern",
+        )
+        .into());
     }
     let found = find(client, pattern, filter).await?;
-    ensure!(!found.is_empty(), "nothing is known of {pattern}: see `windlass cert list`");
+    ensure!(!found.is_empty(), "no SSH key or TLS certificate matches {pattern}: see `windlass cert list`");
     let ssh = |data: &mut Data| {
         if let Some(text) = data.get_mut(KNOWN_HOSTS_KEY) {
             *text = joined(text.lines().filter(|line| filter.ssh(pattern, line).is_none()));

@@ -1,4 +1,4 @@
-//! `windlass cluster`: clusters, and the join tokens with which their agents enrol.
+//! `windlass cluster`: manages clusters and the join tokens with which their agents enrol.
 
 mod add;
 mod set;
@@ -26,15 +26,20 @@ pub(crate) enum Cluster {
     /// List clusters
     #[command(visible_alias = "ls")]
     List(ListOptions),
-    /// Show one cluster
+    /// Show a cluster and the status of its agent
     Get(GetOptions),
-    /// Register a cluster and print how its agent joins
+    /// Register a cluster and print the command that starts its agent
+    ///
+    /// The hub never connects to the cluster and needs no credentials for it. An agent connects to the hub instead,
+    /// using a single-use join token that this command creates.
     Add(add::Add),
-    /// Change labels, annotations, URLs or project of a cluster
+    /// Change the labels, annotations, API server URLs or project of a cluster
     Set(set::Set),
-    /// Make a join token for a registered cluster and print how its agent joins
+    /// Create a new join token for a cluster and print the command that starts its agent
     Token(add::Token),
-    /// Remove a cluster from the hub and shut its agent out
+    /// Remove clusters from the hub and revoke the access of their agents
+    ///
+    /// No resources in the clusters are deleted.
     #[command(visible_alias = "remove")]
     Rm(Rm),
 }
@@ -44,10 +49,10 @@ pub(crate) struct Rm {
     /// Names of the clusters
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Accepted: nothing in the cluster is ever deleted by this command
+    /// Accepted for compatibility; this command never deletes resources in the cluster
     #[arg(long)]
     orphan: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
@@ -104,7 +109,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     output.field("Hub", &number(&cluster, "hub"))?;
     let orphaned: Vec<&str> = view::items(&cluster, &["status", "orphaned"]).filter_map(Value::as_str).collect();
     if !orphaned.is_empty() {
-        // They run on, and nobody deploys or deletes them.
+        // These Applications keep running in the cluster, but the hub neither updates nor deletes them.
         output.field("Orphaned", &orphaned.join(", "))?;
     }
     let facts = json::at(&cluster, &["status", "facts"]).and_then(Value::as_object);
@@ -120,9 +125,9 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
 
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
     for name in &options.names {
-        let question = format!("Are you sure you want to remove cluster {name} and shut its agent out?");
+        let question = format!("Are you sure you want to remove cluster {name} and revoke its agent's access?");
         if !options.yes && !output.confirm(&question)? {
-            output.say(format!("{name} is kept"));
+            output.say(format!("cancelled: cluster {name} was not removed"));
             continue;
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
@@ -151,10 +156,10 @@ fn agent_problem(cluster: &Value) -> String {
         _ if !own.is_empty() => own.to_owned(),
         "Pending" => "no agent has joined".to_owned(),
         "Connected" | "Disconnected" if !full.is_empty() => {
-            format!("its agent cannot keep what it is to deploy: {full}")
+            format!("the agent cannot save the desired state to its disk: {full}")
         }
         "Disconnected" if !since.is_empty() => format!("since {since}"),
-        "Connected" if !unseen.is_empty() => format!("its agent cannot reach the API server: {unseen}"),
+        "Connected" if !unseen.is_empty() => format!("the agent cannot reach the API server: {unseen}"),
         "Connected" if !blocked.is_empty() => blocked.to_owned(),
         "Connected" => {
             let warnings = [Some(unfenced.to_owned()).filter(|warning| !warning.is_empty()), describe_skew(cluster)];
@@ -191,7 +196,7 @@ fn servers(cluster: &Value) -> String {
     if urls.is_empty() { own_server(&list::plain_name(cluster)) } else { urls.join(",") }
 }
 
-/// What the agent has, of what it should have.
+/// Formats the desired-state generation of a cluster. If the agent lags behind, the format is `acknowledged/desired`.
 fn generation(cluster: &Value) -> String {
     let (wanted, has) = (number(cluster, "generation"), number(cluster, "acknowledgedGeneration"));
     if has.is_empty() || has == wanted { wanted } else { format!("{has}/{wanted}") }

@@ -1,4 +1,4 @@
-//! `windlass completion`: scripts that complete commands and options in a shell.
+//! `windlass completion`: prints shell completion scripts.
 
 use anyhow::Result;
 use clap::{Args, CommandFactory as _, ValueEnum};
@@ -8,7 +8,7 @@ use crate::{args::Arguments, output::Output};
 
 #[derive(Args, Debug)]
 pub(crate) struct Completion {
-    /// Shell to complete in, such as: source <(windlass completion bash)
+    /// Shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -1,4 +1,4 @@
-//! `windlass context` and `windlass logout`: the contexts of the kubeconfig.
+//! `windlass context` and `windlass logout`: manage the contexts in the kubeconfig.
 
 use std::path::Path;
 
@@ -17,26 +17,26 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Context {
-    /// Context to switch to; without one, or `list`, they are listed
+    /// Context to switch to; omit it or pass `list` to list all contexts
     #[arg(value_name = "CONTEXT")]
     name: Option<String>,
-    /// Delete the context instead
+    /// Delete the context instead of switching to it
     #[arg(long, requires = "name")]
     delete: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt of --delete
     #[arg(short, long, requires = "delete")]
     yes: bool,
-    /// Print names, JSON or YAML
+    /// Output format of the list
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Logout {
-    /// Context, or address of the hub [default: the context that commands use]
+    /// Context name or hub address to log out from [default: the context that other commands use]
     #[arg(value_name = "CONTEXT")]
     name: Option<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt, and remove the credentials even if the hub is unreachable
     #[arg(short, long)]
     yes: bool,
 }
@@ -97,12 +97,12 @@ fn list(config: &Value, format: ListFormat, output: &mut Output) -> Result<()> {
     }
 }
 
-/// The context that commands use; empty where they would ask for one.
+/// Returns the context that commands use by default, or an empty string if there is none or the choice is ambiguous.
 fn used(config: &Value) -> String {
     kubeconfig::choose(config).ok().flatten().unwrap_or_default()
 }
 
-/// Ends the session of a context and forgets its credentials; its address stays, so that `relogin` is enough.
+/// Ends the session of a context and removes its credentials. The hub's address is kept, so that `relogin` works.
 pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Output) -> Result<()> {
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
@@ -117,7 +117,10 @@ pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Outpu
     match kubeconfig::user(&config, &name).and_then(SessionFile::of) {
         Some(session) if options.yes => abandon(&session, global, output).await?,
         Some(session) => {
-            session.end(global.request_timeout).await.context("the session was not ended (--yes forgets it anyway)")?;
+            session
+                .end(global.request_timeout)
+                .await
+                .context("cannot end the session on the hub (pass --yes to remove the local credentials anyway)")?;
             session.forget()?;
         }
         None if kubeconfig::user(&config, &name).is_some_and(|user| user.get("token").is_some()) => output.say(
@@ -133,15 +136,18 @@ pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Outpu
     output.line(format!("Logged out from '{name}'"))
 }
 
-/// Forgets a session, also where its hub cannot be told.
+/// Deletes a session file. Tries to end the session on the hub first, and only warns if that fails.
 pub(super) async fn abandon(session: &SessionFile, global: &Global, output: &mut Output) -> Result<()> {
     if let Err(error) = session.end(global.request_timeout).await {
-        output.say(format!("Warning: the old session stays at its hub until it expires: {error:#}"));
+        output.say(format!(
+            "Warning: cannot end the old session on the hub, so it stays valid until it expires: {error:#}"
+        ));
     }
     session.forget()
 }
 
-/// Asks before credentials go that may have no other copy, such as those that `windlass-hub init` has written.
+/// Returns whether a context's credentials may be deleted. Prompts first if they may be the only copy, such as the
+/// token that `windlass-hub init` wrote.
 fn may_forget(config: &Value, name: &str, file: &Path, output: &mut Output) -> Result<bool> {
     if !kubeconfig::holds_only_copy(config, name) {
         return Ok(true);
@@ -152,12 +158,12 @@ fn may_forget(config: &Value, name: &str, file: &Path, output: &mut Output) -> R
     );
     let agreed = output.confirm(&question)?;
     if !agreed {
-        output.say(format!("context '{name}' is kept"));
+        output.say(format!("cancelled: context '{name}' was not changed"));
     }
     Ok(agreed)
 }
 
-/// The context of a hub's address, where that is no context's name.
+/// Returns the context for the hub address `server`. Returns `None` if `server` is itself the name of a context.
 fn serving(config: &Value, server: &str) -> Option<String> {
     if kubeconfig::entry(config, "contexts", server).is_some() {
         return None;

@@ -1,4 +1,4 @@
-//! `windlass gpg`: the public keys that signatures of commits are verified with.
+//! `windlass gpg`: manages the public keys that verify commit signatures.
 
 use std::path::{Path, PathBuf};
 
@@ -19,31 +19,31 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Gpg {
-    /// Add public keys, or newer exports of them
+    /// Add GPG public keys, or update them from a newer export
     Add {
         /// File with the keys, armored or binary [default: standard input]
         #[arg(short, long, value_name = "FILE")]
         from: Option<PathBuf>,
     },
-    /// List keys
+    /// List GPG public keys
     #[command(visible_alias = "ls")]
     List {
-        /// Print ids, JSON or YAML
+        /// Output format
         #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
         output: ListFormat,
     },
-    /// Show one key
+    /// Show a GPG public key
     Get {
-        /// Id or fingerprint
+        /// ID or fingerprint of the key
         key: String,
-        /// Print its id, JSON or YAML
+        /// Output format
         #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
         output: ListFormat,
     },
-    /// Remove a key
+    /// Remove a GPG public key
     #[command(visible_alias = "remove")]
     Rm {
-        /// Id or fingerprint
+        /// ID or fingerprint of the key
         key: String,
     },
 }
@@ -75,24 +75,28 @@ async fn add(client: &Client, from: Option<&Path>, output: &mut Output) -> Resul
     let (bytes, name) = trusted::input(from)?;
     let keys = GpgKey::parse(&bytes).context(name)?;
     let change = |data: &mut Data| {
-        let mut said = Vec::new();
+        let mut lines = Vec::new();
         for key in &keys {
             let mut known = data.values().flat_map(|text| GpgKey::parse(text.as_bytes()).unwrap_or_default());
             if known.any(|known| key.undoes(&known)) {
-                said.push(format!("Key {} unchanged: the hub knows of a revocation that this export lacks", key.id()));
+                lines.push(format!(
+                    "Key {} unchanged: the stored key has a revocation that this export lacks",
+                    key.id()
+                ));
                 continue;
             }
             let before = data.clone();
             let verb = if remove(data, &key.fingerprint())? { "updated" } else { "added" };
             data.entry(key.id()).or_default().push_str(&key.armored()?);
-            said.push(format!("Key {} {}", key.id(), if *data == before { "unchanged" } else { verb }));
+            lines.push(format!("Key {} {}", key.id(), if *data == before { "unchanged" } else { verb }));
         }
-        Ok(said)
+        Ok(lines)
     };
     trusted::edit(client, GPG_KEYS_CONFIG_MAP, change).await?.into_iter().try_for_each(|line| output.line(line))
 }
 
-/// From every entry, whatever it is called: the hub reads them all.
+/// Removes a key from every ConfigMap entry, because the hub reads all entries regardless of their names. Returns
+/// whether anything was removed.
 fn remove(data: &mut Data, name: &str) -> Result<bool> {
     let before = data.clone();
     for (entry, text) in data.iter_mut() {
@@ -138,7 +142,7 @@ fn print(key: &GpgKey, format: ListFormat, output: &mut Output) -> Result<()> {
     }
 }
 
-/// Argo CD's `GnuPGPublicKey`.
+/// Returns a key in the format of Argo CD's `GnuPGPublicKey`.
 fn show(key: &GpgKey) -> Value {
     json!({"keyID": key.id(), "fingerprint": key.fingerprint(), "owner": key.owner(), "subType": key.algorithm()})
 }
@@ -148,5 +152,5 @@ fn is(key: &GpgKey, name: &str) -> bool {
 }
 
 fn absent(name: &str) -> String {
-    format!("there is no key {name}: see `windlass gpg list`")
+    format!("GPG key {name} not found: see `windlass gpg list`")
 }

@@ -1,6 +1,6 @@
-//! `windlass helm template`: charts on this machine, by the renderer that the hub uses. No hub and no cluster is asked.
+//! `windlass helm template`: renders a local chart with the hub's renderer, without contacting a hub or a cluster.
 //!
-//! It takes the arguments of `helm template` and prints the same bytes, so that pipelines can call it instead.
+//! It accepts the arguments of `helm template` and prints identical output, so pipelines can use it as a replacement.
 
 mod beside;
 mod namespace;
@@ -29,59 +29,62 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Helm {
-    /// Render a chart that is a directory or a packed file
+    /// Render a chart from a local directory or archive
+    ///
+    /// The command accepts the flags of `helm template` and prints the same output. It does not download charts and
+    /// does not contact a cluster.
     Template(Box<Template>),
 }
 
-/// An option that is given again wins, as with Helm.
+/// The arguments of `helm template`. As in Helm, the last value of a repeated single-value flag is used.
 #[derive(Args, Debug)]
 #[command(args_override_self = true)]
 pub(crate) struct Template {
-    /// Name of the release, if any, and the chart: a directory or a .tgz file
+    /// Optional Helm release name, followed by the chart directory or .tgz file
     #[arg(required = true, num_args = 1..=2, value_name = "[NAME] CHART")]
     names: Vec<String>,
-    /// Name of the release, as a template
+    /// Go template that produces the Helm release name
     #[arg(long, value_name = "TEMPLATE")]
     name_template: Option<String>,
-    /// Accepted for scripts: a chart without a name is release-name
+    /// Accepted for Helm compatibility; the default release name is release-name
     #[arg(short, long, hide = true)]
     generate_name: bool,
-    /// Context of the kubeconfig whose namespace is taken where none is named
+    /// Kubeconfig context that provides the namespace if --namespace is not set
     #[arg(long, value_name = "NAME")]
     kube_context: Option<String>,
-    /// Kubernetes version of .Capabilities.KubeVersion
+    /// Kubernetes version to use for .Capabilities.KubeVersion
     #[arg(long, default_value = "", hide_default_value = true, value_name = "VERSION")]
     kube_version: String,
-    /// Versions and kinds that .Capabilities.APIVersions has besides the usual ones
+    /// API versions and kinds to add to .Capabilities.APIVersions
     #[arg(short, long, value_delimiter = ',', value_name = "VERSION")]
     api_versions: Vec<String>,
-    /// Values files; - is standard input
+    /// Values file, or - for standard input; can be repeated
     #[arg(short = 'f', long, value_delimiter = ',', value_name = "FILE")]
     values: Vec<String>,
-    /// Values, such as image.tag=1.2,replicas=3
+    /// Set values, such as image.tag=1.2,replicas=3
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Values that stay texts
+    /// Set values as strings, without type conversion
     #[arg(long, value_name = "KEY=VALUE")]
     set_string: Vec<String>,
-    /// Values that are the content of files
+    /// Set values to the contents of files
     #[arg(long, value_name = "KEY=FILE")]
     set_file: Vec<String>,
-    /// Values as JSON
+    /// Set values from JSON
     #[arg(long, value_name = "KEY=JSON")]
     set_json: Vec<String>,
-    /// A value that is taken as it stands
+    /// Set one value to a literal string, without parsing commas or escapes
     #[arg(long, value_name = "KEY=VALUE")]
     set_literal: Vec<String>,
     #[command(flatten)]
     choice: Choice,
-    /// Print only what these templates gave, such as templates/service.yaml
+    /// Print only the output of this template, such as templates/service.yaml; can be repeated
     #[arg(short, long, value_name = "TEMPLATE")]
     show_only: Vec<String>,
-    /// Write each template's output into this directory instead
+    /// Write the output of each template to a file in this directory, instead of standard output
     #[arg(long, value_name = "DIR")]
     output_dir: Option<String>,
-    /// Write below a directory with the name of the release in there
+    /// With --output-dir, write the files to a subdirectory named after the Helm release
     #[arg(long)]
     release_name: bool,
     #[command(flatten)]
@@ -90,19 +93,19 @@ pub(crate) struct Template {
     idle: beside::Idle,
 }
 
-/// What is printed.
+/// The flags that control which parts of the chart are rendered and checked.
 #[derive(Args, Debug)]
 struct Choice {
-    /// Print the custom resource definitions of the chart, too
+    /// Include the chart's CRDs in the output
     #[arg(long)]
     include_crds: bool,
-    /// Print no hooks
+    /// Omit hooks from the output
     #[arg(long)]
     no_hooks: bool,
-    /// Print no tests
+    /// Omit test hooks from the output
     #[arg(long)]
     skip_tests: bool,
-    /// Do not check the values against the schema of the chart
+    /// Skip validation of the values against the chart's JSON schema
     #[arg(long)]
     skip_schema_validation: bool,
     /// Set .Release.IsUpgrade instead of .Release.IsInstall
@@ -119,11 +122,11 @@ pub(crate) fn run(command: &Helm, global: &Global, output: &mut Output) -> Resul
     }
     let result = result.and_then(|(release, documents)| print(options, &release, &documents, output));
     result.map_err(|error| {
-        // A reader that went away is no error.
+        // A broken pipe is not an error.
         if failure::code(&error).is_none() {
             return error;
         }
-        // In the form that pipelines look for.
+        // Use Helm's error prefix, which pipelines match on.
         output.say(format!("Error: {error:#}"));
         Failure::quiet(1).into()
     })
@@ -135,7 +138,7 @@ fn print(options: &Template, release: &str, documents: &[ChartDocument], output:
         Some(directory) => {
             let below = if options.release_name { release } else { "" };
             write(&Path::new(directory).join(below), documents, output)?;
-            // Nothing is left to print or to show.
+            // Everything was written to files, so only a newline is left to print.
             b"\n".to_vec()
         }
     };
@@ -153,7 +156,7 @@ fn print(options: &Template, release: &str, documents: &[ChartDocument], output:
     output.raw(&shown)
 }
 
-/// The name of the release, and its documents.
+/// Renders the chart, and returns the Helm release name and the rendered documents.
 fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Result<(String, Vec<ChartDocument>)> {
     options.refused.check().map_err(Failure::new)?;
     let circumstances = circumstances()?;
@@ -169,7 +172,7 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
     };
     let (choice, variable) = (&options.choice, |name: &str| env::var(name).ok());
     let (namespace, context) = (global.namespace.as_deref(), options.kube_context.as_deref());
-    let told = HelmOptions {
+    let helm_options = HelmOptions {
         release,
         namespace: namespace::of_release(namespace, context, global.kubeconfig.as_deref(), &variable),
         kube_version: options.kube_version.clone(),
@@ -187,19 +190,21 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
     let content = |name: &str| read(name).map_err(|error| format!("{error:#}"));
     let documents = if path.is_dir() {
         let (disk, start) = Disk::holding(&fs::canonicalize(path)?, limits.source_file_bytes);
-        helm_template(ChartAt::Directory(&disk, &start), &values, &content, &told, &limits)?
+        helm_template(ChartAt::Directory(&disk, &start), &values, &content, &helm_options, &limits)?
     } else if path.exists() {
-        helm_template(ChartAt::Archive(&fs::read(path)?), &values, &content, &told, &limits)?
+        helm_template(ChartAt::Archive(&fs::read(path)?), &values, &content, &helm_options, &limits)?
     } else {
-        let message =
-            format!("path {chart:?} not found; charts of repositories are not fetched here: helm pull brings them");
+        let message = format!(
+            "path {chart:?} not found; this command does not download charts, so run `helm pull` first for a \
+                 remote chart"
+        );
         return Err(Failure::new(message).into());
     };
-    Ok((told.release, documents))
+    Ok((helm_options.release, documents))
 }
 
 impl Template {
-    /// The name of the release, and where its chart is.
+    /// Returns the Helm release name and the path of the chart.
     fn release(&self, circumstances: Circumstances) -> Result<(String, &str)> {
         let template = self.name_template.as_ref().filter(|template| !template.is_empty());
         match (self.names.as_slice(), template) {
@@ -210,7 +215,7 @@ impl Template {
             ([name, chart, ..], None) => Ok((name.clone(), chart)),
             ([chart], Some(template)) => Ok((helm_release_name(template, circumstances)?, chart)),
             ([chart], None) => Ok(("release-name".to_owned(), chart)),
-            ([], _) => Err(Failure::usage("which chart?").into()),
+            ([], _) => Err(Failure::usage("specify the chart to render").into()),
         }
     }
 }
@@ -222,36 +227,38 @@ fn read(name: &str) -> Result<Vec<u8>> {
         return Ok(text);
     }
     if windlass_render::is_web_address(name) {
-        return Err(Failure::new(format!("{name}: values are not fetched here; save the file first")).into());
+        return Err(
+            Failure::new(format!("{name}: values files cannot be read from a URL; download the file first")).into()
+        );
     }
     fs::read(name).with_context(|| format!("open {name}"))
 }
 
-/// One file for each template, with all its documents; what an earlier run has left there is replaced.
+/// Writes the documents of each template to one file under `directory`, overwriting files from an earlier run.
 fn write(directory: &Path, documents: &[ChartDocument], output: &mut Output) -> Result<()> {
     let mut begun = BTreeSet::new();
     for document in documents {
         let file = directory.join(&document.source);
-        let told = || format!("cannot write {}", file.display());
-        fs::create_dir_all(file.parent().unwrap_or(directory)).with_context(told)?;
+        let context = || format!("cannot write {}", file.display());
+        fs::create_dir_all(file.parent().unwrap_or(directory)).with_context(context)?;
         let is_new = begun.insert(&document.source);
         let mut options = fs::OpenOptions::new();
         let mut open =
-            options.create(true).write(true).truncate(is_new).append(!is_new).open(&file).with_context(told)?;
+            options.create(true).write(true).truncate(is_new).append(!is_new).open(&file).with_context(context)?;
         let head = format!("---\n# Source: {}\n", document.source);
-        open.write_all(&[head.as_bytes(), &document.text, b"\n"].concat()).with_context(told)?;
+        open.write_all(&[head.as_bytes(), &document.text, b"\n"].concat()).with_context(context)?;
         output.line(format!("wrote {}", file.display()))?;
     }
     Ok(())
 }
 
-/// The time, and new chance: what Helm has, too.
+/// Returns the current time and a fresh random seed, for template functions such as `now` and `randAlpha`.
 ///
 /// # Errors
-/// The system gives no random numbers: people deploy what is rendered here, and its passwords could be guessed.
+/// The system's random number generator failed. There is no fallback, because rendered passwords would be guessable.
 pub(crate) fn circumstances() -> Result<Circumstances> {
     let mut seed = [0; 32];
     let filled = SystemRandom::new().fill(&mut seed);
-    filled.map_err(|_| Failure::new("the system gives no random numbers"))?;
+    filled.map_err(|_| Failure::new("cannot render the chart: the system's random number generator failed"))?;
     Ok(Circumstances { now_millis: i64::try_from(now().0).unwrap_or_default(), seed })
 }

@@ -1,4 +1,4 @@
-//! `windlass hub`: the hub's own state.
+//! `windlass hub`: shows and manages the hubs, their Raft membership and their keys.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -14,97 +14,111 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Hub {
-    /// Show members, leader and log of the hub; exits 1 without a leader or a majority, or if an operator key file is unusable
+    /// Show the Raft status of the hub: members, leader and log position
+    ///
+    /// Exits with 1 if the hubs have no leader or no majority, or if an operator key file is unusable.
     Status(Status),
-    /// Show the hubs of the group
+    /// List the hubs in the hub cluster
     Members(Members),
-    /// Print a join token for another hub
+    /// Create a join token for adding a hub to the hub cluster
     Token(Token),
-    /// Take a hub out of the group for ever
+    /// Permanently remove a hub from the hub cluster
+    ///
+    /// The data directory of a removed hub cannot be used again.
     #[command(visible_alias = "rm")]
     Remove(Remove),
-    /// Let another hub lead
+    /// Transfer Raft leadership to another hub
     TransferLeader(TransferLeader),
-    /// Replace the root of all certificates, in two steps: begin, and --finish once every agent has the new one
+    /// Replace the root certificate that hubs and agents trust
+    ///
+    /// The rotation has two steps. Run the command without flags to create the new root. When every agent has the new
+    /// root, run it with --finish to remove the old root.
     RotateRoot(RotateRoot),
-    /// Show which operator key encrypts stored data and which hubs have it; exits 1 if a key file lacks a needed key
+    /// Show which operator key encrypts stored data and which hubs have it
+    ///
+    /// Exits with 1 if the key file of a hub lacks a key that is needed.
     OperatorKey(OperatorKey),
-    /// Seal everything with the newest operator key, the last line of each hub's file; again to see how far it is
+    /// Re-encrypt all stored data with the newest operator key
+    ///
+    /// First append the new key as the last line of the operator key file on every hub. Follow the progress with
+    /// `windlass hub operator-key`, and keep the older keys until it has finished.
     RotateOperatorKey(RotateOperatorKey),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct OperatorKey {
-    /// Print the object instead
+    /// Print the key status as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RotateOperatorKey {
-    /// Begin although hubs that are down may not have the new key: each needs it when it comes back
+    /// Start even if hubs that are down may lack the new key; they need it when they restart
     #[arg(long)]
     force: bool,
-    /// Take nothing over that derives from the old key: whatever has a Secret or a random value is released anew
+    /// Also replace everything derived from a stolen key: ends sessions and issued tokens, and redeploys Applications
+    /// with Secrets or random values
     #[arg(long)]
     after_theft: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RotateRoot {
-    /// Drop the old root
+    /// Finish the rotation by removing the old root certificate
     #[arg(long)]
     finish: bool,
-    /// Drop it although some connected agents are not ready: they are cut off and renew when they come back
+    /// Finish even if some connected agents lack the new root; they are disconnected and renew their certificates when
+    /// they reconnect
     #[arg(long, requires = "finish")]
     force: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Members {
-    /// Output format; `wide` adds store position, release and link
+    /// Output format; wide adds each hub's version, join time, round-trip time and problems
     #[arg(short, long, value_enum, default_value_t)]
     output: ListFormat,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Token {
-    /// How long the token can be used, in seconds
+    /// Lifetime of the join token, in seconds
     #[arg(long, default_value_t = 3_600, value_name = "SECONDS")]
     expires: u64,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Remove {
-    /// Its node id, as `hub members` shows it
+    /// Node ID of the hub, as shown by `windlass hub members`
     node: u64,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct TransferLeader {
-    /// Node id of the next leader
+    /// Node ID of the new leader, as shown by `windlass hub members`
     node: u64,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// Print the object instead
+    /// Print the status as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
 
-/// Path of the hub's status.
+/// The API path of the hub's status.
 const STATUS: &str = "/apis/windlass.io/v1alpha1/hubstatus";
-/// Path of join tokens for hubs.
+/// The API path that creates join tokens for hubs.
 const TOKENS: &str = "/apis/windlass.io/v1alpha1/hubtokens";
-/// Path of the replacement of the root.
+/// The API path for rotating the root certificate.
 const TRUST: &str = "/apis/windlass.io/v1alpha1/hubtrust";
-/// Path of the operator keys.
+/// The API path for the status and rotation of operator keys.
 const KEYS: &str = "/apis/windlass.io/v1alpha1/hubkeys";
-/// Path of what can be done to hubs.
+/// The API path for operations on one hub, such as removal and leadership transfer.
 const HUBS: &str = "/apis/windlass.io/v1alpha1/hubs";
 
 pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> Result<()> {
@@ -132,7 +146,7 @@ pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> R
         Hub::TransferLeader(options) => {
             let path = format!("{HUBS}/{}/lead", options.node);
             client.create(&path, &json!({})).await?;
-            output.line(format!("node {} leads", options.node))
+            output.line(format!("hub {} is now the leader", options.node))
         }
     }
 }
@@ -147,7 +161,10 @@ async fn status(client: &Client, options: &Status, output: &mut Output) -> Resul
     }
     require_no_problems(&object)?;
     if status.get("leader").is_none_or(Value::is_null) {
-        return Err(Failure::new("the hub has no leader: writes wait until a majority of voters is up").into());
+        return Err(Failure::new(
+            "the hub has no leader: writes are blocked until a majority of the voting hubs is running",
+        )
+        .into());
     }
     Ok(())
 }
@@ -184,7 +201,8 @@ async fn token(client: &Client, options: &Token, output: &mut Output) -> Result<
     output.line(token)?;
     let hub = view::items(status, &["hubs"]).find_map(Value::as_str).unwrap_or("HUB:7444");
     output.say(format!(
-        "\nOn the new node, with a copy of the group's operator key, until {}:\n  windlass-hub serve --data DIR --join {hub} --token TOKEN --operator-key-file FILE --advertise HOST:7443",
+        "\nThe token expires at {}. Copy the operator key file to the new hub's host, and run there:\n  \
+         windlass-hub serve --data DIR --join {hub} --token TOKEN --operator-key-file FILE --advertise HOST:7443",
         json::text(status, &["expirationTimestamp"]),
     ));
     Ok(())
@@ -192,9 +210,9 @@ async fn token(client: &Client, options: &Token, output: &mut Output) -> Result<
 
 async fn remove(client: &Client, options: &Remove, output: &mut Output) -> Result<()> {
     let node = options.node;
-    let question = format!("Are you sure you want to remove hub {node}? Its data directory can never serve again.");
+    let question = format!("Are you sure you want to remove hub {node}? Its data directory can never be used again.");
     if !options.yes && !output.confirm(&question)? {
-        output.say(format!("hub {node} is kept"));
+        output.say(format!("cancelled: hub {node} was not removed"));
         return Ok(());
     }
     client.create(&format!("{HUBS}/{node}/remove"), &json!({})).await?;
@@ -211,22 +229,27 @@ async fn rotate_root(client: &Client, options: &RotateRoot, output: &mut Output)
         output.line(pin)?;
     }
     if options.finish {
-        output.say("\nThe old root is gone. Kubeconfigs with it alone need the new one: run `windlass login` again.");
+        output.say(
+            "\nThe old root certificate was removed. Run `windlass login` again for each kubeconfig that has only \
+             the old root.",
+        );
     } else {
         output.say(
-            "\nThe first root signs now; agents are told both and renew. Give kubeconfigs both roots, then run:\n  windlass hub rotate-root --finish",
+            "\nCertificates are now signed by the new root (the first pin above). Agents receive both roots and \
+             renew their certificates. Add both roots to your kubeconfigs, then run:\n  windlass hub rotate-root \
+             --finish",
         );
     }
     Ok(())
 }
 
-/// Which key each hub's disk needs, and what is to be done next.
+/// Prints the operator keys that each hub has and needs, and the next step of the rotation.
 fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
     let empty = Value::Null;
     let status = object.get("status").unwrap_or(&empty);
     let key = json::text(status, &["keyId"]);
     let held = |value: &Value| view::items(value, &["held"]).map(|id| shown(Some(id))).collect::<Vec<_>>();
-    output.field("Sealed with", key)?;
+    output.field("Encrypted with", key)?;
     output.line("")?;
     let mut table = Table::new(&["NODE", "NAME", "DISK NEEDS", "HOLDS"]);
     for hub in view::items(status, &["hubs"]) {
@@ -241,11 +264,18 @@ fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
         return Ok(());
     }
     output.say(match (newest == key, is_done) {
-        (false, _) => format!("\n{newest} is newer. To seal everything with it:\n  windlass hub rotate-operator-key"),
-        (true, false) => "\nNot everything is sealed with it yet: keep the older keys in the files.".to_owned(),
-        (true, true) if held(status).len() < 2 => format!("\nEverything is sealed with {key}, the only key in the file."),
+        (false, _) => {
+            format!("\nKey {newest} is newer. To re-encrypt all data with it, run:\n  windlass hub rotate-operator-key")
+        }
+        (true, false) => {
+            "\nRe-encryption with this key has not finished: keep the older keys in the key files.".to_owned()
+        }
+        (true, true) if held(status).len() < 2 => {
+            format!("\nAll data is encrypted with {key}, the only key in the key file.")
+        }
         (true, true) => format!(
-            "\nEverything is sealed with {key}: older keys may leave the files, this one has to stay. Old backups still need them."
+            "\nAll data is encrypted with {key}. Keep this key in the key files. You can remove the older keys \
+             from the files, but old backups still need them."
         ),
     });
     Ok(())

@@ -1,7 +1,7 @@
-//! `windlass lint`: explains the traps of a GitOps repository on this machine. No hub is asked.
+//! `windlass lint`: finds misconfigurations in a local GitOps repository, without contacting a hub.
 //!
-//! The whole repository around the given paths is read, since an Application is judged by its project and its manifests; only
-//! findings in the given paths are told.
+//! The whole repository is read, because checking an Application needs its project and its manifests. Only findings in
+//! the specified paths are reported.
 
 mod calendar;
 mod machine;
@@ -27,51 +27,51 @@ use crate::{failure::Failure, output::Output};
 
 #[derive(Args, Debug)]
 pub(crate) struct Lint {
-    /// Files, directories, or - for standard input
+    /// Files or directories to check, or - for standard input
     #[arg(default_value = ".", value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Root of the repository [default: where .git is, else the path]
+    /// Root directory of the repository [default: the nearest directory with .git, or the path itself]
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// Mend what can be mended without a change of meaning
+    /// Apply the automatic fixes that do not change the meaning of a file
     #[arg(long)]
     fix: bool,
-    /// With --fix: also make mends that change what is deployed
+    /// With --fix, also apply fixes that change the deployed resources
     #[arg(long, requires = "fix")]
     unsafe_fixes: bool,
-    /// Only these rules or topics, such as kustomize/image-matches-nothing or kustomize
+    /// Report only these rules or topics, such as kustomize/image-matches-nothing or kustomize
     #[arg(long = "rule", value_name = "RULE", value_delimiter = ',')]
     only: Vec<String>,
-    /// All but these rules or topics
+    /// Do not report these rules or topics
     #[arg(long, value_name = "RULE", value_delimiter = ',')]
     ignore: Vec<String>,
-    /// End with 1 for warnings, too
+    /// Exit with 1 for warnings as well as for errors
     #[arg(long)]
     strict: bool,
-    /// Output for people or machines
+    /// Output format
     #[arg(short, long, value_enum, default_value = "text", value_name = "FORMAT")]
     output: Format,
-    /// Print every rule with its explanation, and stop
+    /// List all rules with their explanations and exit
     #[arg(long)]
     rules: bool,
 }
 
-/// `-o`.
+/// The values of `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// With the lines in question
+    /// Readable text with the affected source lines
     Text,
     /// One JSON document
     Json,
-    /// SARIF 2.1.0, for code review
+    /// SARIF 2.1.0, for code review tools
     Sarif,
 }
 
-/// More than any file needs; then the fixes would contradict each other.
+/// The maximum number of lint-and-fix rounds. Needing more means that some fixes contradict each other.
 const ROUNDS_MAX: usize = 64;
-/// The topic that chooses what policies cost, beside its rules.
+/// The topic for `--rule` and `--ignore` that also selects the report of how many Applications a bad commit can reach.
 const POLICIES: &str = "policy";
-/// What standard input is called.
+/// The file name under which standard input is linted.
 const STDIN: &str = "stdin.yaml";
 
 pub(crate) fn run(options: &Lint, output: &mut Output) -> Result<()> {
@@ -93,24 +93,24 @@ pub(crate) fn run(options: &Lint, output: &mut Output) -> Result<()> {
     if worst.is_some_and(|worst| worst >= bad) { Err(Failure::quiet(1).into()) } else { Ok(()) }
 }
 
-/// A repository, and the paths in it that were asked for.
+/// A repository to lint, with the paths in it that the user specified.
 struct Place {
-    /// The directory; `None` for standard input.
+    /// The root directory of the repository, or `None` for standard input.
     root: Option<PathBuf>,
     tree: Box<dyn Tree>,
     paths: Vec<String>,
 }
 
-/// What was found in a repository.
+/// The lint results for one repository.
 struct Run {
     place: Place,
     report: Report,
-    /// Fixes that were made: file, line, title.
+    /// The fixes that were applied, each as file, line and title.
     fixed: Vec<(String, u32, String)>,
 }
 
 impl Run {
-    /// A file as people find it from where they are.
+    /// Returns the path of a repository file for display, relative to the current directory if possible.
     fn shown(&self, file: &str) -> String {
         let Some(root) = &self.place.root else { return "<stdin>".to_owned() };
         let whole = root.join(file);
@@ -118,7 +118,10 @@ impl Run {
         whole.strip_prefix(&here).unwrap_or(&whole).display().to_string()
     }
 
-    /// The line of a finding; of a file with a Secret only what the finding is about, since logs are read by many.
+    /// Returns the source line of a finding.
+    ///
+    /// If the file contains a Secret, the line is cut off at the end of the finding, to keep secret values out of CI
+    /// logs.
     fn excerpt(&self, finding: &Finding) -> String {
         let content = self.place.tree.read(&finding.file).ok().flatten().unwrap_or_default();
         let text = String::from_utf8_lossy(&content);
@@ -129,17 +132,19 @@ impl Run {
     }
 }
 
-/// Rules that do not exist are typing errors, not rules without findings.
+/// Rejects unknown names in `--rule` and `--ignore`, so that a typo does not look like a clean result.
 fn check_names(options: &Lint) -> Result<()> {
     for name in options.only.iter().chain(&options.ignore) {
         if !rules().iter().any(|rule| is_named(rule.id, name)) {
-            return Err(Failure::usage(format!("there is no rule '{name}'; `windlass lint --rules` lists them")).into());
+            return Err(
+                Failure::usage(format!("unknown lint rule '{name}'; `windlass lint --rules` lists all rules")).into()
+            );
         }
     }
     Ok(())
 }
 
-/// Whether a rule is meant by its id or its topic.
+/// Returns whether `name` selects the rule `id`, either by its full ID or by its topic.
 fn is_named(id: &str, name: &str) -> bool {
     id == name || id.split('/').next() == Some(name.trim_end_matches(['/', '*']))
 }
@@ -159,7 +164,12 @@ fn places(options: &Lint) -> Result<Vec<Place>> {
             None => root_of(&whole),
         };
         let Ok(inside) = whole.strip_prefix(&root) else {
-            return Err(Failure::usage(format!("{} is not in {}", path.display(), root.display())).into());
+            return Err(Failure::usage(format!(
+                "{} is outside the repository root {}",
+                path.display(),
+                root.display()
+            ))
+            .into());
         };
         let inside: Vec<_> = inside.iter().map(|part| part.to_string_lossy()).collect();
         places.entry(root).or_default().push(inside.join("/"));
@@ -174,7 +184,10 @@ fn places(options: &Lint) -> Result<Vec<Place>> {
 
 fn standard_input(options: &Lint) -> Result<Place> {
     if options.fix || options.paths.len() > 1 {
-        return Err(Failure::usage("standard input stands alone, and cannot be mended: name a file").into());
+        return Err(Failure::usage(
+            "standard input cannot be combined with --fix or with other paths: pass a file instead",
+        )
+        .into());
     }
     let limit = u64::try_from(Limits::default().file_bytes).unwrap_or(u64::MAX).saturating_add(1);
     let mut bytes = Vec::new();
@@ -182,7 +195,7 @@ fn standard_input(options: &Lint) -> Result<Place> {
     Ok(Place { root: None, tree: Box::new(MemoryTree::new([(STDIN, bytes)])), paths: vec![String::new()] })
 }
 
-/// The directory with `.git` above a path, else the path's own directory.
+/// Returns the nearest ancestor of `path` that contains `.git`, or the path's own directory if there is none.
 fn root_of(path: &Path) -> PathBuf {
     let own = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
     own.ancestors().find(|directory| directory.join(".git").exists()).unwrap_or(own).to_owned()
@@ -201,8 +214,10 @@ fn one(options: &Lint, place: Place, output: &mut Output) -> Result<Run> {
         }
     }
     output.flush()?;
-    Err(Failure::new(format!("the mends do not come to an end after {ROUNDS_MAX} rounds; please report the file"))
-        .into())
+    Err(Failure::new(format!(
+        "--fix was still changing files after {ROUNDS_MAX} rounds; please report this bug with the affected file"
+    ))
+    .into())
 }
 
 fn is_asked(options: &Lint, place: &Place, file: &str, rule: &str) -> bool {
@@ -214,7 +229,7 @@ fn is_asked(options: &Lint, place: &Place, file: &str, rule: &str) -> bool {
     place.paths.iter().any(inside) && (options.only.is_empty() || named(&options.only)) && !named(&options.ignore)
 }
 
-/// Writes the files that can be mended; says whether there were any.
+/// Applies the available fixes to the files, and returns whether any file changed.
 fn mend(options: &Lint, place: &Place, report: &Report, fixed: &mut Vec<(String, u32, String)>) -> Result<bool> {
     let Some(root) = &place.root else { return Ok(false) };
     let before = fixed.len();

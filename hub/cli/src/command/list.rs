@@ -1,4 +1,4 @@
-//! Options and printing that all `list` and `get` commands share.
+//! Flags and table output that the `list` and `get` commands share.
 
 use anyhow::Result;
 use clap::Args;
@@ -12,43 +12,44 @@ use crate::{
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct ListOptions {
-    /// Only objects with these labels, such as env=prod,tier!=edge
+    /// List only objects that match this label selector, such as env=prod,tier!=edge
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub(crate) selector: Option<String>,
-    /// Show the objects of all namespaces
+    /// List objects in all namespaces
     #[arg(short = 'A', long)]
     pub(crate) all_namespaces: bool,
-    /// Print names, JSON, YAML or more columns
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     pub(crate) output: ListFormat,
 }
 
-/// The options of a `get` that shows one object as a page.
+/// The arguments of a `get` command that shows one object.
 #[derive(Args, Debug)]
 pub(crate) struct GetOptions {
-    /// Name; NAMESPACE/NAME for an object of another namespace
+    /// Name of the object, or NAMESPACE/NAME for an object in another namespace
     pub(crate) name: String,
-    /// Print the object instead
+    /// Print the object as JSON or YAML
     #[arg(short, long, value_enum)]
     pub(crate) output: Option<Document>,
 }
 
 impl ListOptions {
-    /// The objects that the options ask for.
+    /// Lists the objects of a kind that match the namespace and selector flags.
     pub(crate) async fn fetch(&self, client: &Client, kind: Kind) -> Result<Vec<Value>, ApiError> {
         let namespace = Some(client.namespace()).filter(|_| !self.all_namespaces);
         client.list(kind, namespace, &Query { selector: self.selector.clone() }).await
     }
 }
 
-/// Headers of a table; a row has its cells in the same order.
+/// The column headers of a list table. Each row has its cells in the same order.
 pub(crate) struct Columns {
     pub(crate) narrow: &'static [&'static str],
-    /// Shown by `-o wide`.
+    /// The additional columns that `-o wide` shows.
     pub(crate) wide: &'static [&'static str],
 }
 
-/// Prints objects; `row` gives the cells of narrow and wide columns together.
+/// Prints objects in the requested format. `row` returns the cells of an object's default columns, followed by its wide
+/// columns.
 pub(crate) fn print(
     output: &mut Output,
     format: ListFormat,
@@ -74,7 +75,7 @@ pub(crate) fn print(
     }
 }
 
-/// The name of an object without namespace.
+/// Returns the name of an object, without its namespace.
 pub(crate) fn plain_name(object: &Value) -> String {
     json::text(object, &["metadata", "name"]).to_owned()
 }

@@ -1,7 +1,8 @@
-//! `windlass login`: verifies a hub and a credential, then writes a kubeconfig context for both.
+//! `windlass login`: verifies a hub and the user's credentials, then writes a kubeconfig context for them.
 //!
-//! With a root pin no certificate has to be at hand: the hub shows its chain, and its root is believed when the hash of its
-//! key is the pin. From then on the root's certificate stands in the kubeconfig, and `kubectl` verifies as any client does.
+//! With `--root-pin`, the user needs no CA file. The hub presents its certificate chain, and the root certificate is
+//! trusted if the hash of its key equals the pin. The root certificate is then stored in the kubeconfig, where
+//! `kubectl` also uses it.
 
 mod sso;
 
@@ -30,18 +31,18 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Login {
-    /// Address of the hub, host:port
+    /// Address of the hub, as HOST:PORT
     #[arg(value_name = "SERVER")]
     address: String,
     #[command(flatten)]
     way: Way,
-    /// Believe the hub whose root has this pin, sha256:...
+    /// Trust the hub if its root certificate has this hash (sha256:...); `windlass-hub init` prints it
     #[arg(long, value_name = "PIN", conflicts_with_all = ["ca_file", "insecure_skip_tls_verify"])]
     root_pin: Option<RootPin>,
-    /// Name of the context [default: windlass, or windlass-<host> for a second hub]
+    /// Name of the kubeconfig context [default: windlass, or windlass-HOST for a second hub]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Make the context the current one, also when there is another
+    /// Make the new context the current context, even if another context is current
     #[arg(long)]
     set_current: bool,
 }
@@ -54,62 +55,62 @@ pub(crate) struct Relogin {
 
 #[derive(Args, Debug)]
 pub(crate) struct Credential {
-    /// File of the session, as `windlass login` has written it
+    /// Session file that `windlass login` created
     #[arg(long, value_name = "FILE")]
     session: PathBuf,
 }
 
-// How somebody proves who they are; by a token where nothing is said.
+// The flags that select the login method. The default method is a token.
 #[derive(Args, Debug)]
 struct Way {
-    /// File that holds the token; - or nothing reads standard input
+    /// File that contains the token, or - for standard input [default: standard input]
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
     /// Account to log in as
     #[arg(long, value_name = "ACCOUNT")]
     username: Option<String>,
-    /// Its password, or one of its tokens [default: asked for, or read from standard input]
+    /// Password or token of the account [default: prompt, or read from standard input]
     #[arg(long, conflicts_with_all = ["token", "token_file"])]
     password: Option<String>,
-    /// Log in with a browser, at the hub's identity provider
+    /// Log in with single sign-on in a browser
     #[arg(long, conflicts_with_all = ["username", "password", "token_file"])]
     sso: bool,
     #[command(flatten)]
     browser: sso::Browser,
-    /// Log in with this client certificate (PEM)
+    /// File with a TLS client certificate (PEM) to log in with
     #[arg(long, value_name = "FILE", requires = "client_crt_key", conflicts_with_all = ["sso", "password", "token_file"])]
     client_crt: Option<PathBuf>,
-    /// The key of the client certificate
+    /// File with the private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "client_crt")]
     client_crt_key: Option<PathBuf>,
 }
 
-/// A credential that the hub has taken.
+/// The result of a successful login, before it is written to the kubeconfig.
 struct Entered {
-    /// Speaks with it.
+    /// A client that is authenticated with the new credentials.
     client: Client,
-    /// As a kubeconfig holds it.
+    /// The credentials as a kubeconfig user entry.
     user: Value,
-    /// Where it is a session: what the hub has answered.
+    /// The hub's token response, if the login created a session (password or single sign-on).
     session: Option<Value>,
-    /// What `relogin` repeats.
+    /// The login method, which is stored so that `relogin` can repeat it.
     way: Value,
     version: String,
 }
 
-/// `windlass credential`
+/// Runs `windlass credential`, which prints the token of a session as an `ExecCredential`.
 pub(crate) async fn credential(global: &Global, options: Credential, output: &mut Output) -> Result<()> {
     output.line(SessionFile(options.session).credential(global.request_timeout).await?.to_string())
 }
 
-/// Verifies a new credential against the hub of the context, then writes it there.
+/// Runs `windlass relogin`: verifies new credentials with the context's hub, then stores them in the context.
 pub(crate) async fn again(global: &Global, Relogin { mut way }: Relogin, output: &mut Output) -> Result<()> {
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
     let config = kubeconfig::read(&target)?.unwrap_or_default();
     let name = kubeconfig::chosen(&config, global.context.as_deref())?;
     let has_token = global.token.is_some() || way.token_file.is_some();
-    let is_said = has_token || way.sso || way.username.is_some() || way.client_crt.is_some();
-    if let Some(last) = kubeconfig::way(&config, &name).filter(|_| !is_said) {
+    let has_method = has_token || way.sso || way.username.is_some() || way.client_crt.is_some();
+    if let Some(last) = kubeconfig::way(&config, &name).filter(|_| !has_method) {
         let port = last.get("ssoPort").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
         way.username = last.get("username").and_then(Value::as_str).map(str::to_owned);
         way.sso = port.is_some() && way.password.is_none();
@@ -117,7 +118,7 @@ pub(crate) async fn again(global: &Global, Relogin { mut way }: Relogin, output:
     }
     let (cluster, others) = hub_of(&Global { context: Some(name.clone()), ..global.clone() })?;
     let entered = Box::pin(enter(global, &way, &cluster, &others, output)).await?;
-    // Read again, since a person may have taken minutes.
+    // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let config = kubeconfig::read(&target)?.unwrap_or_default();
     let hubs = kubeconfig::entry(&config, "contexts", &name).map(kubeconfig::hubs).unwrap_or_default();
     if let Some(old) = entered.keep(config, &target, &name, &cluster, &hubs)? {
@@ -127,7 +128,7 @@ pub(crate) async fn again(global: &Global, Relogin { mut way }: Relogin, output:
     output.line(name)
 }
 
-/// Asks the hub with the new credentials first: a login that does not work changes no kubeconfig.
+/// Runs `windlass login`. The credentials are verified first, so a failed login does not change the kubeconfig.
 pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) -> Result<()> {
     let server = server_url(&options.address)?;
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
@@ -157,7 +158,7 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     let cluster = kubeconfig::entry(&config, "clusters", &name).cloned().unwrap_or_default();
     let entered = Box::pin(enter(global, &options.way, &cluster, &[], output)).await?;
     let hubs = other_hubs(&entered.client).await;
-    // Read again, since a person may have taken minutes.
+    // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
     kubeconfig::upsert(&mut config, &session, current);
     let is_current = json::text(&config, &["current-context"]) == name;
@@ -165,15 +166,18 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
         super::context::abandon(&old, global, output).await?;
     }
     output.say(format!("logged in to {server} ({})", entered.version));
-    output.say(format!("context {name:?} is written to {}", target.display()));
+    output.say(format!("saved context {name:?} in {}", target.display()));
     if !is_current {
-        output.say(format!("windlass uses it by itself; kubectl with --context {name}, or log in with --set-current"));
+        output.say(format!(
+            "windlass uses this context automatically. For kubectl, pass --context {name}, or log in with \
+             --set-current"
+        ));
     }
     output.line(name)
 }
 
 impl Entered {
-    /// Writes the credential into a context; gives the session that was there.
+    /// Writes the credentials to the context `name`, and returns the context's previous session file, if any.
     fn keep(
         &self,
         mut config: Value,
@@ -188,9 +192,10 @@ impl Entered {
             None => self.user.clone(),
         };
         if !kubeconfig::set_user(&mut config, name, &user) {
-            return Err(
-                Failure::new(format!("context {name:?} names no user: log in anew with `windlass login`")).into()
-            );
+            return Err(Failure::new(format!(
+                "context {name:?} has no user entry: log in again with `windlass login`"
+            ))
+            .into());
         }
         kubeconfig::set_hubs(&mut config, name, hubs);
         if self.session.is_some() {
@@ -201,7 +206,7 @@ impl Entered {
     }
 }
 
-/// The hub answers, its certificate verifies, and it accepts the credential.
+/// Obtains credentials with the selected login method, and checks that the hub is reachable, trusted and accepts them.
 async fn enter(global: &Global, way: &Way, cluster: &Value, others: &[String], output: &mut Output) -> Result<Entered> {
     let connect = async |user: &Value| Client::of(cluster, user, others, global.request_timeout).await;
     let (mut user, mut question) = (json!({}), None);
@@ -244,17 +249,18 @@ async fn enter(global: &Global, way: &Way, cluster: &Value, others: &[String], o
     Ok(Entered { client, user, session, way, version: json::text(&version, &["gitVersion"]).to_owned() })
 }
 
-/// URLs of the other hubs of the group, which commands try when this one does not answer. Only an administrator is told.
+/// Returns the URLs of the other hubs, for failover. The list is empty for non-administrators, who cannot read the hub
+/// status.
 async fn other_hubs(client: &Client) -> Vec<String> {
     let Ok(status) = client.get("/apis/windlass.io/v1alpha1/hubstatus").await else { return Vec::new() };
     let hubs = json::at(&status, &["status", "hubs"]).and_then(Value::as_array).into_iter().flatten();
-    // A hub serves its API where agents find it, over TCP instead of UDP.
+    // A hub serves its API on the same address that agents use, over TCP instead of UDP.
     let addresses = hubs.filter_map(|hub| json::at(hub, &["agents"])?.as_array()).flatten();
     let urls = addresses.filter_map(|address| server_url(address.as_str()?).ok());
     urls.filter(|url| *url != client.server()).collect()
 }
 
-/// The hub says itself why it refuses a sign-in.
+/// Converts a failed sign-in request to an error. A rejection keeps the hub's own message, which states the reason.
 fn of_sign_in(error: ApiError) -> anyhow::Error {
     match error {
         ApiError::Unauthorized { message, .. } => Failure::new(message).into(),
@@ -262,16 +268,17 @@ fn of_sign_in(error: ApiError) -> anyhow::Error {
     }
 }
 
-/// "Log in again" helps nobody who is logging in.
+/// Rewords errors that advise the user to log in again, because that advice does not help during a login.
 fn without_advice(error: ApiError) -> anyhow::Error {
     match error {
         ApiError::Unauthorized { server, message } => Failure::new(format!(
-            "the hub at {server} does not accept the credential ({message}): ask its administrator for one that is valid"
+            "the hub at {server} rejected the credentials ({message}): ask the hub's administrator for valid \
+             credentials"
         ))
         .into(),
         ApiError::Untrusted { server, reason } => Failure::new(format!(
-            "the certificate of {server} is not trusted: {reason}. Give --root-pin sha256:... or --ca-file FILE, which the \
-             hub's administrator has; if only the name differs, --tls-server-name NAME"
+            "the certificate of {server} is not trusted: {reason}. Pass --root-pin sha256:... or --ca-file FILE \
+             (the hub's administrator has both). If only the host name does not match, pass --tls-server-name NAME"
         ))
         .into(),
         error => error.into(),
@@ -279,11 +286,11 @@ fn without_advice(error: ApiError) -> anyhow::Error {
 }
 
 async fn pinned_root(server: &str, pin: RootPin) -> Result<Vec<u8>> {
-    let uri: http::Uri = server.parse().context("not an address")?;
+    let uri: http::Uri = server.parse().context("invalid hub address")?;
     let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(PORT));
     let der = fetch_root(&format!("{host}:{port}"), pin, FETCH)
         .await
-        .with_context(|| format!("{server} cannot be verified by its root pin"))?;
+        .with_context(|| format!("cannot verify the certificate of {server} with --root-pin"))?;
     Ok(pem(&der).into_bytes())
 }
 
@@ -297,15 +304,15 @@ fn pem(der: &[u8]) -> String {
     text
 }
 
-/// From `--token` or the environment, from a file, else from standard input.
+/// Returns the token from `--token` or the environment, otherwise from `file`, otherwise from standard input.
 fn token(global: &Global, file: Option<&Path>, output: &mut Output) -> Result<String> {
     let text = match (&global.token, file) {
         (Some(token), _) => token.clone(),
         (None, Some(path)) if path.as_os_str() != "-" => {
-            fs::read_to_string(path).with_context(|| format!("cannot read the token {}", path.display()))?
+            fs::read_to_string(path).with_context(|| format!("cannot read the token file {}", path.display()))?
         }
         (None, _) => {
-            output.ask_for("token (ends with Ctrl-D): ");
+            output.ask_for("token (press Ctrl-D to finish): ");
             let mut text = String::new();
             std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text).context("cannot read the token")?;
             text
@@ -313,18 +320,20 @@ fn token(global: &Global, file: Option<&Path>, output: &mut Output) -> Result<St
     };
     let token = text.trim();
     if token.is_empty() || token.chars().any(|letter| letter.is_control() || letter.is_whitespace()) {
-        return Err(
-            Failure::usage("there is no token: give --token, --token-file, or write it to standard input").into()
-        );
+        return Err(Failure::usage(
+            "the token is empty or contains whitespace: pass --token or --token-file, or write the token to \
+                 standard input",
+        )
+        .into());
     }
     Ok(token.to_owned())
 }
 
-/// A token that is given as password goes into the kubeconfig as it is.
+/// The prefixes of Windlass tokens. A password with such a prefix is stored in the kubeconfig as a token.
 const TOKEN_PREFIXES: [&str; 2] = ["wla_", "wlt_"];
 const PORT: u16 = 7443;
 const FETCH: Duration = Duration::from_secs(10);
-/// Far longer than any token, so that a wrong file is not read whole.
+/// The size limit for a token on standard input. It stops a wrong, large file from being read completely.
 const TOKEN_BYTES_MAX: u64 = 64 * 1024;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! `windlass proj`: AppProjects, as `argocd proj` looks at them and changes them.
+//! `windlass proj`: shows and changes AppProjects, with the same commands as `argocd proj`.
 //!
-//! Every change reads the project, changes the value and writes it back with the version that was read, so that nobody's
-//! change is lost; see `edit`.
+//! Each change reads the project and writes it back with the same `resourceVersion`, so concurrent changes are not
+//! lost. See `edit`.
 
 mod create;
 mod edit;
@@ -31,55 +31,77 @@ pub(crate) enum Proj {
     /// List projects
     #[command(visible_alias = "ls")]
     List(ListOptions),
-    /// Show one project
+    /// Show the settings of a project
     Get(GetOptions),
-    /// Create a project from options or a file
+    /// Create a project from flags or from a file
     Create(Box<create::Create>),
-    /// Change a project in an editor
+    /// Edit the spec of a project in your editor
+    ///
+    /// The editor is taken from WINDLASS_EDITOR, KUBE_EDITOR or EDITOR, in that order. The default is vi.
     Edit(edit::Edit),
-    /// Change what a project says
+    /// Change the settings of a project
+    ///
+    /// A flag that sets a list, such as --src or --dest, replaces the whole list.
     Set(Box<create::Set>),
     /// Delete projects
+    ///
+    /// A project cannot be deleted while Applications use it.
     #[command(visible_alias = "rm")]
     Delete(Delete),
-    /// Allow a repository
+    /// Add a repository to the project's allowed sources
     AddSource(lists::Source),
-    /// No longer allow a repository
+    /// Remove a repository from the project's allowed sources
     RemoveSource(lists::Source),
-    /// Demand signed commits, and accept those of a key
+    /// Require signed commits in a project and trust a GPG key
     AddSignatureKey(signature::Key),
-    /// No longer accept a key; without any, no signatures are demanded
+    /// Remove a trusted GPG key from a project
+    ///
+    /// When the last key is removed, the project no longer requires signed commits.
     RemoveSignatureKey(signature::Key),
-    /// Allow a destination
+    /// Add a cluster and namespace to the project's allowed destinations
     AddDestination(lists::Destination),
-    /// No longer allow a destination
+    /// Remove a cluster and namespace from the project's allowed destinations
     RemoveDestination(lists::Destination),
-    /// Deploy to a destination as a service account
+    /// Add the service account that a project uses to deploy to a destination
     AddDestinationServiceAccount(lists::ServiceAccount),
-    /// No longer deploy to a destination as a service account
+    /// Remove the service account that a project uses to deploy to a destination
     RemoveDestinationServiceAccount(lists::ServiceAccount),
-    /// Let Applications of a namespace use the project
+    /// Allow the Applications in a namespace to use a project
     AddSourceNamespace(lists::SourceNamespace),
-    /// No longer let Applications of a namespace use the project
+    /// Stop allowing the Applications in a namespace to use a project
     RemoveSourceNamespace(lists::SourceNamespace),
-    /// Add a cluster-scoped kind to the allowed ones
+    /// Add a cluster-scoped resource kind to the project's allow list
+    ///
+    /// With --list deny, the kind is removed from the deny list instead.
     AllowClusterResource(lists::ClusterKind),
-    /// Take a cluster-scoped kind from the allowed ones
+    /// Remove a cluster-scoped resource kind from the project's allow list
+    ///
+    /// With --list deny, the kind is added to the deny list instead.
     DenyClusterResource(lists::ClusterKind),
-    /// Take a namespaced kind from the denied ones
+    /// Remove a namespaced resource kind from the project's deny list
+    ///
+    /// With --list allow, the kind is added to the allow list instead.
     AllowNamespaceResource(lists::NamespacedKind),
-    /// Add a namespaced kind to the denied ones
+    /// Add a namespaced resource kind to the project's deny list
+    ///
+    /// With --list allow, the kind is removed from the allow list instead.
     DenyNamespaceResource(lists::NamespacedKind),
-    /// Do not report orphaned resources of a kind
+    /// Add a resource kind to the project's ignore list for orphaned resources
+    ///
+    /// The setting is stored for Argo CD compatibility and has no effect.
     AddOrphanedIgnore(lists::Orphaned),
-    /// Report orphaned resources of a kind again
+    /// Remove a resource kind from the project's ignore list for orphaned resources
+    ///
+    /// The setting is stored for Argo CD compatibility and has no effect.
     RemoveOrphanedIgnore(lists::Orphaned),
-    /// Name every rule that denies an Application, and every bad line of a role; exits 1 if there is one
+    /// Check projects for Applications that they deny and for invalid role policies
+    ///
+    /// Exits with 1 if it finds a problem.
     Lint(lint::Lint),
-    /// Roles of a project
+    /// Manage the roles of a project
     #[command(subcommand)]
     Role(role::Role),
-    /// Sync windows of a project
+    /// Manage the sync windows of a project
     #[command(subcommand, visible_alias = "window")]
     Windows(window::Windows),
 }
@@ -89,7 +111,7 @@ pub(crate) struct Delete {
     /// Names of the projects
     #[arg(required = true, value_name = "PROJECT")]
     names: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
@@ -144,7 +166,7 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
     for name in &options.names {
         let (namespace, name) = client.qualified(name);
         if !options.yes && !output.confirm(&format!("Are you sure you want to delete project '{name}'?"))? {
-            output.say(format!("project {name} is kept"));
+            output.say(format!("cancelled: project {name} was not deleted"));
             continue;
         }
         let apps = client.list(Kind::Application, None, &Query::default()).await?;

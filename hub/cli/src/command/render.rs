@@ -1,7 +1,7 @@
-//! `windlass render`: manifests on this machine, by the renderer that the hub uses. No hub is asked.
+//! `windlass render`: renders manifests locally with the hub's renderer, without contacting a hub.
 //!
-//! With a directory or a URL it stands in for `kustomize build`: the same flags, the same bytes. With `--app` it renders
-//! what a hub would deploy for an Application.
+//! With a directory or a URL, it replaces `kustomize build`, with the same flags and identical output. With `--app`, it
+//! renders the manifests that a hub would deploy for an Application.
 
 mod application;
 mod disk;
@@ -23,16 +23,17 @@ use crate::{failure::Failure, output::Output};
 
 #[derive(Args, Debug)]
 pub(crate) struct Render {
-    /// Directory with a kustomization, or the URL of one in a Git repository
+    /// Directory that contains a kustomization, or the URL of such a directory in a Git repository
     #[arg(default_value = ".", value_name = "DIR")]
     target: String,
-    /// Render the source of the Argo CD Application in this file instead
+    /// Render the sources of the Application in this file, instead of a kustomization
     #[arg(long, value_name = "FILE", requires = "repo", conflicts_with = "target")]
     app: Option<PathBuf>,
-    /// Checkout of the repository that the Application's source names; of several repositories or charts one for each, in their order
+    /// Local checkout of the Application's repository; with several sources, repeat it for each repository or chart, in
+    /// order
     #[arg(long, value_name = "DIR", requires = "app")]
     repo: Vec<PathBuf>,
-    /// Write to this file instead of standard output, or into this directory, one file for each manifest
+    /// File to write to; if it is a directory, each manifest is written to its own file [default: standard output]
     #[arg(short, long, value_name = "PATH")]
     output: Option<PathBuf>,
     #[command(flatten)]
@@ -65,8 +66,8 @@ async fn kustomization(options: &Render) -> Result<Built> {
     let (tree, start): (Arc<dyn Tree>, _) = if GitDirectory::parse(target).is_some() {
         (Arc::new(MemoryTree::default()), None)
     } else {
-        let told = || format!("cannot read the directory {target}");
-        let (disk, start) = Disk::holding(&fs::canonicalize(target).with_context(told)?, limits.source_file_bytes);
+        let context = || format!("cannot read the directory {target}");
+        let (disk, start) = Disk::holding(&fs::canonicalize(target).with_context(context)?, limits.source_file_bytes);
         (Arc::new(disk), Some(start))
     };
     let build = |tree: &dyn Tree| {
@@ -77,13 +78,14 @@ async fn kustomization(options: &Render) -> Result<Built> {
         kustomize_build(tree, &start, &flags, &limits)
     };
     let mut built = with_remotes(tree, build).await?;
-    // Only a warning: like that of `kustomize build`, this output may be piped into the tool that resolves them.
+    // Unresolved secret placeholders are only a warning, because the output may be piped to the tool that resolves
+    // them.
     let unresolved = built.manifests.iter().filter_map(windlass_render::find_unresolved_secret);
     built.warnings.extend(unresolved.map(|problem| problem.to_string()));
     Ok(built)
 }
 
-/// What keeps something from being rendered, each problem on its line.
+/// Converts a render error to a CLI failure that lists each problem on its own line.
 pub(crate) fn refused(error: &RenderError) -> Failure {
     Failure::new(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! `windlass repo`: repositories, as `argocd repo` keeps them.
+//! `windlass repo`: manages repositories, stored in the same format as `argocd repo` uses.
 
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
@@ -15,19 +15,21 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Repo {
-    /// Register a repository, once the hub has reached it
+    /// Add a repository
+    ///
+    /// The hub first checks that it can connect to the repository, unless you pass --skip-check.
     Add(Box<Add>),
-    /// List repositories, and whether the hub reaches them
+    /// List repositories and their connection status
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show one repository
+    /// Show a repository and its connection status
     Get(Get),
     /// Remove repositories
     #[command(visible_alias = "remove")]
     Rm(Rm),
 }
 
-/// `--type`.
+/// The values of `--type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Type {
     Git,
@@ -41,31 +43,31 @@ pub(crate) struct Add {
     url: String,
     #[command(flatten)]
     credentials: CredentialOptions,
-    /// What the repository is
+    /// Type of the repository
     #[arg(long = "type", value_enum, default_value = "git")]
     kind: Type,
-    /// Name to show
+    /// Display name of the repository; required for Helm repositories
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
     /// Project that the repository belongs to
     #[arg(long, default_value = "", hide_default_value = true)]
     project: String,
-    /// The charts are in an OCI registry
+    /// Treat the Helm repository as an OCI registry
     #[arg(long)]
     enable_oci: bool,
-    /// Do not verify the certificate or the host key of the server
+    /// Skip verification of the server's TLS certificate or SSH host key
     #[arg(long, alias = "insecure-ignore-host-key")]
     insecure_skip_server_verification: bool,
-    /// The OCI registry speaks http
+    /// Connect to the OCI registry over plain HTTP
     #[arg(long)]
     insecure_oci_force_http: bool,
-    /// Read files that are in Git LFS
+    /// Enable Git LFS for the repository
     #[arg(long)]
     enable_lfs: bool,
-    /// Change one that is registered already
+    /// Update the repository if it is already registered with different settings
     #[arg(long)]
     upsert: bool,
-    /// Do not try to reach the repository first
+    /// Add the repository without checking the connection
     #[arg(long)]
     skip_check: bool,
 }
@@ -80,36 +82,36 @@ pub(crate) struct List {
 pub(crate) struct Get {
     /// URL of the repository
     url: String,
-    /// Project of the repository
+    /// Project of the repository, if the URL is registered in several projects
     #[arg(long)]
     project: Option<String>,
     #[command(flatten)]
     look: Look,
 }
 
-/// How repositories are looked at and shown.
+/// The flags that `repo list` and `repo get` share.
 #[derive(Args, Debug)]
 struct Look {
-    /// Print URLs, JSON or YAML
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
-    /// Do not try to reach the repositories
+    /// Skip the connection check
     #[arg(long)]
     skip_check: bool,
-    /// Accepted: the hub is always asked anew
+    /// Accepted for argocd compatibility; the connection status is never cached
     #[arg(long, hide = true, value_name = "HOW")]
     refresh: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Rm {
-    /// URLs
+    /// URLs of the repositories
     #[arg(required = true, value_name = "URL")]
     urls: Vec<String>,
-    /// Project of the repository
+    /// Project of the repository, if the URL is registered in several projects
     #[arg(long)]
     project: Option<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
@@ -133,17 +135,19 @@ pub(crate) async fn run(client: &Client, command: Repo, output: &mut Output) -> 
 }
 
 impl Add {
-    /// What the hub calls it, unless the other options do not fit.
+    /// Returns the repository type to store, or an error if it conflicts with the URL or the other flags.
     fn kind(&self) -> Result<&'static str, Failure> {
         let of_charts = self.enable_oci || self.insecure_oci_force_http;
         match self.kind {
             Type::Oci if self.url.trim().starts_with("oci://") => Ok("oci"),
-            Type::Oci => Err(Failure::usage("the URL of an OCI repository begins with oci://")),
+            Type::Oci => Err(Failure::usage("the URL of an OCI repository must start with oci://")),
             Type::Helm if self.name.is_empty() => {
                 Err(Failure::usage("a Helm repository needs a --name, by which charts can refer to it"))
             }
             Type::Helm => Ok("helm"),
-            Type::Git if of_charts => Err(Failure::usage("for a registry give --type helm or --type oci as well")),
+            Type::Git if of_charts => {
+                Err(Failure::usage("--enable-oci and --insecure-oci-force-http require --type helm or --type oci"))
+            }
             Type::Git => Ok("git"),
         }
     }
@@ -164,7 +168,8 @@ async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
     if !options.skip_check {
         let found = repository::check(client, url, &options.project, Some(&fields)).await?;
         if found.status != "Successful" {
-            let message = format!("{}; nothing is stored (--skip-check stores it all the same)", found.message);
+            let message =
+                format!("{}; the repository was not added (pass --skip-check to add it anyway)", found.message);
             return Err(Failure::new(message).into());
         }
     }
@@ -191,7 +196,8 @@ async fn upsert(
     match known {
         Some(known) if known.same_fields(fields) => return Ok("unchanged"),
         Some(_) if !options.upsert => {
-            let message = format!("the repository {url} is registered and differs: change it with --upsert");
+            let message =
+                format!("repository {url} is already registered with different settings: pass --upsert to update it");
             return Err(Failure::new(message).into());
         }
         _ => {}
@@ -206,7 +212,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     for url in &options.urls {
         let entry = find(&entries, url, options.project.as_deref())?;
         if !options.yes && !output.confirm(&format!("Are you sure you want to remove repository '{url}'?"))? {
-            output.say(format!("repository {url} is kept"));
+            output.say(format!("cancelled: repository {url} was not removed"));
             continue;
         }
         repository::delete(client, entry).await?;
@@ -215,7 +221,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     Ok(())
 }
 
-/// The one entry for a URL.
+/// Returns the registered repository with this URL and, if specified, project. Fails unless exactly one matches.
 fn find<'a>(entries: &'a [Entry], url: &str, project: Option<&str>) -> Result<&'a Entry> {
     let fits = |entry: &&Entry| {
         repository::same_url(entry.text("url"), url) && project.is_none_or(|project| entry.text("project") == project)
@@ -226,13 +232,14 @@ fn find<'a>(entries: &'a [Entry], url: &str, project: Option<&str>) -> Result<&'
         [] => Err(Failure::new(format!("the repository {url} is not registered: see `windlass repo list`")).into()),
         several => {
             let projects: Vec<&str> = several.iter().map(|entry| entry.text("project")).collect();
-            let message = format!("{url} is registered in several projects ({}): give --project", projects.join(", "));
+            let message =
+                format!("{url} is registered in several projects ({}): select one with --project", projects.join(", "));
             Err(Failure::usage(message).into())
         }
     }
 }
 
-/// A page of one is a table of one; as a document it is no list.
+/// Prints one repository: as a table with one row, or as a single JSON or YAML object instead of a list.
 fn print_one(shown: Vec<Value>, format: ListFormat, output: &mut Output) -> Result<()> {
     match (format, shown.first()) {
         (ListFormat::Json, Some(one)) => output.document(Document::Json, one),
@@ -248,12 +255,12 @@ fn print(shown: Vec<Value>, format: ListFormat, output: &mut Output) -> Result<(
 }
 
 impl Look {
-    /// The entries with what the hub finds at each.
+    /// Returns the repositories in Argo CD's output format, each with the result of the hub's connection check.
     async fn at(&self, client: &Client, entries: Vec<Entry>) -> Result<Vec<Value>> {
         let prefixes = repository::entries(client, "repo-creds").await?;
-        // A name needs no connection.
+        // `-o name` prints no status, so it needs no connection check.
         let check = !self.skip_check && self.output != ListFormat::Name;
-        let asked = entries.iter().map(|entry| async move {
+        let checks = entries.iter().map(|entry| async move {
             if !check {
                 return Connection { status: "Unknown".to_owned(), message: String::new() };
             }
@@ -262,12 +269,12 @@ impl Look {
                 Err(error) => Connection { status: "Unknown".to_owned(), message: format!("{error:#}") },
             }
         });
-        let connections: Vec<Connection> = stream::iter(asked).buffered(CHECKS_AT_A_TIME).collect().await;
+        let connections: Vec<Connection> = stream::iter(checks).buffered(CHECKS_AT_A_TIME).collect().await;
         Ok(entries.iter().zip(connections).map(|(entry, connection)| show(entry, &connection, &prefixes)).collect())
     }
 }
 
-/// Argo CD's `Repository`: without any secret.
+/// Returns a repository in the format of Argo CD's `Repository`, without secrets.
 fn show(entry: &Entry, connection: &Connection, prefixes: &[Entry]) -> Value {
     let inherited =
         !entry.has_credentials() && prefixes.iter().any(|prefix| entry.text("url").starts_with(prefix.text("url")));
@@ -302,5 +309,5 @@ fn row(repository: &Value) -> Vec<String> {
     ]
 }
 
-/// Each takes a place at the hub.
+/// The maximum number of concurrent connection checks. Each check occupies a request slot on the hub.
 const CHECKS_AT_A_TIME: usize = 4;

@@ -1,4 +1,4 @@
-//! `windlass repocreds`: credentials for all repositories whose URL begins alike.
+//! `windlass repocreds`: manages credential templates, which apply to all repositories with a URL prefix.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -14,46 +14,46 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Repocreds {
-    /// Add credentials for a URL and all below it
+    /// Add credentials for all repositories with a URL prefix
     Add(Box<Add>),
-    /// List credentials
+    /// List the URL prefixes that have credentials
     #[command(visible_alias = "ls")]
     List(List),
-    /// Remove credentials
+    /// Remove the credentials for URL prefixes
     #[command(visible_alias = "remove")]
     Rm(Rm),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Add {
-    /// Beginning of the URLs
+    /// URL prefix of the repositories
     url: String,
     #[command(flatten)]
     credentials: CredentialOptions,
-    /// What the repositories are
+    /// Type of the repositories
     #[arg(long = "type", value_parser = ["git", "helm", "oci"], default_value = "git")]
     kind: String,
-    /// The charts are in an OCI registry
+    /// Treat the Helm repositories as OCI registries
     #[arg(long)]
     enable_oci: bool,
-    /// Change those that are there already
+    /// Replace existing credentials for this URL prefix
     #[arg(long)]
     upsert: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Print URLs, JSON or YAML
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Rm {
-    /// Beginning of the URLs
+    /// URL prefixes whose credentials are removed
     #[arg(required = true, value_name = "URL")]
     urls: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
@@ -78,7 +78,7 @@ async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
     let mut fields = options.credentials.fields(url, output)?;
     if fields.is_empty() {
         return Err(Failure::usage(
-            "give credentials: --username, --bearer-token, --ssh-private-key-path or --github-app-id",
+            "no credentials specified: pass --username, --bearer-token, --ssh-private-key-path or --github-app-id",
         )
         .into());
     }
@@ -90,7 +90,7 @@ async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
     let verb = match known {
         Some(known) if known.same_fields(&fields) => "unchanged",
         Some(_) if !options.upsert => {
-            let message = format!("there are other credentials for {url}: change them with --upsert");
+            let message = format!("different credentials for {url} already exist: pass --upsert to replace them");
             return Err(Failure::new(message).into());
         }
         known => {
@@ -111,7 +111,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
             );
         };
         if !options.yes && !output.confirm(&format!("Are you sure you want to remove the credentials for '{url}'?"))? {
-            output.say(format!("credentials for {url} are kept"));
+            output.say(format!("cancelled: the credentials for {url} were not removed"));
             continue;
         }
         repository::delete(client, entry).await?;
@@ -120,7 +120,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     Ok(())
 }
 
-/// Argo CD's `RepoCreds`: without any secret.
+/// Returns a credential template in the format of Argo CD's `RepoCreds`, without secrets.
 fn show(entry: &Entry) -> Value {
     json!({
         "url": entry.text("url"), "username": entry.text("username"), "type": entry.text("type"),

@@ -1,6 +1,6 @@
-//! Repositories and credentials as Secrets in Argo CD's shape, shared by `repo` and `repocreds`.
+//! Stores repositories and credential templates as Secrets in Argo CD's format. Shared by `repo` and `repocreds`.
 //!
-//! What is shown of them is Argo CD's `Repository`, which carries no secret: not the Secret itself.
+//! Commands never print these Secrets. They print Argo CD's `Repository` type, which contains no secret values.
 
 use std::{fs, path::PathBuf};
 
@@ -20,22 +20,22 @@ use crate::{
     secret_input,
 };
 
-/// Credentials as options.
+/// The flags that specify repository credentials.
 #[derive(Args, Default)]
 pub(crate) struct CredentialOptions {
-    /// User name
+    /// User name for the repository
     #[arg(long, value_name = "NAME")]
     username: Option<String>,
-    /// Password or token; other users of this machine see it: better --password-stdin, or type it when asked
+    /// Password or access token; visible to other local users, so prefer --password-stdin or the prompt
     #[arg(long, value_name = "PASSWORD", conflicts_with = "password_stdin")]
     password: Option<String>,
     /// Read the password from standard input
     #[arg(long)]
     password_stdin: bool,
-    /// Token that is sent as Bearer
+    /// Bearer token for the repository
     #[arg(long, value_name = "TOKEN", conflicts_with_all = ["password", "password_stdin"])]
     bearer_token: Option<String>,
-    /// File with a private key for ssh
+    /// File with an SSH private key
     #[arg(long, value_name = "FILE")]
     ssh_private_key_path: Option<PathBuf>,
     /// File with a TLS client certificate (PEM)
@@ -44,25 +44,25 @@ pub(crate) struct CredentialOptions {
     /// File with the key of the TLS client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_client_cert_path")]
     tls_client_cert_key_path: Option<PathBuf>,
-    /// Id of a GitHub App
+    /// ID of the GitHub App to authenticate as
     #[arg(long, value_name = "ID", requires = "github_app_private_key_path", conflicts_with_all = ["username", "password", "password_stdin", "bearer_token"])]
     github_app_id: Option<u64>,
-    /// Id of its installation [default: GitHub is asked]
+    /// Installation ID of the GitHub App [default: looked up on GitHub]
     #[arg(long, value_name = "ID", requires = "github_app_id")]
     github_app_installation_id: Option<u64>,
-    /// File with its private key (PEM)
+    /// File with the private key (PEM) of the GitHub App
     #[arg(long, value_name = "FILE", requires = "github_app_id")]
     github_app_private_key_path: Option<PathBuf>,
-    /// API of GitHub Enterprise, such as https://github.example.com/api/v3
+    /// API URL of GitHub Enterprise, such as https://github.example.com/api/v3
     #[arg(long, value_name = "URL", requires = "github_app_id")]
     github_app_enterprise_base_url: Option<String>,
-    /// HTTP proxy through which the hub reaches the server
+    /// HTTP proxy that the hub uses to connect to the repository
     #[arg(long, value_name = "URL", alias = "proxy-url")]
     proxy: Option<String>,
-    /// Hosts that are reached without it, as in NO_PROXY
+    /// Hosts that bypass --proxy, in the format of NO_PROXY
     #[arg(long, value_name = "HOSTS", requires = "proxy")]
     no_proxy: Option<String>,
-    /// Send user name and password without being asked for them
+    /// Send HTTP basic authentication without waiting for the server to request it
     #[arg(long)]
     force_http_basic_auth: bool,
 }
@@ -74,21 +74,21 @@ impl std::fmt::Debug for CredentialOptions {
 }
 
 impl CredentialOptions {
-    /// The fields of the Secret; asks for a password that belongs to a user name.
+    /// Returns the Secret fields for these credentials. Prompts for the password if only a user name is specified.
     ///
     /// # Errors
-    /// Options that do not fit the URL, files that cannot be read, no password.
+    /// A flag does not suit the URL's protocol, a file cannot be read, or the password is missing.
     pub(super) fn fields(&self, url: &str, output: &mut Output) -> Result<Map<String, Value>> {
         let https = is_encrypted(url);
         if self.ssh_private_key_path.is_some() && !is_ssh(url) {
-            return Err(Failure::usage("--ssh-private-key-path is only for repositories over ssh").into());
+            return Err(Failure::usage("--ssh-private-key-path requires an SSH repository URL").into());
         }
         if (self.tls_client_cert_path.is_some() || self.bearer_token.is_some()) && !https {
-            let message = "--tls-client-cert-path and --bearer-token are only for repositories over https";
+            let message = "--tls-client-cert-path and --bearer-token require an HTTPS repository URL";
             return Err(Failure::usage(message).into());
         }
         if self.github_app_id.is_some() && is_ssh(url) {
-            return Err(Failure::usage("a GitHub App reads over https, not over ssh").into());
+            return Err(Failure::usage("--github-app-id requires an HTTPS repository URL, not an SSH URL").into());
         }
         let mut fields = Map::new();
         let mut put = |key: &str, value: Option<String>| {
@@ -122,7 +122,8 @@ impl CredentialOptions {
         match secret_input::ask(output, "password")? {
             Some(password) => Ok(Some(password)),
             None => Err(Failure::usage(
-                "there is a user name and no password: give --password-stdin or --password (nobody can be asked here)",
+                "--username needs a password, and there is no terminal to prompt on: pass --password-stdin or \
+                 --password",
             )
             .into()),
         }
@@ -134,7 +135,7 @@ fn read(path: Option<&PathBuf>) -> Result<Option<String>> {
     path.map(text).transpose()
 }
 
-/// `ssh://...` or `git@host:path`.
+/// Returns whether the URL uses SSH, as `ssh://...` or `git@host:path`.
 fn is_ssh(url: &str) -> bool {
     match url.split_once("://") {
         Some((scheme, _)) => matches!(scheme, "ssh" | "git+ssh"),
@@ -142,7 +143,8 @@ fn is_ssh(url: &str) -> bool {
     }
 }
 
-/// Over https; so are registries, which are written without it.
+/// Returns whether the URL uses HTTPS. This includes OCI registries, which are written with `oci://` or without a
+/// scheme.
 fn is_encrypted(url: &str) -> bool {
     match url.split_once("://") {
         Some((scheme, _)) => matches!(scheme, "https" | "oci"),
@@ -150,7 +152,7 @@ fn is_encrypted(url: &str) -> bool {
     }
 }
 
-/// One Secret of a type, opened.
+/// A repository or credential template, decoded from its Secret.
 #[derive(Clone)]
 pub(super) struct Entry {
     /// Name of the Secret.
@@ -183,7 +185,7 @@ impl Entry {
         self.text(field) == "true"
     }
 
-    /// Whether it holds any credentials.
+    /// Returns whether the entry contains any credentials.
     pub(super) fn has_credentials(&self) -> bool {
         ["username", "password", "bearerToken", "sshPrivateKey", "tlsClientCertData", "githubAppPrivateKey"]
             .iter()
@@ -195,7 +197,7 @@ impl Entry {
     }
 }
 
-/// All Secrets of a type, by URL.
+/// Lists the Secrets whose Argo CD secret type is `of`, decoded and sorted by URL and project.
 pub(super) async fn entries(client: &Client, of: &str) -> Result<Vec<Entry>> {
     let query = Query { selector: Some(format!("{SECRET_TYPE_LABEL}={of}")) };
     let secrets = client.list(Kind::Secret, Some(CONTROL_NAMESPACE), &query).await?;
@@ -207,7 +209,7 @@ pub(super) async fn entries(client: &Client, of: &str) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// Writes a Secret: a new one, or in place of the entry that is known.
+/// Creates a Secret with `fields`, or replaces the Secret of the existing entry `known`.
 pub(super) async fn write(
     client: &Client,
     of: &str,
@@ -215,8 +217,8 @@ pub(super) async fn write(
     known: Option<&Entry>,
     fields: &Map<String, Value>,
 ) -> Result<()> {
-    let seal = |value: &Value| json!(STANDARD.encode(value.as_str().unwrap_or_default()));
-    let data: Map<String, Value> = fields.iter().map(|(key, value)| (key.clone(), seal(value))).collect();
+    let encode = |value: &Value| json!(STANDARD.encode(value.as_str().unwrap_or_default()));
+    let data: Map<String, Value> = fields.iter().map(|(key, value)| (key.clone(), encode(value))).collect();
     let name = known.map_or(name, |known| known.secret.as_str());
     let mut secret = json!({
         "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
@@ -243,14 +245,15 @@ pub(super) async fn delete(client: &Client, entry: &Entry) -> Result<()> {
     Ok(())
 }
 
-/// The name that Argo CD gives a Secret: FNV-1a (32 bits) of URL and project.
+/// Returns the Secret name that Argo CD would use: the prefix and the 32-bit FNV-1a hash of URL and project.
 pub(super) fn secret_name(prefix: &str, url: &str, project: &str) -> String {
     let bytes = url.bytes().chain(project.bytes());
     let hash = bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     format!("{prefix}-{hash}")
 }
 
-/// Two spellings of one repository: blanks, a slash at the end, `.git`, the host's case.
+/// Returns whether two URLs refer to the same repository. Surrounding spaces, a trailing slash, `.git` and the case of
+/// the host are ignored.
 pub(super) fn same_url(left: &str, right: &str) -> bool {
     let plain = |url: &str| {
         let url = url.trim().trim_end_matches('/');
@@ -262,7 +265,7 @@ pub(super) fn same_url(left: &str, right: &str) -> bool {
     plain(left) == plain(right)
 }
 
-/// What a check found out.
+/// The result of a repository connection check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Connection {
     /// `Successful` or `Failed`.
@@ -270,7 +273,7 @@ pub(super) struct Connection {
     pub(super) message: String,
 }
 
-/// Lets the hub ask the repository; without fields it uses the credentials that it knows.
+/// Has the hub check its connection to a repository. Without `fields`, the hub uses its stored credentials.
 pub(super) async fn check(
     client: &Client,
     url: &str,
@@ -296,7 +299,7 @@ pub(super) async fn check(
 
 const CHECKS: &str = "/apis/windlass.io/v1alpha1/repositorychecks";
 
-/// How a server is to be asked.
+/// The Secret fields that are sent as connection options in a repository check.
 const OPTIONS: [&str; 6] = ["type", "enableOCI", "insecure", "insecureOCIForceHttp", "proxy", "noProxy"];
 
 const CREDENTIALS: [&str; 10] = [
@@ -317,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_argo_cds() {
+    fn secret_names_match_argo_cd() {
         // FNV-1a's own test vectors.
         assert_eq!(secret_name("repo", "", ""), "repo-2166136261");
         assert_eq!(secret_name("repo", "foo", "bar"), format!("repo-{}", 0xbf9c_f968_u32));

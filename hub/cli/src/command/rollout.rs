@@ -1,4 +1,4 @@
-//! `windlass rollout`: changes under way, looked at and decided about.
+//! `windlass rollout`: inspects rollouts and sends decisions such as approve, pause and rollback.
 
 mod explain;
 mod history;
@@ -24,7 +24,7 @@ use crate::{
     view,
 };
 
-/// Phases in which nothing more happens.
+/// The terminal phases of a Rollout.
 const OVER: [&str; 4] = ["Succeeded", "Superseded", "RolledBack", "Aborted"];
 
 #[derive(Debug, Subcommand)]
@@ -32,35 +32,52 @@ pub(crate) enum Rollout {
     /// List rollouts
     #[command(visible_alias = "ls")]
     List(show::List),
-    /// Show one rollout
+    /// Show a rollout with its steps and Applications
     Get(show::Get),
-    /// Say why a rollout does not move, member by member, and what ends that
+    /// Explain what a rollout is waiting for and how to continue it
+    ///
+    /// The output shows why each Application is waiting or has failed, and the commands that resolve it.
     Explain(explain::Explain),
-    /// Follow a rollout until it is over; fails unless it succeeds
+    /// Follow the progress of a rollout until it finishes
+    ///
+    /// Exits with 0 if the rollout succeeds. Exits with 1 if it is rolled back, aborted or superseded, or if a newer
+    /// commit is blocked until a user acts.
     Watch(watch::Watch),
-    /// List the finished rollouts of an ApplicationSet, Application or AppProject, the newest first
+    /// List the finished rollouts and the decisions about them, newest first
     History(history::History),
-    /// Let the step start that waits for an approval
+    /// Approve the rollout step that is waiting for approval
     Approve(Decided),
-    /// Go on without the approval, the window or the soak of the current step; health still counts
+    /// Bypass the approval, window and soak time of a rollout's current step
+    ///
+    /// The Applications in the step must still become healthy.
     Promote(Promote),
-    /// Go on without the members of the current step that do not move; health of the others still counts
+    /// Continue a rollout without the stuck Applications of its current step
+    ///
+    /// The other Applications in the step must still become healthy.
     Skip(Decided),
-    /// Hold everything, the way back included, until it is resumed
+    /// Pause a rollout
+    ///
+    /// No further Applications are updated or rolled back until you run `windlass rollout resume`.
     Pause(Decided),
-    /// End a pause
+    /// Resume a paused rollout
     Resume(Decided),
-    /// Take everyone back to what ran before, now
+    /// Roll back every Application that a rollout has updated
+    ///
+    /// The rolled-back revision is quarantined: it is not deployed again until you run `windlass rollout retry` or push
+    /// a commit that changes the manifests.
     Rollback(Decided),
-    /// Release nothing more; who has the change keeps it
+    /// Stop a rollout without rolling back
+    ///
+    /// Applications that already have the new revision keep it. No further Applications are updated.
     Abort(Decided),
-    /// Release again what has failed, from the first step on
+    /// Restart a failed, rolled-back or aborted rollout from its first step
     Retry(Decided),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Decided {
-    /// Name of the rollout, or of the ApplicationSet, Application or AppProject whose newest one is meant; NAMESPACE/NAME in another namespace
+    /// Name of the rollout, or of an ApplicationSet, Application or AppProject to select its latest rollout; may be
+    /// NAMESPACE/NAME
     name: String,
 }
 
@@ -68,7 +85,7 @@ pub(crate) struct Decided {
 pub(crate) struct Promote {
     #[command(flatten)]
     of: Decided,
-    /// The same for all steps that are left: everybody gets the change at once, as soon as one member is healthy with it
+    /// Promote all remaining steps: update every Application as soon as one is healthy at the new revision
     #[arg(long)]
     emergency: bool,
 }
@@ -99,15 +116,16 @@ async fn decide(client: &Client, of: &Decided, decision: Decision, output: &mut 
     let patch = json!({"metadata": {"annotations": {DECISION_ANNOTATION: decision.as_str()}}});
     let decided = client.patch(&path(Kind::Rollout, Some(namespace), Some(name)), &patch).await?;
     if decision == Decision::Retry {
-        // Another one takes its place.
-        return output.line(format!("rollout {} is tried again", view::qualified(&decided)));
+        // A retry creates a new Rollout, so the phase of this one is of no interest.
+        return output.line(format!("rollout {} is being retried", view::qualified(&decided)));
     }
     let (phase, message) = (json::text(&decided, &["status", "phase"]), json::text(&decided, &["status", "message"]));
     let message = if message.is_empty() { String::new() } else { format!(": {}", clean(message)) };
     output.line(format!("rollout {} is {phase}{message}", view::qualified(&decided)))
 }
 
-/// A Rollout by its own name, or the newest one of an owner.
+/// Returns the Rollout with this name or, if there is none, the latest Rollout of the ApplicationSet, Application or
+/// project with this name.
 async fn find(client: &Client, named: &str) -> Result<Option<Value>, ApiError> {
     let (namespace, name) = client.qualified(named);
     if let Some(rollout) = client.find(&path(Kind::Rollout, Some(&namespace), Some(&name))).await? {
@@ -117,7 +135,8 @@ async fn find(client: &Client, named: &str) -> Result<Option<Value>, ApiError> {
     Ok(own.max_by_key(rank))
 }
 
-/// Fails where there is none; with the reason, where something waits for its first one.
+/// Like [`find`], but fails if there is no Rollout. If an Application is waiting for its first Rollout, the error
+/// includes the reason.
 async fn find_or_fail(client: &Client, named: &str) -> Result<Value> {
     if let Some(rollout) = find(client, named).await? {
         return Ok(rollout);
@@ -127,17 +146,20 @@ async fn find_or_fail(client: &Client, named: &str) -> Result<Value> {
     let message = match explain::waiting(&applications, &explain::PENDING).first() {
         Some((application, why)) => format!("{namespace}/{name} has no rollout yet: {application}: {}", clean(why)),
         None => {
-            format!("no rollout is named {namespace}/{name}, and nothing of this name has one: windlass rollout list")
+            format!("no rollout found with the name or owner {namespace}/{name}: see `windlass rollout list`")
         }
     };
     Err(Failure::new(message).into())
 }
 
-/// The ApplicationSet of a name with its Applications, or the Application, or the AppProject with those that people write into it.
+/// Resolves a name to an owner object and its Applications.
+///
+/// The name is tried as an ApplicationSet, as an Application (returned without an owner), and as an AppProject. For a
+/// project, only Applications without owner references are returned.
 async fn owned(client: &Client, namespace: &str, name: &str) -> Result<(Option<Value>, Vec<Value>), ApiError> {
     let set = client.find(&path(Kind::ApplicationSet, Some(namespace), Some(name))).await;
     if matches!(set, Err(ApiError::Forbidden { .. })) {
-        // Who sees only Applications knows a set by what it owns.
+        // A user who may only read Applications can still identify the ApplicationSet by their owner references.
         let is_it = |object: &Value, field: &[&str]| json::text(object, field) == name;
         let mut all = client.list(Kind::Application, Some(namespace), &Query::default()).await?;
         all.retain(|app| {
@@ -169,12 +191,12 @@ async fn owned(client: &Client, namespace: &str, name: &str) -> Result<(Option<V
     Ok((Some(set), all))
 }
 
-/// Does without what the caller may not see: a Rollout is for all who get its Applications.
+/// Turns a Forbidden error into an empty result. Permission to read its Applications is enough to view a Rollout.
 fn or_nothing<T: Default>(answer: Result<T, ApiError>) -> Result<T, ApiError> {
     if matches!(answer, Err(ApiError::Forbidden { .. })) { Ok(T::default()) } else { answer }
 }
 
-/// The Rollouts of an ApplicationSet, an Application or an AppProject.
+/// Lists the Rollouts that an ApplicationSet, Application or AppProject owns.
 async fn of_owner(client: &Client, namespace: &str, name: &str) -> Result<Vec<Value>, ApiError> {
     let mut all = client.list(Kind::Rollout, Some(namespace), &Query::default()).await?;
     let owner = format!("{namespace}/{name}");
@@ -182,7 +204,8 @@ async fn of_owner(client: &Client, namespace: &str, name: &str) -> Result<Vec<Va
     Ok(all)
 }
 
-/// The same, with those that release an Application with others.
+/// Lists the Rollouts that the named object owns. For an Application, also lists the Rollouts of its ApplicationSet or
+/// project that include it.
 async fn of_name(client: &Client, namespace: &str, name: &str) -> Result<Vec<Value>, ApiError> {
     let mut found = of_owner(client, namespace, name).await?;
     let Some(application) = client.find(&path(Kind::Application, Some(namespace), Some(name))).await? else {
@@ -202,8 +225,10 @@ async fn of_name(client: &Client, namespace: &str, name: &str) -> Result<Vec<Val
     Ok(found)
 }
 
-/// Whether an Application is among the members of a Rollout. Of very large steps only the first are listed: for the others, its commit
-/// and what the hub says of the Application tell, so that nobody decides about a Rollout that is not theirs.
+/// Returns whether a Rollout includes an Application.
+///
+/// Very large steps list only their first members. An unlisted Application is included only if it has the Rollout's
+/// revision or a condition that names the Rollout, so that users do not act on an unrelated Rollout.
 fn releases(rollout: &Value, application: &Value) -> bool {
     let (name, revision) = (view::qualified(application), json::text(rollout, &["spec", "revision"]));
     let listed: Vec<&Value> =
@@ -223,7 +248,8 @@ fn releases(rollout: &Value, application: &Value) -> bool {
     !is_whole && (has_its_commit || status.conditions().any(names_it))
 }
 
-/// The newest Rollout of an ApplicationSet, in a line: its name, and where it stands; before the first, what is waited for.
+/// Returns a one-line summary of an ApplicationSet's latest Rollout. Before the first Rollout, returns the reason why
+/// an Application is waiting, if any.
 pub(crate) async fn newest_of(client: &Client, namespace: &str, name: &str) -> Result<Option<String>, ApiError> {
     let is_its = |rollout: &Value| json::text(rollout, &["spec", "ownerKind"]) == Kind::ApplicationSet.info().name;
     let own = of_owner(client, namespace, name).await?.into_iter().filter(is_its);
@@ -237,18 +263,22 @@ pub(crate) async fn newest_of(client: &Client, namespace: &str, name: &str) -> R
     Ok(Some(format!("{} is {phase}{message}", view::qualified(&rollout))))
 }
 
-/// Which one is meant by its owner's name: the newest that still has steps to go, else the newest. One without a policy may never end.
+/// Returns the sort key that selects an owner's current Rollout: the newest with steps remaining, or otherwise the
+/// newest.
+///
+/// An unfinished Rollout without steps gets no priority, because it may never finish.
 fn rank(rollout: &Value) -> (bool, (String, u64)) {
     (!is_over(rollout) && json::at(rollout, &["status", "stepName"]).is_some(), age(rollout))
 }
 
-/// Which one is newer: of two that began in the same second, the one that was changed last.
+/// Returns a sort key for the age of a Rollout: its creation time, then its `resourceVersion` to break ties within a
+/// second.
 fn age(rollout: &Value) -> (String, u64) {
     let text = |field: &str| json::text(rollout, &["metadata", field]).to_owned();
     (text("creationTimestamp"), text("resourceVersion").parse().unwrap_or_default())
 }
 
-/// Whether nothing more will happen.
+/// Returns whether the Rollout is in a terminal phase.
 fn is_over(rollout: &Value) -> bool {
     OVER.contains(&json::text(rollout, &["status", "phase"]))
 }
@@ -257,7 +287,7 @@ fn owner_text(rollout: &Value) -> String {
     format!("{}/{}", json::text(rollout, &["spec", "ownerKind"]), name_of(json::at(rollout, &["spec", "owner"])))
 }
 
-/// A reference is a text `namespace/name`, or a map of both.
+/// Formats an object reference as `namespace/name`. The reference is either such a string or a map with both fields.
 fn name_of(value: Option<&Value>) -> String {
     match value {
         Some(Value::String(text)) => text.clone(),

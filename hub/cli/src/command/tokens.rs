@@ -1,4 +1,4 @@
-//! Tokens that the hub issues, for `windlass account` and `windlass proj role`.
+//! Creates, lists and revokes hub-issued tokens, for `windlass account` and `windlass proj role`.
 
 use anyhow::Result;
 use clap::Args;
@@ -14,16 +14,16 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct NewToken {
-    /// How long the token counts, such as 12h or 90d; 0s for ever
+    /// Lifetime of the token, such as 12h or 90d; 0s means that it never expires
     #[arg(short, long, default_value = "0s", value_name = "DURATION", value_parser = seconds)]
     expires_in: u64,
-    /// Id of the token [default: a random one]
+    /// ID of the token [default: a random ID]
     #[arg(short, long)]
     id: Option<String>,
 }
 
 impl NewToken {
-    /// Whether nothing is asked of it.
+    /// Returns whether neither an ID nor a lifetime was specified.
     pub(crate) const fn is_plain(&self) -> bool {
         self.expires_in == 0 && self.id.is_none()
     }
@@ -58,7 +58,7 @@ pub(crate) struct CreateToken {
     of: OfRole,
     #[command(flatten)]
     new: NewToken,
-    /// Print nothing but the token
+    /// Print only the token
     #[arg(short, long)]
     token_only: bool,
 }
@@ -67,10 +67,10 @@ pub(crate) struct CreateToken {
 pub(crate) struct ListTokens {
     #[command(flatten)]
     of: OfRole,
-    /// Print times as seconds since 1970
+    /// Print times as Unix timestamps
     #[arg(short, long)]
     unixtime: bool,
-    /// Print ids, JSON or YAML
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
 }
@@ -79,9 +79,9 @@ pub(crate) struct ListTokens {
 pub(crate) struct DeleteToken {
     #[command(flatten)]
     of: OfRole,
-    /// Id of the token, or when it was issued in seconds since 1970
+    /// ID of the token, or its issue time as a Unix timestamp
     id: String,
-    /// Accepted, and not needed: a token that is named is deleted without a question
+    /// Accepted for compatibility; this command never prompts for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -110,7 +110,9 @@ pub(crate) async fn delete_of_role(client: &Client, options: DeleteToken, output
     revoke(client, &options.of.tokens(client), &options.id, output).await
 }
 
-/// The hub sweeps them only a moment after their role is gone, and a role that is back by then would have them again.
+/// Revokes all tokens of a role before the role is deleted.
+///
+/// The hub removes them only after a delay, so a role that is quickly recreated would otherwise get them back.
 pub(crate) async fn end_of_role(client: &Client, project: &str, role: &str) -> Result<()> {
     let tokens = OfRole { project: project.to_owned(), role: role.to_owned() }.tokens(client);
     let known = client.find(&tokens).await?.unwrap_or_default();
@@ -125,7 +127,7 @@ pub(crate) async fn revoke(client: &Client, tokens: &str, id: &str, output: &mut
     output.line(format!("token '{id}' deleted"))
 }
 
-/// Id, beginning and end.
+/// Returns the table cells of a token: its ID, issue time and expiry time.
 pub(crate) fn row(token: &Value, time: impl Fn(u64) -> String) -> [String; 3] {
     let at =
         |field: &str, absent: &str| token.get(field).and_then(Value::as_u64).map_or_else(|| absent.to_owned(), &time);
@@ -136,11 +138,11 @@ pub(crate) fn date(seconds: u64) -> String {
     Millis::from_secs(seconds).rfc3339()
 }
 
-/// Rounded up: half a second must not become for ever.
+/// Parses a token lifetime into seconds. Rounds up, because 0 means that the token never expires.
 fn seconds(text: &str) -> Result<u64, String> {
     let seconds = match text.strip_suffix('d') {
         Some(days) => days.parse::<u64>().ok().and_then(|days| days.checked_mul(86_400)),
         None => Millis::parse_duration(text).map(|duration| duration.0.div_ceil(1_000)),
     };
-    seconds.ok_or_else(|| "write a duration, such as 30m, 12h or 90d".to_owned())
+    seconds.ok_or_else(|| "expected a duration such as 30m, 12h or 90d".to_owned())
 }

@@ -1,4 +1,4 @@
-//! The ConfigMaps that `cert` and `gpg` keep.
+//! Reads and edits the ConfigMaps in which `cert` and `gpg` store trusted keys and certificates.
 
 use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
 
@@ -11,19 +11,20 @@ use windlass_protocol::{
 
 use crate::client::{Client, path};
 
-/// How often one that others change meanwhile is tried.
+/// The maximum number of attempts to update a ConfigMap that is being changed concurrently.
 const ATTEMPTS: usize = 10;
-/// No ConfigMap holds more.
+/// The size limit for input, which is the size limit of a ConfigMap.
 const INPUT_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) type Data = BTreeMap<String, String>;
 
-/// Empty where there is none.
+/// Returns the data of a ConfigMap, or an empty map if the ConfigMap does not exist.
 pub(super) async fn read(client: &Client, name: &str) -> Result<Data> {
     Ok(find(client, name).await?.as_ref().map(data).unwrap_or_default())
 }
 
-/// Changes or makes one; `change` is asked again when somebody else wrote in between.
+/// Applies `change` to the data of a ConfigMap, creating the ConfigMap if necessary. On a conflict, `change` runs
+/// again.
 pub(super) async fn edit<T>(client: &Client, name: &str, change: impl Fn(&mut Data) -> Result<T>) -> Result<T> {
     for _ in 0..ATTEMPTS {
         let known = find(client, name).await?;
@@ -46,10 +47,10 @@ pub(super) async fn edit<T>(client: &Client, name: &str, change: impl Fn(&mut Da
             Err(error) => return Err(error.into()),
         }
     }
-    bail!("others keep changing {name}: try again")
+    bail!("cannot update ConfigMap {name} because another client keeps changing it: try again")
 }
 
-/// A file or standard input, and what to call it.
+/// Reads a file, or standard input if `from` is `None`. Returns the contents and a name for error messages.
 pub(super) fn input(from: Option<&Path>) -> Result<(Vec<u8>, String)> {
     let name = from.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string());
     let unreadable = || format!("cannot read {name}");
@@ -59,7 +60,7 @@ pub(super) fn input(from: Option<&Path>) -> Result<(Vec<u8>, String)> {
     };
     let (mut source, mut bytes) = (source.take(INPUT_BYTES_MAX), Vec::new());
     source.read_to_end(&mut bytes).with_context(unreadable)?;
-    ensure!(source.limit() > 0, "{name} is too large: a ConfigMap holds {INPUT_BYTES_MAX} bytes");
+    ensure!(source.limit() > 0, "{name} is too large: a ConfigMap can store at most {INPUT_BYTES_MAX} bytes");
     Ok((bytes, name))
 }
 

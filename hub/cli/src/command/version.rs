@@ -1,4 +1,4 @@
-//! `windlass version`: what runs here, and what the hub says that it runs.
+//! `windlass version`: prints the versions of the CLI and the hub.
 
 use anyhow::Result;
 use clap::Args;
@@ -13,18 +13,18 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Version {
-    /// Only of this program
+    /// Print only the version of the CLI, without contacting the hub
     #[arg(long)]
     client: bool,
-    /// Only the numbers
+    /// Print only the version numbers
     #[arg(long, conflicts_with = "output")]
     short: bool,
-    /// Print as
+    /// Print the versions as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
 
-/// Prints the versions; a hub that does not answer is an error after the client's own line.
+/// Prints the versions. In text output, the CLI's version is printed even if the hub is unreachable.
 pub(crate) async fn run(global: &Global, options: &Version, output: &mut Output) -> Result<()> {
     let own = concat!("v", env!("CARGO_PKG_VERSION"));
     let mut versions = json!({"client": {"version": own}});

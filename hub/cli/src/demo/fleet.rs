@@ -1,4 +1,4 @@
-//! The fleet of the demonstration: the hubs, and the agents of this process, driven through the hubs' API like any other.
+//! The demo's hubs and in-process agents, which are managed through the ordinary hub API.
 
 use std::{
     fs::File,
@@ -23,10 +23,10 @@ use crate::command::rollout::explained;
 const NAMESPACE: &str = "argocd";
 const ENVIRONMENTS: [&str; 3] = ["development", "staging", "production"];
 
-/// Members that are explained of those that wait for the same.
+/// The maximum number of Applications to list for each waiting reason in a rollout explanation.
 const EXPLAINED_MAX: usize = 3;
 
-/// The hubs and their agents.
+/// The demo's hub processes and in-process agents.
 pub(super) struct Fleet {
     folder: PathBuf,
     repository: String,
@@ -53,7 +53,7 @@ impl Fleet {
     }
 
     fn client(&self) -> anyhow::Result<Client> {
-        self.hubs.clients().next().cloned().context("no hub runs")
+        self.hubs.clients().next().cloned().context("no hub is running")
     }
 
     /// Registers clusters and starts an agent for each.
@@ -71,17 +71,18 @@ impl Fleet {
             let path = format!("/apis/windlass.io/v1alpha1/clusters/{name}/token");
             let reply = self.hubs.request("POST", &path).await?;
             let status = reply.get("status").context("the hub's join token has no status")?;
-            let token = status.get("token").and_then(Value::as_str).context("the hub gave no join token")?;
+            let token =
+                status.get("token").and_then(Value::as_str).context("the hub's response contains no join token")?;
             let (token, pin) = (Some(Token::new(token)), Some(self.hubs.pin().to_owned()));
             let config = AgentConfig {
-                // A killed hub is noticed in seconds: this is to be watched.
+                // A short keep-alive lets agents notice the killed hub within seconds, while the user is watching.
                 limits: Limits { keep_alive_seconds: 1, ..Limits::default() },
                 ..AgentConfig::embedded(self.folder.join(&name), self.hubs.addresses(), token, pin)
             };
             let (port, shutdown) = (Arc::new(EmbeddedCluster::new(u64::from(number))), self.shutdown.clone());
             self.agents.spawn(async move {
                 if let Err(error) = windlass_agent::run_with_cluster(config, port, shutdown).await {
-                    tracing::error!(cluster = name, error = format!("{error:#}"), "the agent ended");
+                    tracing::error!(cluster = name, error = format!("{error:#}"), "agent stopped with an error");
                 }
             });
         }
@@ -119,7 +120,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// From now on, changes of the set reach one cluster first.
+    /// Adds a RolloutPolicy to the ApplicationSet, so that later changes reach one canary cluster first.
     pub(super) async fn guard(&self) -> anyhow::Result<()> {
         let policies = resource("windlass.io", "RolloutPolicy", "rolloutpolicies");
         let policies: Api<DynamicObject> = Api::namespaced_with(self.client()?, NAMESPACE, &policies);
@@ -136,7 +137,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// The explanation of a commit's Rollout, once it has gone back: as `windlass rollout explain` prints it.
+    /// Returns the `windlass rollout explain` output for the Rollout of `commit`, or `None` if it is not rolled back
+    /// yet.
     pub(super) async fn taken_back(&self, commit: &str) -> anyhow::Result<Option<Vec<String>>> {
         let rollouts = resource("windlass.io", "Rollout", "rollouts");
         let rollouts: Api<DynamicObject> = Api::namespaced_with(self.client()?, NAMESPACE, &rollouts);
@@ -154,12 +156,12 @@ impl Fleet {
         Ok(Some(explained(&serde_json::to_value(rollout)?, &explanation, EXPLAINED_MAX)))
     }
 
-    /// The Applications as they are now.
+    /// Returns the current status of each Application as a table row.
     pub(super) async fn look(&self) -> anyhow::Result<Vec<Row>> {
         ensure!(!self.agents.is_closed(), "the fleet is stopped");
         let resource = resource("argoproj.io", "Application", "applications");
         let mut list = None;
-        // A hub that is being killed does not answer; the others do.
+        // The hub that is being killed does not respond, so try each hub in turn.
         for client in self.hubs.clients() {
             let applications: Api<DynamicObject> = Api::namespaced_with(client.clone(), NAMESPACE, &resource);
             if let Ok(found) = applications.list(&ListParams::default()).await {
@@ -167,7 +169,7 @@ impl Fleet {
                 break;
             }
         }
-        let list = list.context("no hub answers")?;
+        let list = list.context("cannot list Applications: no hub responded")?;
         let row = |application: DynamicObject| {
             let status = ApplicationStatus::of(&application.data);
             let cluster = application.data.pointer("/spec/destination/name").and_then(Value::as_str);
@@ -182,7 +184,7 @@ impl Fleet {
         Ok(list.items.into_iter().map(row).collect())
     }
 
-    /// Ends the agents, then the hubs.
+    /// Stops the agents and then the hubs.
     pub(super) async fn stop(self) {
         self.shutdown.cancel();
         self.agents.close();
@@ -195,7 +197,7 @@ fn resource(group: &str, kind: &str, plural: &str) -> ApiResource {
     ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, "v1alpha1", kind), plural)
 }
 
-/// Sends the logs of everything in this process to a file: the terminal belongs to the story.
+/// Sends this process's logs to a file, to keep the terminal free for the demo's output.
 pub(super) fn log_to(path: &Path) -> anyhow::Result<()> {
     let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info,openraft=off"));
@@ -204,5 +206,5 @@ pub(super) fn log_to(path: &Path) -> anyhow::Result<()> {
         .with_ansi(false)
         .with_writer(Arc::new(file))
         .try_init()
-        .map_err(|error| anyhow::anyhow!("logs cannot be written: {error}"))
+        .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))
 }

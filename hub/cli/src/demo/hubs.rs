@@ -1,4 +1,4 @@
-//! The three hubs of the demonstration: processes of their own, so that one can be killed as a power failure would.
+//! The demo's three hubs. Each is a separate process, so that one can be killed to simulate a power failure.
 
 use std::{
     collections::BTreeMap,
@@ -26,20 +26,20 @@ use windlass_hub::{
 };
 
 const COUNT: u64 = 3;
-/// A hub serves, and the group is complete, within this time.
+/// The time limit for a hub to start and join the Raft cluster.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
-/// How often hubs are asked whether they serve yet.
+/// The interval at which a starting hub's status is polled.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Arguments of the hidden command that is one hub of the demonstration.
+/// Arguments of the hidden command that runs one demo hub.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DemoHubArgs {
-    /// Those of `windlass-hub`
+    /// Arguments for `windlass-hub`
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<OsString>,
 }
 
-/// Runs one hub until it is told to stop, or until the demonstration is gone.
+/// Runs one hub until it is stopped or the parent demo process exits.
 pub(crate) fn serve(args: &DemoHubArgs) -> ExitCode {
     let arguments = std::iter::once(OsString::from("windlass-hub")).chain(args.arguments.iter().cloned());
     let cli = match Cli::try_parse_from(arguments) {
@@ -47,7 +47,7 @@ pub(crate) fn serve(args: &DemoHubArgs) -> ExitCode {
         Err(error) => error.exit(),
     };
     std::thread::spawn(|| {
-        // The other end closes with the process that holds it, however it ends.
+        // The parent process has the other end of this pipe, which closes however the parent exits.
         let _ = std::io::stdin().read(&mut [0]);
         std::process::exit(0);
     });
@@ -62,7 +62,7 @@ struct Hub {
     process: Option<Child>,
 }
 
-/// The processes of the group; they end with the value.
+/// The hub processes of the demo. They are killed when this value is dropped.
 pub(super) struct Hubs {
     hubs: BTreeMap<u64, Hub>,
     pin: String,
@@ -76,10 +76,10 @@ impl std::fmt::Debug for Hubs {
 }
 
 impl Hubs {
-    /// Makes a group: one hub, and two that join it.
+    /// Starts a Raft cluster: initializes one hub and joins two more to it.
     pub(super) async fn start(folder: &Path) -> anyhow::Result<Self> {
         let config_file = folder.join("hub.toml");
-        // The repository is on this machine: asking it every second costs nothing.
+        // The repository is local, so polling it every second is cheap.
         std::fs::write(&config_file, "[git]\npoll_seconds = 1\njitter_seconds = 0\n")?;
         let key = folder.join("operator.key");
         let first = flags(folder, 1, &config_file, &key)?;
@@ -100,7 +100,7 @@ impl Hubs {
                     hubs.token().await?.into(),
                 ]);
             }
-            let address = flags.listen_api.context("a hub without an address")?;
+            let address = flags.listen_api.context("the demo hub has no API address")?;
             let text = kubeconfig(&format!("https://{address}"), &roots, made.admin_token.expose());
             let parsed = Kubeconfig::from_yaml(&text)?;
             let mut config = Config::from_custom_kubeconfig(parsed, &KubeConfigOptions::default()).await?;
@@ -114,7 +114,7 @@ impl Hubs {
         Ok(hubs)
     }
 
-    /// Where the first hub serves its API and its page.
+    /// Returns the address at which the first hub serves the API and the web UI.
     pub(super) fn api_address(&self) -> Option<SocketAddr> {
         self.hubs.values().next().map(|hub| hub.address)
     }
@@ -122,21 +122,22 @@ impl Hubs {
     fn spawn(&mut self, node: u64) -> anyhow::Result<()> {
         let hub = self.hubs.get_mut(&node).with_context(|| format!("there is no hub {node}"))?;
         let log = File::options().create(true).append(true).open(&hub.log)?;
-        let process = Command::new(std::env::current_exe().context("cannot find this program")?)
-            .arg("demo-hub")
-            .arg("--")
-            .args(&hub.arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .kill_on_drop(true)
-            .spawn()
-            .with_context(|| format!("cannot start hub {node}"))?;
+        let process =
+            Command::new(std::env::current_exe().context("cannot determine the path of the windlass binary")?)
+                .arg("demo-hub")
+                .arg("--")
+                .args(&hub.arguments)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .stderr(log)
+                .kill_on_drop(true)
+                .spawn()
+                .with_context(|| format!("cannot start hub {node}"))?;
         hub.process = Some(process);
         Ok(())
     }
 
-    /// Waits until so many hubs vote and one leads.
+    /// Waits until the Raft cluster has a leader and `voters` voting members.
     async fn wait_for(&mut self, voters: usize) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIME_MAX;
         loop {
@@ -147,17 +148,23 @@ impl Hubs {
                 if let Some(process) = &mut hub.process
                     && let Some(status) = process.try_wait()?
                 {
-                    bail!("hub {node} ended ({status}): see {}", hub.log.display());
+                    bail!("hub {node} exited ({status}): see {}", hub.log.display());
                 }
             }
-            ensure!(Instant::now() < deadline, "the group of {voters} hubs is not complete: see the logs of the hubs");
+            ensure!(
+                Instant::now() < deadline,
+                "timed out waiting for {voters} hubs to form a Raft cluster: see the hub logs"
+            );
             tokio::time::sleep(LOOK).await;
         }
     }
 
     async fn token(&self) -> anyhow::Result<String> {
         let answer = self.request("POST", "/apis/windlass.io/v1alpha1/hubtokens").await?;
-        let token = answer.pointer("/status/token").and_then(Value::as_str).context("the hub gave no token")?;
+        let token = answer
+            .pointer("/status/token")
+            .and_then(Value::as_str)
+            .context("the hub's response contains no join token")?;
         Ok(token.to_owned())
     }
 
@@ -165,9 +172,9 @@ impl Hubs {
         self.request("GET", "/apis/windlass.io/v1alpha1/hubstatus").await
     }
 
-    /// Asks any hub, with an empty body.
+    /// Sends a request with an empty body to each running hub until one succeeds.
     pub(super) async fn request(&self, method: &str, path: &str) -> anyhow::Result<Value> {
-        let mut failure = anyhow::anyhow!("no hub runs");
+        let mut failure = anyhow::anyhow!("no hub is running");
         for client in self.clients() {
             let body = if method == "GET" { Vec::new() } else { b"{}".to_vec() };
             let request = http::Request::builder()
@@ -183,9 +190,9 @@ impl Hubs {
         Err(failure)
     }
 
-    /// Kills the leader, as a power failure would; says which that was.
+    /// Kills the leader hub to simulate a power failure, and returns its node ID.
     pub(super) async fn kill_leader(&mut self) -> anyhow::Result<u64> {
-        let leader = leader_of(&self.status().await?).context("no hub leads")?;
+        let leader = leader_of(&self.status().await?).context("the hubs have no leader")?;
         let hub = self.hubs.get_mut(&leader).with_context(|| format!("there is no hub {leader}"))?;
         if let Some(mut process) = hub.process.take() {
             process.kill().await.with_context(|| format!("cannot kill hub {leader}"))?;
@@ -193,12 +200,12 @@ impl Hubs {
         Ok(leader)
     }
 
-    /// The leader of those that run.
+    /// Returns the node ID of the current leader, if there is one.
     pub(super) async fn leader(&self) -> Option<u64> {
         leader_of(&self.status().await.ok()?)
     }
 
-    /// Starts a killed hub again, and waits until it follows.
+    /// Restarts a killed hub and waits until it has caught up with the leader.
     pub(super) async fn restart(&mut self, node: u64) -> anyhow::Result<()> {
         self.spawn(node)?;
         let deadline = Instant::now() + START_TIME_MAX;
@@ -213,34 +220,34 @@ impl Hubs {
             if newest.is_some() && applied(node) >= newest {
                 return Ok(());
             }
-            ensure!(Instant::now() < deadline, "hub {node} did not come back");
+            ensure!(Instant::now() < deadline, "hub {node} did not catch up with the leader after its restart");
             tokio::time::sleep(LOOK).await;
         }
     }
 
-    /// Clients of the hubs that run.
+    /// Returns a client for each running hub.
     pub(super) fn clients(&self) -> impl Iterator<Item = &Client> {
         self.hubs.values().filter(|hub| hub.process.is_some()).map(|hub| &hub.client)
     }
 
-    /// Where agents and users find the hubs.
+    /// Returns the hub addresses that agents and users connect to.
     pub(super) fn addresses(&self) -> Vec<String> {
         self.hubs.values().map(|hub| hub.address.to_string()).collect()
     }
 
-    /// What agents check before they trust.
+    /// Returns the root pin, the hash with which agents verify the hubs' root certificate.
     pub(super) fn pin(&self) -> &str {
         &self.pin
     }
 
-    /// For users; it names the first hub.
+    /// Returns the path of the admin kubeconfig, which points at the first hub.
     pub(super) fn kubeconfig(&self) -> &Path {
         &self.kubeconfig
     }
 
     pub(super) async fn stop(self) {
         for mut process in self.hubs.into_values().filter_map(|hub| hub.process) {
-            // An error says that it has ended already.
+            // An error means that the process has already exited.
             let _ = process.kill().await;
         }
     }
@@ -270,7 +277,7 @@ fn flags(folder: &Path, node: u64, config: &Path, key: &Path) -> anyhow::Result<
     })
 }
 
-/// An address that is free for TCP and UDP, and another one for UDP.
+/// Returns a loopback address that is free for both TCP and UDP, and a second one that is free for UDP.
 fn free_addresses() -> anyhow::Result<(SocketAddr, SocketAddr)> {
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let peers = UdpSocket::bind(any)?;

@@ -1,4 +1,4 @@
-//! The Git repository of the demonstration: one application, a base and three overlays, made with the `git` program.
+//! The demo's Git repository: one application with a Kustomize base and three overlays, created with the `git` binary.
 
 use std::{
     fs,
@@ -8,14 +8,14 @@ use std::{
 
 use anyhow::{Context as _, bail};
 
-/// A repository with a working tree.
+/// The demo's local Git repository, which has a working tree.
 #[derive(Debug)]
 pub(super) struct Repository {
     folder: PathBuf,
 }
 
 impl Repository {
-    /// Makes the repository with its first commit.
+    /// Creates the repository with its first commit.
     pub(super) fn create(folder: &Path) -> anyhow::Result<Self> {
         let repository = Self { folder: folder.to_owned() };
         for (path, content) in files() {
@@ -33,7 +33,7 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Commits a change of every environment; gives the commit.
+    /// Commits a change that affects every environment, and returns the commit SHA.
     pub(super) fn change(&self) -> anyhow::Result<String> {
         let path = self.folder.join("base/deployment.yaml");
         let old = fs::read_to_string(&path)?;
@@ -42,7 +42,7 @@ impl Repository {
         self.head()
     }
 
-    /// Commits an image that nobody has built; gives the commit.
+    /// Commits a reference to an image that does not exist, and returns the commit SHA.
     pub(super) fn mistake(&self) -> anyhow::Result<String> {
         let path = self.folder.join("base/deployment.yaml");
         let old = fs::read_to_string(&path)?;
@@ -51,17 +51,17 @@ impl Repository {
         self.head()
     }
 
-    /// The newest commit.
+    /// Returns the SHA of the latest commit.
     pub(super) fn head(&self) -> anyhow::Result<String> {
         Ok(self.git(&["rev-parse", "HEAD"])?.trim().to_owned())
     }
 
-    /// As `spec.source.repoURL`.
+    /// Returns the repository's `file://` URL for `spec.source.repoURL`.
     pub(super) fn url(&self) -> String {
         format!("file://{}", self.folder.display())
     }
 
-    /// The working tree.
+    /// Returns the path of the working tree.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }
@@ -70,11 +70,11 @@ impl Repository {
         let output = Command::new("git")
             .args(arguments)
             .current_dir(&self.folder)
-            // The user's own settings (hooks, signing) have no business here.
+            // Ignore the user's Git settings, such as hooks and commit signing.
             .env("GIT_CONFIG_GLOBAL", "/dev/null")
             .env("GIT_CONFIG_SYSTEM", "/dev/null")
             .output()
-            .context("cannot run git: the demonstration makes a repository with it")?;
+            .context("cannot run git, which the demo needs to create its repository")?;
         if !output.status.success() {
             bail!("git {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim());
         }
@@ -82,7 +82,7 @@ impl Repository {
     }
 }
 
-/// The first digits of a commit.
+/// Returns the first seven characters of a commit SHA.
 pub(super) fn short(commit: &str) -> &str {
     commit.get(..7).unwrap_or(commit)
 }

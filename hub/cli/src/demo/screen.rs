@@ -1,4 +1,4 @@
-//! The demonstration on a terminal: a table that is drawn again in place; plain lines where stderr is no terminal.
+//! The demo's terminal output: a table that is redrawn in place, or plain lines if stderr is not a terminal.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
 
 use super::repository::short;
 
-/// An Application as a line of the table.
+/// The status of one Application in the demo's table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) name: String,
@@ -19,7 +19,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// Whether this commit is what runs.
+    /// Returns whether the Application is Synced and Healthy at `commit`.
     pub(super) fn runs(&self, commit: &str) -> bool {
         self.revision == commit && self.sync == "Synced" && self.health == "Healthy"
     }
@@ -30,13 +30,13 @@ impl Row {
     }
 }
 
-/// Where the demonstration talks: stderr.
+/// Writes the demo's progress to stderr.
 #[derive(Debug)]
 pub(super) struct Screen {
     began: Instant,
     live: bool,
     colour: bool,
-    /// Lines of the table that are on the screen now.
+    /// The number of table lines that are currently on the screen.
     drawn: usize,
     shown: BTreeMap<String, Row>,
 }
@@ -55,13 +55,13 @@ impl Screen {
         self.drawn = 0;
     }
 
-    /// A command for the user to copy.
+    /// Prints an indented line, such as a command for the user to copy.
     pub(super) fn command(&mut self, text: &str) {
         self.write(&format!("    {text}\n"));
         self.drawn = 0;
     }
 
-    /// The fleet as it is now.
+    /// Redraws the table of Applications if a row changed. Without a terminal, prints only the changed rows.
     pub(super) fn show(&mut self, rows: &[Row]) {
         let changed: Vec<&Row> = rows.iter().filter(|row| self.shown.get(&row.name) != Some(*row)).collect();
         if changed.is_empty() {
@@ -70,7 +70,7 @@ impl Screen {
         if self.live {
             let mut text = String::new();
             if self.drawn > 0 {
-                // Up to the first line of the table, then clear to the end of the screen.
+                // Move the cursor up to the first line of the table, then clear to the end of the screen.
                 text.push_str(&format!("\x1b[{}A\x1b[J", self.drawn));
             }
             for row in rows {
@@ -99,7 +99,7 @@ impl Screen {
     }
 
     fn write(&self, text: &str) {
-        // A closed terminal is no reason to stop the fleet.
+        // The demo keeps running even if the terminal is closed.
         let _ = std::io::stderr().write_all(text.as_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! Reading and replacing one kubeconfig file.
+//! Reads and atomically replaces one kubeconfig file.
 
 use std::{
     fs, io,
@@ -11,7 +11,7 @@ use windlass_protocol::yaml;
 
 use crate::private;
 
-/// The content of a kubeconfig; `None` when there is no such file, an empty map for an empty one.
+/// Reads a kubeconfig. Returns `None` if the file does not exist, and an empty map if the file is empty.
 pub(crate) fn read(path: &Path) -> Result<Option<Value>> {
     let text = match fs::read_to_string(path) {
         Ok(text) => text,
@@ -22,25 +22,25 @@ pub(crate) fn read(path: &Path) -> Result<Option<Value>> {
     match value {
         Value::Null => Ok(Some(Value::Object(serde_json::Map::new()))),
         Value::Object(_) => Ok(Some(value)),
-        _ => bail!("the kubeconfig {} is not a map", path.display()),
+        _ => bail!("the kubeconfig {} is not valid: its top level must be a YAML map", path.display()),
     }
 }
 
-/// Replaces a kubeconfig as a whole; whoever reads it sees the old or the new one. Only its owner may read it.
+/// Atomically replaces a kubeconfig with a file that only its owner can read.
 pub(crate) fn write(path: &Path, value: &Value) -> Result<()> {
-    let told = || format!("cannot write the kubeconfig {}", path.display());
-    // A link stays a link: the file that it leads to is replaced.
+    let context = || format!("cannot write the kubeconfig {}", path.display());
+    // If the path is a symlink, keep the link and replace its target.
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let directory = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-    fs::create_dir_all(directory).with_context(told)?;
-    let name = target.file_name().with_context(told)?.to_string_lossy().into_owned();
+    fs::create_dir_all(directory).with_context(context)?;
+    let name = target.file_name().with_context(context)?.to_string_lossy().into_owned();
     let draft: PathBuf = directory.join(format!(".{name}.{}", std::process::id()));
     let written = private::create_draft(&draft)
         .and_then(|file| private::write(file, &yaml::to_yaml(value)))
         .and_then(|()| fs::rename(&draft, &target));
     if written.is_err() {
-        // What matters is told by the error itself.
+        // The write error is reported below; a failed cleanup adds nothing to it.
         let _ = fs::remove_file(&draft);
     }
-    written.with_context(told)
+    written.with_context(context)
 }

@@ -1,4 +1,4 @@
-//! Contexts chosen, entries kept, files private.
+//! Tests for context selection, preservation of other entries, and file permissions.
 
 use super::*;
 
@@ -61,7 +61,7 @@ fn a_second_hub_gets_a_name_of_its_own() {
 }
 
 #[test]
-fn our_context_goes_before_a_foreign_current_one() {
+fn a_hub_context_is_preferred_to_another_current_context() {
     let mut config = foreign();
     assert_eq!(choose(&config).unwrap().as_deref(), Some("prod"));
     upsert(&mut config, &session("windlass-one", "https://one:7443"), Current::WhenNone);
@@ -74,7 +74,7 @@ fn our_context_goes_before_a_foreign_current_one() {
 }
 
 #[test]
-fn of_several_files_the_first_wins_and_paths_are_resolved() {
+fn the_first_file_takes_precedence_and_paths_are_resolved() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = (folder.path().join("one"), folder.path().join("two"));
     write(&one, &json!({"users": [{"name": "a", "user": {"token": "1"}}]})).unwrap();
@@ -95,7 +95,7 @@ fn of_several_files_the_first_wins_and_paths_are_resolved() {
 
 #[cfg(unix)]
 #[test]
-fn a_kubeconfig_is_private_and_a_link_stays_one() {
+fn a_kubeconfig_is_private_and_a_symlink_is_preserved() {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     let folder = tempfile::tempdir().unwrap();

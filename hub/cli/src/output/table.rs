@@ -1,4 +1,4 @@
-//! Tables as kubectl and argocd align them: columns two blanks apart, nothing after the last one.
+//! Text tables in the style of kubectl and argocd: two spaces between columns, and no trailing spaces.
 
 use super::{colour_of, painted};
 
@@ -18,12 +18,12 @@ impl Table {
         self
     }
 
-    /// Adds a row; cells beyond the header are dropped when printing, missing ones are empty.
+    /// Adds a row. When the table is printed, extra cells are dropped and missing cells are empty.
     pub(crate) fn row<S: Into<String>>(&mut self, cells: impl IntoIterator<Item = S>) {
         self.rows.push(cells.into_iter().map(Into::into).collect());
     }
 
-    /// The text, each line ended.
+    /// Renders the header and all rows, each followed by a newline.
     pub(crate) fn render(&self, colour: bool) -> String {
         let (rows, widths) = self.measured();
         let mut text = String::new();
@@ -35,7 +35,7 @@ impl Table {
         text
     }
 
-    /// Only the last row, as wide as all.
+    /// Renders only the last row, using the column widths of the whole table.
     pub(crate) fn render_last(&self, colour: bool) -> String {
         let (rows, widths) = self.measured();
         let mut text = String::new();
@@ -45,7 +45,7 @@ impl Table {
         text
     }
 
-    /// The cells as they are printed, and the width of each column.
+    /// Returns the cells without control characters, and the width of each column.
     fn measured(&self) -> (Vec<Vec<String>>, Vec<usize>) {
         let rows: Vec<Vec<String>> = self.rows.iter().map(|row| row.iter().map(|cell| clean(cell)).collect()).collect();
         let widths: Vec<usize> = self
@@ -80,7 +80,8 @@ fn append(text: &mut String, cells: &[String], widths: &[usize], colour: bool) {
     text.push('\n');
 }
 
-/// One line without control characters: a line feed or tab becomes a blank, an escape a replacement character.
+/// Returns `text` as one line that is safe to print. Newlines and tabs become spaces, and other control characters
+/// become U+FFFD.
 pub(crate) fn clean(text: &str) -> String {
     let line = text.trim_end();
     line.chars()
@@ -96,7 +97,7 @@ fn width(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Blanks between columns.
+/// The number of spaces between columns.
 const GAP: usize = 2;
 
 #[cfg(test)]
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_and_lines_have_no_tail() {
+    fn columns_are_aligned_without_trailing_spaces() {
         let mut table = Table::new(&["NAME", "STATUS"]).columns(&["MESSAGE"]);
         table.row(["argocd/a", "Synced", ""]);
         table.row(["argocd/longer", "", "it\nfailed\u{1b}[2J"]);

@@ -1,4 +1,4 @@
-//! A hub in memory: objects by path, merge patches, lists, watches, and reactions to operations.
+//! An in-memory fake of the hub's API, with merge patches, lists, watches and simulated sync operations.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,15 +26,15 @@ use windlass_protocol::json;
 
 pub(super) const TOKEN: &str = "good-token";
 
-/// What the hub does when an Application is patched: gets the object after the patch, changes it as a hub would.
+/// A function that simulates the hub's reaction to a patch by modifying the patched object.
 pub(super) type Reaction = fn(&mut Value);
 
-/// A server that plays the hub.
+/// A fake hub that serves its API on a loopback port.
 #[derive(Debug)]
 pub(super) struct Hub {
     pub(super) url: String,
     store: Arc<Store>,
-    /// Of its own, so that its connections end with it.
+    /// A separate runtime, so that dropping the hub closes its connections.
     runtime: Option<Runtime>,
 }
 
@@ -43,12 +43,13 @@ struct Store {
     objects: Mutex<BTreeMap<String, Value>>,
     revision: watch::Sender<u64>,
     requests: Mutex<Vec<String>>,
-    /// What somebody else writes right after the next reads of an object, one after each.
+    /// Queued writes that simulate another client. Each read of the object at the front of the queue triggers one
+    /// write.
     meanwhile: Mutex<VecDeque<(String, Value)>>,
-    /// The same for reads after the next patch.
+    /// Writes that are moved to `meanwhile` after the next patch.
     later: Mutex<Vec<(String, Value)>>,
     reaction: Reaction,
-    /// Whether it says that its answers may be outdated.
+    /// Whether responses are marked as possibly stale.
     is_behind: AtomicBool,
 }
 
@@ -72,12 +73,12 @@ impl Hub {
         Self { url, store, runtime: Some(runtime) }
     }
 
-    /// Says of its answers that they may be outdated, as a hub without a leader.
+    /// Sets whether responses are marked as possibly stale, as by a hub without a leader.
     pub(super) fn set_behind(&self, is_behind: bool) {
         self.store.is_behind.store(is_behind, Ordering::SeqCst);
     }
 
-    /// Stores an object at a path, as if somebody had written it.
+    /// Stores an object at an API path, as if another client had written it.
     pub(super) fn put(&self, path: &str, object: Value) {
         self.store.put(path, object);
     }
@@ -86,12 +87,12 @@ impl Hub {
         self.store.remove(path);
     }
 
-    /// Lets somebody else write an object right after the next read of it that has no other write behind it.
+    /// Queues a write that happens right after a read of the object. Each read triggers at most one queued write.
     pub(super) fn put_after_read(&self, path: &str, object: Value) {
         self.store.meanwhile.lock().unwrap().push_back((path.to_owned(), object));
     }
 
-    /// The same for the first read after the next patch.
+    /// Queues a write that happens right after the first read that follows the next patch.
     pub(super) fn put_after_patch(&self, path: &str, object: Value) {
         self.store.later.lock().unwrap().push((path.to_owned(), object));
     }
@@ -100,17 +101,17 @@ impl Hub {
         self.store.objects.lock().unwrap().get(path).cloned()
     }
 
-    /// Method and path of every request but watches and reads of one object.
+    /// Returns the method and path of every request other than GET.
     pub(super) fn writes(&self) -> Vec<String> {
         let requests = self.store.requests.lock().unwrap();
         requests.iter().filter(|line| !line.starts_with("GET ")).cloned().collect()
     }
 
-    /// Comes back once a watch has begun.
+    /// Waits until a client has started a watch.
     pub(super) async fn watched(&self) {
         let mut revision = self.store.revision.subscribe();
         while self.store.revision.receiver_count() < 2 {
-            // A watch marks itself by a change, see `watch_objects`; the other receiver is ours.
+            // `watch_objects` signals each new watch with a change. One of the receivers belongs to this function.
             revision.changed().await.unwrap();
         }
     }
@@ -181,7 +182,7 @@ fn respond(store: Arc<Store>, method: Method, uri: Uri, headers: HeaderMap, body
     }
     match method {
         Method::GET if query.contains("watch=true") || query.contains("watch=1") => watch_objects(store, path),
-        // As a hub that has primary tokens alone.
+        // Behave like an older hub that has no accounts API.
         Method::GET if path.starts_with("/apis/windlass.io/v1alpha1/accounts") => {
             status(StatusCode::NOT_FOUND, "NotFound", "the server could not find the requested resource")
         }
@@ -234,7 +235,7 @@ fn respond(store: Arc<Store>, method: Method, uri: Uri, headers: HeaderMap, body
     }
 }
 
-/// Refuses what was made from another version.
+/// Replaces an object, or returns a conflict if its `resourceVersion` is outdated.
 fn put(store: &Store, path: &str, object: Value) -> Response<Body> {
     let Some(live) = store.objects.lock().unwrap().get(path).cloned() else { return found(None, path) };
     let version = |object: &Value| json::text(object, &["metadata", "resourceVersion"]).to_owned();
@@ -258,7 +259,7 @@ fn patch(store: &Store, path: &str, patch: &Value) -> Response<Body> {
     reply(&answer)
 }
 
-/// RFC 7396.
+/// Applies an RFC 7396 merge patch.
 fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
@@ -289,10 +290,11 @@ fn list(store: &Store, path: &str, query: &str) -> Response<Body> {
     reply(&json!({"kind": "List", "metadata": {"resourceVersion": revision, "continue": token}, "items": items}))
 }
 
-/// Sends every object of the collection again whenever anything changes; level-triggered readers do not mind.
+/// Serves a watch that resends every object of the collection on any change. Level-triggered clients tolerate the
+/// duplicates.
 fn watch_objects(store: Arc<Store>, path: String) -> Response<Body> {
     let revision = store.revision.subscribe();
-    // Whoever waits for watches looks again.
+    // Wake up `Hub::watched`.
     store.revision.send_modify(|_| {});
     let known = store.below(&path);
     let events = stream::unfold((store, revision, known), move |(store, mut revision, known)| {

@@ -1,4 +1,4 @@
-//! `helm template` as pipelines call it, and charts of this machine against those of a hub.
+//! Tests of `helm template` with the flags that pipelines pass, and of local chart rendering for Applications.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ async fn template(words: &[&str]) -> Ended {
 }
 
 #[tokio::test]
-async fn what_changes_nothing_for_a_local_chart_is_accepted() {
+async fn flags_that_do_not_affect_a_local_chart_are_accepted() {
     let (_folder, root) = files(&[("Chart.yaml", ABOUT), ("templates/a.yaml", MAP)]);
     let chart = text(&root);
     for options in [
@@ -38,20 +38,20 @@ async fn what_changes_nothing_for_a_local_chart_is_accepted() {
         let ended = template(&words).await;
         assert_eq!((ended.code, ended.data.as_str(), ended.talk.as_str()), (0, PRINTED, ""), "{options}");
     }
-    // What an empty variable of a script leaves.
+    // Scripts pass empty values when their variables are unset.
     let empty = ["-f", "", "--name-template", "", "--output-dir", "", "--repo", "", "--post-renderer", "", "--set", ""];
     let ended = template(&[&["web", chart][..], &empty].concat()).await;
     assert_eq!((ended.code, ended.data.as_str()), (0, PRINTED), "{ended:?}");
 }
 
 #[tokio::test]
-async fn what_only_helm_does_is_refused_with_what_to_do() {
+async fn unsupported_flags_are_rejected_with_an_alternative() {
     let (_folder, root) = files(&[("Chart.yaml", ABOUT), ("templates/a.yaml", MAP)]);
-    for (options, told) in [
+    for (options, expected) in [
         ("--validate", "kubectl apply --dry-run=server"),
         ("--dry-run=server", "kubectl apply --dry-run=server"),
         ("--dry-run=none", "invalid dry-run value"),
-        ("--post-renderer x", "pipe what is printed into it"),
+        ("--post-renderer x", "--post-renderer is not supported"),
         ("--repo https://charts.example", "helm pull"),
         ("--verify", "helm verify"),
         ("--name-template x", "cannot set --name-template and also specify a name"),
@@ -61,12 +61,12 @@ async fn what_only_helm_does_is_refused_with_what_to_do() {
         let words: Vec<&str> = ["web", text(&root)].into_iter().chain(options.split(' ')).collect();
         let ended = template(&words).await;
         assert_eq!((ended.code, ended.data.as_str()), (1, ""), "{options}: {ended:?}");
-        assert!(ended.talk.starts_with("Error: ") && ended.talk.contains(told), "{options}: {}", ended.talk);
+        assert!(ended.talk.starts_with("Error: ") && ended.talk.contains(expected), "{options}: {}", ended.talk);
     }
 }
 
 #[tokio::test]
-async fn files_are_written_afresh_below_the_release() {
+async fn output_files_are_overwritten_and_can_be_nested_by_release() {
     let (_folder, root) = files(&[("chart/Chart.yaml", ABOUT), ("chart/templates/a.yaml", MAP)]);
     let (chart, out) = (root.join("chart"), root.join("out"));
     for below in ["out/shop/templates/a.yaml", "out/web/shop/templates/a.yaml"] {
@@ -83,7 +83,7 @@ async fn files_are_written_afresh_below_the_release() {
 }
 
 #[tokio::test]
-async fn warnings_tell_why_a_subchart_is_on() {
+async fn a_warning_explains_why_a_subchart_is_enabled() {
     let about = format!("{ABOUT}dependencies: [{{name: db, version: 1.0.0, condition: db.on}}]\n");
     let (_folder, root) = files(&[
         ("Chart.yaml", &about),
@@ -114,7 +114,7 @@ async fn values_files_are_found_from_the_root_of_the_repository() {
         list["items"][0]["metadata"]["name"].as_str().unwrap().to_owned()
     };
     assert_eq!(name(&format!("{line} --local-repo-root {}", root.display())).await, "common");
-    // A checkout says itself where it begins.
+    // Without the flag, the repository root is found from `.git`.
     fs::create_dir(root.join(".git")).unwrap();
     assert_eq!(name(&line).await, "common");
 }

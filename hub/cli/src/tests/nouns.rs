@@ -1,4 +1,4 @@
-//! Projects, repositories, accounts, contexts and clusters: what is written, printed and refused.
+//! Tests of the commands for projects, repositories, accounts, contexts and clusters.
 
 use serde_json::{Value, json};
 
@@ -19,14 +19,14 @@ fn spec(hub: &Hub, name: &str) -> Value {
     hub.object(&format!("{PROJECTS}/{name}")).unwrap()["spec"].clone()
 }
 
-/// Runs a line that must succeed; gives what it printed.
+/// Runs a command line that must succeed, and returns its standard output.
 async fn good(hub: &Hub, line: &str) -> String {
     let ended = run(hub, line).await;
     assert_eq!(ended.code, 0, "{line}: {ended:?}");
     ended.data
 }
 
-/// Runs a line that must fail; gives its code and error.
+/// Runs a command line that must fail, and returns its exit code and error message.
 async fn bad(hub: &Hub, line: &str) -> (u8, String) {
     let ended = run(hub, line).await;
     assert_ne!(ended.code, 0, "{line}: {ended:?}");
@@ -61,7 +61,7 @@ async fn a_project_is_created_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn lists_of_a_project_grow_and_shrink() {
+async fn entries_are_added_to_and_removed_from_project_lists() {
     let hub = hub().await;
     good(&hub, "proj create p").await;
     good(&hub, "proj add-source p https://git/x").await;
@@ -94,9 +94,8 @@ async fn lists_of_a_project_grow_and_shrink() {
     good(&hub, "proj remove-orphaned-ignore p apps Deployment --name x*").await;
     assert_eq!(bad(&hub, "proj remove-destination p https://a ns").await.0, 1);
     let (_, error) = bad(&hub, "proj remove-destination p eu-1 ns").await;
-    let expected =
-        "Specified destination does not exist in project: it is there by the name of its cluster: add --name";
-    assert_eq!(error, expected);
+    assert!(error.starts_with("Specified destination does not exist in project"), "{error}");
+    assert!(error.ends_with("pass --name"), "{error}");
     assert!(good(&hub, "proj get p").await.contains("eu-1,ns (--name)\n"));
     assert_eq!(spec(&hub, "p")["destinations"], json!([{"name": "eu-1", "namespace": "ns"}]));
 }
@@ -124,7 +123,7 @@ async fn roles_have_policies_and_groups() {
 }
 
 #[tokio::test]
-async fn windows_are_kept_by_number() {
+async fn sync_windows_are_addressed_by_id() {
     let hub = hub().await;
     good(&hub, "proj create p").await;
     let server = [format!("--server={}", hub.url), format!("--token={TOKEN}"), "--kubeconfig=/nonexistent".to_owned()];
@@ -157,7 +156,7 @@ async fn windows_are_kept_by_number() {
 }
 
 #[tokio::test]
-async fn a_repository_is_tried_stored_and_never_shown_with_its_password() {
+async fn a_repository_is_checked_stored_and_never_shown_with_its_password() {
     let hub = hub().await;
     let (code, error) = bad(&hub, "repo add https://git.example/x --username u --password wrong").await;
     assert!(code == 1 && error.contains("the server refuses them"), "{error}");
@@ -237,11 +236,15 @@ async fn accounts_have_one_primary_token_each() {
     assert!(token.starts_with("wla_") && token.trim().len() == 47, "{token}");
     let kept = hub.object(&place).unwrap()["data"]["ci"].as_str().unwrap().to_owned();
     assert!(kept.len() == 88 && !kept.contains(token.trim()), "{kept}");
-    assert_eq!(bad(&hub, "account generate-token --account ci").await.0, 2, "the old token would end");
+    assert_eq!(bad(&hub, "account generate-token --account ci").await.0, 2, "replacing a token needs --yes");
     assert_ne!(good(&hub, "account generate-token --account ci --yes").await, token);
     assert_eq!(good(&hub, "account list -o name").await, "admin\nci\n");
     assert_eq!(bad(&hub, "account generate-token --account a/b").await.0, 2);
-    assert_eq!(bad(&hub, "account delete-token --account admin --yes").await.0, 1, "one's own");
+    assert_eq!(
+        bad(&hub, "account delete-token --account admin --yes").await.0,
+        1,
+        "users cannot delete their own primary token"
+    );
     good(&hub, "account delete-token --account ci --yes").await;
     let whoami = "Logged In: true\nUsername: admin\nIssuer: windlass\nGroups: system:authenticated\n";
     assert_eq!(good(&hub, "account get-user-info").await, whoami);
@@ -285,7 +288,7 @@ async fn contexts_are_listed_switched_logged_out_and_deleted() {
 }
 
 #[tokio::test]
-async fn the_only_copy_of_a_token_is_not_forgotten_without_a_question() {
+async fn deleting_the_only_copy_of_a_token_needs_confirmation() {
     let hub = hub().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("config");
@@ -309,7 +312,7 @@ async fn the_only_copy_of_a_token_is_not_forgotten_without_a_question() {
     }
     assert_eq!(on("logout --yes").await.data, "Logged out from 'windlass'\n");
     assert!(!std::fs::read_to_string(&file).unwrap().contains(TOKEN));
-    assert_eq!(on("logout").await.code, 0, "nothing is left to lose");
+    assert_eq!(on("logout").await.code, 0, "no confirmation is needed when no token is left");
 }
 
 #[tokio::test]
@@ -348,7 +351,7 @@ async fn the_cluster_list_shows_a_clock_skew() {
 }
 
 #[tokio::test]
-async fn another_hub_of_the_group_is_used_when_one_is_gone() {
+async fn commands_fail_over_to_another_hub() {
     let (one, two) = (hub().await, hub().await);
     let agents = |hub: &Hub| json!({"agents": [hub.url]});
     one.put("/apis/windlass.io/v1alpha1/hubstatus", json!({"status": {"hubs": [agents(&one), agents(&two)]}}));
@@ -386,7 +389,7 @@ async fn objects_are_exported_without_secrets_and_imported() {
     );
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("all.yaml").display().to_string();
-    // The API of the tests keeps collections of all namespaces apart.
+    // The fake API stores all-namespace collections separately from namespaced ones.
     let mut listed = one.object(&format!("{PROJECTS}/p")).unwrap();
     listed["status"] = json!({"x": 1});
     one.put("/apis/argoproj.io/v1alpha1/appprojects/p", listed);

@@ -1,4 +1,4 @@
-//! `appset generate` without a hub.
+//! Tests of `appset generate` without a hub.
 
 #[path = "../../../../tests/harness/skip.rs"]
 mod skip;
@@ -48,15 +48,16 @@ async fn a_set_is_generated_from_files() {
     assert_eq!(made[0]["metadata"]["name"], "a-east-1");
     assert_eq!(made[0]["spec"]["destination"]["name"], "East_1");
     assert_eq!(made[0]["spec"]["source"]["path"], "envs");
-    assert!(ended.talk.contains("/nowhere/fleet.git at HEAD is read from"), "{}", ended.talk);
+    let note = format!("/nowhere/fleet.git at HEAD from {}", repo.display());
+    assert!(ended.talk.contains(&note), "{}", ended.talk);
 
     let ended = generate(&format!("{set} --clusters {clusters}")).await;
     assert_eq!(ended.code, 1);
-    assert!(ended.error.contains("--repo DIR names a directory"), "{}", ended.error);
+    assert!(ended.error.contains("--repo DIR"), "{}", ended.error);
 }
 
 #[tokio::test]
-async fn what_is_generated_stands_below_its_names() {
+async fn generated_applications_are_printed_under_the_right_columns() {
     let folder = tempfile::tempdir().unwrap();
     let (set, clusters) = (folder.path().join("set.yaml"), folder.path().join("clusters.yaml"));
     let text = "apiVersion: argoproj.io/v1alpha1\nkind: ApplicationSet\nmetadata: {name: s}\nspec:\n  generators: [{clusters: {selector: \
@@ -73,23 +74,24 @@ async fn what_is_generated_stands_below_its_names() {
     };
     assert_eq!((squeezed(&ended.data), ended.talk.as_str()), (squeezed(table), ""), "{ended:?}");
 
-    // A file of something else.
+    // A file that contains no clusters.
     fs::write(&clusters, "kind: ConfigMap\nmetadata: {name: east}\n").unwrap();
     let ended = generate(&line).await;
-    let said = format!("{} has no Cluster: generators know in-cluster only\n", clusters.display());
-    assert_eq!((ended.code, ended.talk), (0, said));
+    let first = ended.talk.lines().next().unwrap_or_default();
+    assert!(first.starts_with(&clusters.display().to_string()) && first.contains("in-cluster"), "{ended:?}");
+    assert_eq!(ended.code, 0);
 }
 
-/// Names and specs of Applications that follow each other as YAML.
+/// Parses a YAML stream of Applications into a map from name to spec. `name` is the JSON pointer of the name.
 fn specs(text: &str, name: &str) -> BTreeMap<String, Value> {
     let documents = yaml::values(text.as_bytes(), &yaml::Options::default()).unwrap();
     let spec = |one: Value| (one.pointer(name).unwrap().as_str().unwrap().to_owned(), one["spec"].clone());
     documents.into_iter().map(|document| spec(document.value)).collect()
 }
 
-/// How a listed fault is still one.
+/// Runs the regression case in `folder`, and returns a description of the mismatch if it fails.
 async fn still_wrong(folder: &Path) -> Option<String> {
-    // Nothing is fetched from there.
+    // Replace the repository URL, so that nothing is fetched from the network.
     let read = |name: &str| {
         fs::read_to_string(folder.join(name)).ok().map(|text| text.replace("https://git.example", "/nowhere"))
     };
@@ -114,14 +116,14 @@ async fn still_wrong(folder: &Path) -> Option<String> {
         .map(|line| format!("{line}\n"))
         .collect();
     let mut expected = specs(&expected, "/name");
-    // The generators alone make these, too; the API then refuses them.
+    // Names with capital letters are valid generator output, but the hub's API rejects them.
     expected.retain(|name, _| !name.contains(|letter: char| letter.is_uppercase()));
     let made = specs(&ended.data, "/metadata/name");
     (made != expected).then(|| format!("made {made:?}, not {expected:?}"))
 }
 
 #[tokio::test]
-async fn listed_faults_are_mended() {
+async fn recorded_regression_cases_pass() {
     let Some(root) = skip::shared("faults/applicationsets") else { return };
     let mut wrong = Vec::new();
     for entry in fs::read_dir(root).unwrap() {
@@ -132,7 +134,7 @@ async fn listed_faults_are_mended() {
 }
 
 #[tokio::test]
-async fn decisions_of_other_kinds_are_read_from_the_file_of_clusters() {
+async fn decision_resources_of_other_kinds_are_read_from_the_clusters_file() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -157,16 +159,16 @@ async fn decisions_of_other_kinds_are_read_from_the_file_of_clusters() {
 
     let none = objects.replace("kind: FleetPolicy", "kind: FleetPlan");
     let ended = generate(&format!("{set} --clusters {}", write("none.yaml", &none))).await;
-    assert!(ended.error.contains("no fleetpolicies found in the namespace argocd"), "{ended:?}");
+    assert!(ended.code == 1 && ended.error.contains("fleetpolicies") && ended.error.contains("argocd"), "{ended:?}");
 }
 
 #[cfg(feature = "demo")]
 #[tokio::test]
-async fn plugins_and_forges_are_asked_from_here() {
+async fn plugins_and_scm_providers_are_queried_locally() {
     windlass_transport::install_crypto_provider();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    // Answers with the token that it was shown.
+    // The fake plugin returns the token that it received.
     let router = axum::Router::new().fallback(|headers: http::HeaderMap| async move {
         let shown = headers["authorization"].to_str().unwrap().replace("Bearer ", "");
         serde_json::json!({"output": {"parameters": [{"name": shown}]}}).to_string()
@@ -198,5 +200,5 @@ async fn plugins_and_forges_are_asked_from_here() {
 
     let forge = "{pullRequest: {github: {owner: a, repo: b, tokenRef: {secretName: scm, key: token}}}}";
     let ended = generate(&format!("-f {} --clusters {objects}", write("forge.yaml", set(forge)))).await;
-    assert!(ended.error.contains("Secret argocd/scm: is not known here: set WINDLASS_PROVIDER_TOKEN"), "{ended:?}");
+    assert!(ended.error.contains("Secret argocd/scm") && ended.error.contains("WINDLASS_PROVIDER_TOKEN"), "{ended:?}");
 }

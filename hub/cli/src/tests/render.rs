@@ -1,4 +1,4 @@
-//! `render` on directories, repositories and Applications; no hub is asked.
+//! Tests of `render` on directories, repositories and Applications, without a hub.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use super::commands::{Ended, run_words};
 
 const CONFIG_MAP: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: a\n";
 
-/// A directory with files.
+/// Creates a temporary directory with the given file names and contents.
 pub(super) fn files(files: &[(&str, &str)]) -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     for (name, content) in files {
@@ -48,7 +48,7 @@ async fn a_directory_is_built() {
 }
 
 #[tokio::test]
-async fn flags_of_kustomize_are_understood_or_refused() {
+async fn kustomize_flags_are_accepted_or_rejected() {
     let (_folder, root) = files(&[("kustomization.yaml", "resources: [a.yaml]\n"), ("a.yaml", CONFIG_MAP)]);
     let root = text(&root);
     let harmless = [
@@ -69,7 +69,7 @@ async fn flags_of_kustomize_are_understood_or_refused() {
     assert!(ended.talk.contains("--reorder has been deprecated"), "{ended:?}");
     for flag in ["--enable-alpha-plugins", "--enable-exec=true"] {
         let ended = render(&[root, flag]).await;
-        assert!(ended.code == 1 && ended.error.contains("is refused: "), "{ended:?}");
+        assert!(ended.code == 1 && ended.error.starts_with(flag.trim_end_matches("=true")), "{ended:?}");
     }
     let ended = render(&[root, "--enable-managedby-label"]).await;
     assert!(ended.data.contains("app.kubernetes.io/managed-by: kustomize-v5"), "{ended:?}");
@@ -99,13 +99,13 @@ async fn charts_of_the_directory_are_rendered() {
     let file = root.join("application.yaml");
     let ended = render(&[&["--app", text(&file), "--repo", text(&root)][..], &flags].concat()).await;
     assert_eq!((ended.code, ended.data.as_str()), (0, expected), "{ended:?}");
-    // Charts of repositories are not fetched here.
+    // Charts from remote repositories are not downloaded.
     let ended = render(&[text(&root.join("remote")), "--enable-helm"]).await;
     assert!(ended.code == 1 && ended.error.contains("`helm pull web --repo https://charts.example"), "{ended:?}");
 }
 
 #[tokio::test]
-async fn a_directory_takes_one_file_for_each_manifest() {
+async fn an_output_directory_gets_one_file_for_each_manifest() {
     let all = "apiVersion: v1\nkind: Namespace\nmetadata: {name: N}\n---\napiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web, namespace: N}\n---\napiVersion: v1\nkind: Service\nmetadata: {name: web}\n";
     let (_folder, root) =
         files(&[("kustomization.yaml", "resources: [all.yaml]\n"), ("all.yaml", all), ("out/keep", "")]);
@@ -137,7 +137,7 @@ async fn an_application_is_rendered_as_the_hub_would() {
 }
 
 #[tokio::test]
-async fn repositories_and_files_elsewhere_are_fetched() {
+async fn remote_repositories_and_files_are_fetched() {
     let (_folder, root) = files(&[
         ("kustomization.yaml", "resources: [base]\nnamePrefix: r-\n"),
         ("base/kustomization.yaml", "resources: [a.yaml]\n"),
@@ -174,7 +174,7 @@ async fn repositories_and_files_elsewhere_are_fetched() {
 }
 
 #[tokio::test]
-async fn a_chart_is_printed_or_refused_as_helm_does_it() {
+async fn helm_template_prints_output_and_errors_like_helm() {
     let (_folder, root) = files(&[
         ("shop/Chart.yaml", "apiVersion: v2\nname: shop\nversion: 1.0.0\n"),
         ("shop/templates/a.yaml", "kind: {{ required \"name a kind\" .Values.kind }}\nname: {{ .Release.Name }}\n"),

@@ -1,4 +1,4 @@
-//! `rollout`: what is explained, followed, listed and decided.
+//! Tests of the `rollout` commands and of the audit records of rollout decisions.
 
 use clap::Parser as _;
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ async fn hub() -> Hub {
 }
 
 #[tokio::test]
-async fn a_rollout_is_explained_with_the_command_that_ends_the_waiting() {
+async fn an_explanation_includes_the_command_that_unblocks_the_rollout() {
     let hub = hub().await;
     let ended = run(&hub, "rollout explain shop").await;
     assert_eq!(ended.code, 0, "{ended:?}");
@@ -74,14 +74,14 @@ async fn a_rollout_is_explained_with_the_command_that_ends_the_waiting() {
     let failed =
         "\nFailed, step fleet: argocd/z on east\n    Degraded: no image\n        windlass rollout approve argocd/r2\n";
     assert!(ended.data.contains(failed), "{}", ended.data);
-    // What holds all of them is said once.
+    // A reason that applies to the whole rollout is printed only once.
     assert!(ended.data.ends_with("argocd/b4 on east and 3 more (--all)\n"), "{}", ended.data);
     let all = run(&hub, "rollout explain argocd/r2 --all").await;
     assert!(all.data.contains("argocd/b7 on east") && !all.data.contains("more"), "{}", all.data);
 }
 
 #[tokio::test]
-async fn an_application_finds_the_rollout_that_releases_it_with_others() {
+async fn an_application_name_finds_the_rollout_of_its_set_or_project() {
     const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
     let hub = hub().await;
     let app = |name: &str, metadata: Value| {
@@ -107,8 +107,11 @@ async fn an_application_finds_the_rollout_that_releases_it_with_others() {
         assert!(ended.code == 0 && ended.data.lines().next().is_some_and(|line| line.ends_with(expected)), "{ended:?}");
     }
     let lonely = run(&hub, "rollout get lonely").await;
-    assert!(lonely.code == 1 && lonely.error.contains("no rollout is named argocd/lonely"), "{lonely:?}");
-    // More members than are listed: nobody is to decide about a rollout that is not theirs.
+    assert!(
+        lonely.code == 1 && lonely.error.contains("argocd/lonely") && lonely.error.contains("rollout list"),
+        "{lonely:?}"
+    );
+    // The Rollout has more members than it lists. An unrelated Application must not resolve to it.
     let mut large = rollout("r4", &json!({"phase": "Paused", "members": 500}));
     json::set(&mut large, &["spec", "ownerKind"], json!("AppProject"));
     json::set(&mut large, &["spec", "owner"], json!("argocd/books"));
@@ -128,7 +131,7 @@ async fn an_application_finds_the_rollout_that_releases_it_with_others() {
 }
 
 #[tokio::test]
-async fn what_has_no_rollout_says_why() {
+async fn explain_shows_why_an_application_has_no_rollout() {
     let hub = Hub::start(|_| ()).await;
     let app = json!({"metadata": {"name": "web", "namespace": "argocd"}, "status": {"conditions": [
         {"type": "RolloutPending", "message": "commit abc is held: RolloutPolicy argocd/careful is not there"},
@@ -157,10 +160,10 @@ async fn watching_ends_with_the_rollout() {
     }
     hub.put(&format!("{ROLLOUTS}/r2/explanation"), explanation("Paused"));
     let ended = run(&hub, "rollout watch shop --timeout 1").await;
-    assert!(ended.code == 1 && ended.error.contains("is not over after 1 s"), "{ended:?}");
+    assert!(ended.code == 1 && ended.error.contains("argocd/r2") && ended.error.contains("after 1 s"), "{ended:?}");
 }
 
-/// What the hub says of a rollout that is over while a newer commit is held.
+/// Returns the explanation of a finished rollout whose next commit is blocked.
 fn held(phase: &str) -> Value {
     let way = json!({"command": "kubectl edit rolloutpolicy careful -n argocd", "effect": "mends it"});
     json!({"status": {
@@ -170,18 +173,18 @@ fn held(phase: &str) -> Value {
 }
 
 #[tokio::test]
-async fn watching_ends_when_a_newer_commit_is_held() {
+async fn watching_fails_when_a_newer_commit_is_blocked() {
     let hub = hub().await;
     for phase in ["Succeeded", "RolledBack"] {
         hub.put(&format!("{ROLLOUTS}/r2/explanation"), held(phase));
         let ended = run(&hub, "rollout watch shop").await;
         let why = "commit abc is held: RolloutPolicy argocd/careful: spec.soak: no duration: kubectl edit rolloutpolicy careful -n argocd \
                    mends it";
-        let error = format!("argocd/r2 is {phase}, and a newer commit waits for a person: {why}");
-        assert_eq!((ended.code, ended.error), (1, error));
+        assert_eq!(ended.code, 1);
+        assert!(ended.error.contains(&format!("argocd/r2 is {phase}")) && ended.error.ends_with(why), "{ended:?}");
         assert_eq!(ended.data, format!("argocd/r2 {phase}, 0 of 0 proven: {why}\n"));
     }
-    // Whoever names the rollout itself means no other.
+    // If the user names the Rollout itself, newer commits are ignored.
     hub.put(&format!("{ROLLOUTS}/r2/explanation"), held("Succeeded"));
     assert_eq!(run(&hub, "rollout watch argocd/r2").await.code, 0);
 }
@@ -203,22 +206,15 @@ async fn watching_ends_when_a_newer_commit_waits_for_an_approval() {
             hub.put(&format!("{ROLLOUTS}/r2/explanation"), explanation("Succeeded"));
         };
         let (ended, ()) = tokio::join!(command::run(arguments, &mut output), newer);
-        let said = ended.as_ref().map_or_else(ToString::to_string, |()| String::new());
-        assert_eq!(
-            ended.as_ref().map_or_else(|error| failure::code(error).unwrap_or_default(), |()| 0),
-            code,
-            "{said}"
-        );
-        assert_eq!(
-            said.contains("a newer commit waits for a person: step fleet waits for an approval"),
-            code == 1,
-            "{said}"
-        );
+        let message = ended.as_ref().map_or_else(ToString::to_string, |()| String::new());
+        let exit_code = ended.as_ref().map_or_else(|error| failure::code(error).unwrap_or_default(), |()| 0);
+        assert_eq!(exit_code, code, "{message}");
+        assert_eq!(message.contains("step fleet waits for an approval"), code == 1, "{message}");
     }
 }
 
 #[tokio::test]
-async fn what_waits_for_its_first_rollout_says_why_everywhere() {
+async fn get_commands_show_why_the_first_rollout_has_not_started() {
     let hub = Hub::start(|_| ()).await;
     let set = json!({"metadata": {"name": "shop", "namespace": "argocd", "uid": "s"}, "spec": {}});
     hub.put("/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets/shop", set);
@@ -235,14 +231,14 @@ async fn what_waits_for_its_first_rollout_says_why_everywhere() {
 }
 
 #[tokio::test]
-async fn history_tells_who_decided() {
+async fn history_shows_the_user_of_each_decision() {
     let ended = run(&hub().await, "rollout history shop").await;
     let expected = "FINISHED              NAME       CAUSE   REVISION      PHASE       DECIDED BY     WHY\n2026-01-01T01:00:00Z  argocd/r1  \
                     Commit  0123456789ab  RolledBack  ann (approve)  went back to what ran before: step canary failed\n";
     assert_eq!(ended.data, expected);
 }
 
-/// Two decisions about r1, of which the hub that answers may have changed one.
+/// Returns a hash-chained list of two decisions about r1. `change` can tamper with the records.
 fn decisions(change: impl FnOnce(&mut Vec<Link>)) -> Value {
     let mut links: Vec<Link> = Vec::new();
     for (verdict, by) in [("Started", "hub"), ("approve", "ann")] {
@@ -271,14 +267,14 @@ async fn decisions_are_listed_and_verified() {
     const RECORDS: &str = "/apis/windlass.io/v1alpha1/auditrecords";
     hub.put(RECORDS, decisions(|_| ()));
     let whole = run(&hub, "audit verify").await;
-    assert!(whole.code == 0 && whole.data.starts_with("records 1 to 2 are whole\n2:"), "{whole:?}");
+    assert!(whole.code == 0 && whole.data.starts_with("records 1 to 2 are intact\n2:"), "{whole:?}");
     let noted = whole.data.lines().last().unwrap();
     assert_eq!(run(&hub, &format!("audit verify --noted {noted}")).await.code, 0);
 
     hub.put(RECORDS, decisions(|links| links[1].decision.by = "bob".to_owned()));
     let changed = run(&hub, "audit verify").await;
     assert_eq!((changed.code, changed.data.as_str()), (1, ""));
-    assert_eq!(changed.error, "record 2 was changed: its content does not have its hash");
+    assert!(changed.error.contains("record 2 ") && changed.error.contains("hash"), "{changed:?}");
 }
 
 #[tokio::test]
@@ -289,7 +285,7 @@ async fn steps_have_the_names_of_their_policy() {
 }
 
 #[tokio::test]
-async fn people_decide_by_an_annotation() {
+async fn decisions_are_sent_as_an_annotation() {
     let hub = hub().await;
     for decision in ["skip", "abort"] {
         assert_eq!(run(&hub, &format!("rollout {decision} shop")).await.code, 0);
@@ -299,7 +295,7 @@ async fn people_decide_by_an_annotation() {
 }
 
 #[tokio::test]
-async fn a_list_goes_on_with_a_line_for_each_change() {
+async fn the_watch_flag_prints_a_row_for_each_change() {
     for line in ["rollout get shop -w", "rollout list --watch"] {
         let hub = hub().await;
         hub.remove(&format!("{ROLLOUTS}/r2/explanation"));

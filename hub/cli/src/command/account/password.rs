@@ -1,4 +1,4 @@
-//! `windlass account update-password` and `bcrypt`.
+//! `windlass account update-password` and `windlass account bcrypt`.
 
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -6,27 +6,27 @@ use serde_json::json;
 
 use crate::{client::Client, failure::Failure, output::Output, secret_input};
 
-/// As in Argo CD.
+/// The bcrypt cost factor, the same as Argo CD's.
 const COST: u32 = 10;
-/// bcrypt looks at no more.
+/// The maximum password length. bcrypt ignores any further bytes.
 const BYTES_MAX: usize = 72;
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdatePassword {
-    /// Name of the account [default: your own]
+    /// Name of the account [default: your own account]
     #[arg(short, long)]
     account: Option<String>,
-    /// For your own account: its password, or its primary token [default: asked for]
+    /// Your current password or primary token, required to change your own password [default: prompt]
     #[arg(long, value_name = "PASSWORD")]
     current_password: Option<String>,
-    /// The new password [default: asked for, or read from standard input]
+    /// New password [default: prompt, or read from standard input]
     #[arg(long, value_name = "PASSWORD")]
     new_password: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Bcrypt {
-    /// The password [default: asked for, or read from standard input]
+    /// Password to hash [default: prompt, or read from standard input]
     #[arg(long)]
     password: Option<String>,
 }
@@ -35,14 +35,15 @@ pub(super) async fn update(client: &Client, options: UpdatePassword, output: &mu
     let own = super::whoami(client).await?.0;
     let name = options.account.unwrap_or_else(|| own.clone());
     let current = match options.current_password {
-        None if name == own => secret_input::ask(output, "current password")?
-            .ok_or_else(|| Failure::usage("nobody can be asked here: give --current-password"))?,
+        None if name == own => secret_input::ask(output, "current password")?.ok_or_else(|| {
+            Failure::usage("cannot prompt for the current password without a terminal: pass --current-password")
+        })?,
         given => given.unwrap_or_default(),
     };
     let question = json!({"currentPassword": current, "newPassword": new_password(options.new_password, output)?});
     client.replace(&super::at(&name, "/password"), &question).await?;
     if name == own {
-        output.say("sessions that began with the old password have ended: log in again with `windlass relogin`");
+        output.say("all sessions that used the old password have ended: log in again with `windlass relogin`");
     }
     output.line("Password updated")
 }
@@ -50,7 +51,7 @@ pub(super) async fn update(client: &Client, options: UpdatePassword, output: &mu
 pub(crate) fn hash(options: Bcrypt, output: &mut Output) -> Result<()> {
     let password = new_password(options.password, output)?;
     if password.is_empty() || password.len() > BYTES_MAX {
-        return Err(Failure::usage(format!("give a password of 1 to {BYTES_MAX} bytes")).into());
+        return Err(Failure::usage(format!("the password must be 1 to {BYTES_MAX} bytes long")).into());
     }
     let hash = bcrypt::hash_with_result(password, COST).context("cannot hash the password")?;
     output.line(hash.format_for_version(bcrypt::Version::TwoA))
@@ -61,8 +62,8 @@ fn new_password(given: Option<String>, output: &mut Output) -> Result<String> {
         return Ok(given);
     }
     let Some(typed) = secret_input::ask(output, "new password")? else { return secret_input::from_stdin("password") };
-    if secret_input::ask(output, "once more")?.as_ref() != Some(&typed) {
-        return Err(Failure::new("the two passwords differ").into());
+    if secret_input::ask(output, "repeat the new password")?.as_ref() != Some(&typed) {
+        return Err(Failure::new("the passwords do not match").into());
     }
     Ok(typed)
 }

@@ -1,4 +1,4 @@
-//! `windlass admin backup`: fetch a backup, look at one, list the scheduled ones.
+//! `windlass admin backup`: downloads a backup, verifies a backup, or lists the scheduled backups.
 
 use std::{
     fs::{self, File},
@@ -26,13 +26,13 @@ use crate::{
     private,
 };
 
-/// Path of the hub's backup.
+/// The API path from which a backup is downloaded.
 const BACKUP: &str = "/apis/windlass.io/v1alpha1/hubbackup";
-/// Where the hub says how its scheduled backups went.
+/// The name of the ConfigMap in which the hub reports the status of scheduled backups.
 const STATUS: &str = "windlass-backup";
-/// Ends the name of a file that is not whole yet.
+/// The file name suffix of an incomplete download.
 const PARTIAL: &str = ".partial";
-/// Between two looks of the person who waits.
+/// The interval between updates of the download progress.
 const PROGRESS: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug)]
@@ -40,39 +40,45 @@ const PROGRESS: Duration = Duration::from_millis(200);
 pub(crate) struct Backup {
     #[command(subcommand)]
     command: Option<Look>,
-    /// File to write; a directory gets YYYYMMDD-HHMMSS.windlass-backup in it, - is standard output
+    /// File or directory to write to, or - for standard output; in a directory, the file is named
+    /// YYYYMMDD-HHMMSS.windlass-backup
     #[arg(value_name = "FILE|DIR|-", default_value = ".")]
     to: PathBuf,
-    /// Replace a file that is there
+    /// Overwrite the file if it exists
     #[arg(long)]
     force: bool,
 }
 
-/// Looks at backups.
+/// The subcommands that inspect existing backups.
 #[derive(Debug, Subcommand)]
 enum Look {
-    /// Check that a backup is whole; with the operator key also what is inside of it
+    /// Check that a backup file is complete and intact
+    ///
+    /// With --operator-key-file, the command also decrypts the backup and verifies its contents.
     Verify(Verify),
-    /// Show the scheduled backups and how the last one went; ends 1 when it failed
+    /// List the scheduled backups and show the result of the latest one
+    ///
+    /// Exits with 1 if the latest scheduled backup failed.
     List(List),
 }
 
 #[derive(Args, Debug)]
 struct Verify {
-    /// The backup: a file, or with --operator-key-file also s3://BUCKET/PREFIX/NAME
+    /// Backup file; with --operator-key-file, this can also be s3://BUCKET/PREFIX/NAME
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Also decrypt it and compare the state's hash: runs `windlass-hub verify-backup`
+    /// Decrypt the backup with the operator key in this file and verify its state hash (runs `windlass-hub
+    /// verify-backup`)
     #[arg(long, value_name = "FILE")]
     operator_key_file: Option<PathBuf>,
-    /// More flags of `windlass-hub verify-backup`, such as --s3-endpoint URL
+    /// Additional flags for `windlass-hub verify-backup`, such as --s3-endpoint URL
     #[arg(value_name = "FLAG", last = true, requires = "operator_key_file")]
     flags: Vec<String>,
 }
 
 #[derive(Args, Debug)]
 struct List {
-    /// Print the object instead
+    /// Print the backup status ConfigMap as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
@@ -89,7 +95,7 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
     if to == Path::new("-") {
         ensure!(
             !io::stdout().is_terminal(),
-            Failure::usage("a backup is no text: name a file, or redirect the output")
+            Failure::usage("cannot write a binary backup to a terminal: specify a file, or redirect the output")
         );
         let bytes = pour(client, &mut io::stdout()).await?;
         output.say(format!("{bytes} bytes written to standard output"));
@@ -104,20 +110,24 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
     let name = if named { to.file_name().unwrap_or_default().to_string_lossy() } else { "backup".into() };
     if !folder.is_dir() || (named && to.to_string_lossy().ends_with('/')) {
         let folder = if folder.is_dir() { to } else { folder };
-        return Err(Failure::usage(format!("{} is no directory: make it first", folder.display())).into());
+        return Err(
+            Failure::usage(format!("{} is not a directory: create the directory first", folder.display())).into()
+        );
     }
-    // Beside its final place, so that the last step is one rename.
+    // Download into the target directory, so that the last step is an atomic rename.
     let partial = folder.join(format!(".{name}.{}{PARTIAL}", std::process::id()));
     let saved = save(client, &partial).await.and_then(|(file, outside)| {
         let path = if named { to.to_owned() } else { folder.join(file_name(outside.header.created_at)) };
         refuse(&path, force)?;
         file.sync_all().with_context(|| format!("cannot sync {}", partial.display()))?;
         fs::rename(&partial, &path).with_context(|| format!("cannot rename {}", partial.display()))?;
-        File::open(folder).and_then(|folder| folder.sync_all()).context("cannot sync the directory")?;
+        File::open(folder)
+            .and_then(|folder| folder.sync_all())
+            .context("cannot sync the backup's directory to disk")?;
         Ok((path, outside))
     });
     if saved.is_err() {
-        // Nothing unfinished stays.
+        // Remove the incomplete download.
         let _ = fs::remove_file(&partial);
     }
     let (path, outside) = saved?;
@@ -126,24 +136,31 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
     print(&outside.header, output)
 }
 
-/// Writes the answer of the hub into a new file, reads it back and checks it.
+/// Downloads the backup to the file `partial`, then reads the file back to verify it.
 async fn save(client: &Client, partial: &Path) -> Result<(File, Outside)> {
     let cannot = || format!("cannot write {}", partial.display());
     let mut file = private::create_draft(partial).with_context(cannot)?;
     let received = pour(client, &mut file).await?;
     let written = File::open(partial).with_context(cannot)?;
-    let outside = check(BufReader::new(written)).context("what arrived is no whole backup")?;
-    ensure!(outside.bytes == received, "{} holds {} bytes of {received}", partial.display(), outside.bytes);
+    let outside = check(BufReader::new(written)).context("the downloaded backup is incomplete or corrupt")?;
+    ensure!(
+        outside.bytes == received,
+        "{} contains {} bytes, but {received} bytes were downloaded",
+        partial.display(),
+        outside.bytes
+    );
     Ok((file, outside))
 }
 
-/// Streams the answer of the hub; shows how far it is to somebody who waits.
+/// Streams the backup from the hub to `out` and returns its size. Shows progress if stderr is a terminal.
 async fn pour(client: &Client, out: &mut (impl Write + Send)) -> Result<u64> {
     let mut body = client.stream(BACKUP).await?;
     let watched = io::stderr().is_terminal();
     let (mut bytes, mut shown) = (0_u64, Instant::now());
     while let Some(frame) = client.in_time(body.frame()).await? {
-        let frame = frame.with_context(|| format!("{} broke off after {bytes} bytes", client.server()))?;
+        let frame = frame.with_context(|| {
+            format!("the backup download from {} was interrupted after {bytes} bytes", client.server())
+        })?;
         let Ok(piece) = frame.into_data() else { continue };
         out.write_all(&piece).context("cannot write the backup")?;
         bytes += piece.len() as u64;
@@ -161,7 +178,7 @@ async fn pour(client: &Client, out: &mut (impl Write + Send)) -> Result<u64> {
 
 fn refuse(path: &Path, force: bool) -> Result<()> {
     if path.exists() && !force {
-        let message = format!("{} is there already: name another file, or replace it with --force", path.display());
+        let message = format!("{} already exists: specify another file, or overwrite it with --force", path.display());
         return Err(Failure::usage(message).into());
     }
     Ok(())
@@ -181,7 +198,7 @@ fn verify(options: Verify, output: &mut Output) -> Result<()> {
     output.field("Path", &path.display().to_string())?;
     output.field("Size", &format!("{} ({} bytes)", size(outside.bytes), outside.bytes))?;
     print(&outside.header, output)?;
-    output.say("The file is whole. Give --operator-key-file to open it and compare the state's hash too.");
+    output.say("The backup file is intact. Pass --operator-key-file to also decrypt it and verify its state hash.");
     Ok(())
 }
 
@@ -191,13 +208,14 @@ fn print(header: &Header, output: &mut Output) -> Result<()> {
     output.field("Created", &header.created_at.rfc3339())?;
     output.field("Cluster ID", &header.cluster_id)?;
     output.field("Trust Domain", &header.trust_domain)?;
-    output.field("Release", &format!("{} (state version {})", header.software, header.state_version))?;
+    output.field("Windlass Version", &format!("{} (state version {})", header.software, header.state_version))?;
     output.field("Operator Key", &header.key_id)
 }
 
 async fn list(client: &Client, options: &List, output: &mut Output) -> Result<()> {
     let Some(object) = client.find(&path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), Some(STATUS))).await? else {
-        let message = "no scheduled backup was tried yet: write `schedule` and `directory` or `s3` into [backup] of the hub's configuration";
+        let message = "no scheduled backup has run yet: to enable scheduled backups, set `schedule` and either `directory` \
+             or `s3` in the [backup] section of the hub's configuration";
         return Err(Failure::new(message).into());
     };
     let text = |name: &str| json::at(&object, &["data", name]).and_then(Value::as_str).unwrap_or_default();
@@ -214,7 +232,7 @@ async fn list(client: &Client, options: &List, output: &mut Output) -> Result<()
             ("Error", "lastError"),
             ("Failed Attempts", "attempts"),
             ("Next Attempt", "nextAttempt"),
-            ("Held Only At", "partialAddresses"),
+            ("Stored Only At", "partialAddresses"),
         ] {
             if !text(name).is_empty() {
                 output.field(key, text(name))?;
@@ -234,7 +252,7 @@ async fn list(client: &Client, options: &List, output: &mut Output) -> Result<()
     Ok(())
 }
 
-/// Bytes for people: `12.3 MiB`.
+/// Formats a byte count with a binary unit, such as `12.3 MiB`.
 fn size(bytes: u64) -> String {
     let mut tenths = u128::from(bytes) * 10;
     let mut units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter();
@@ -253,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_for_people() {
+    fn sizes_are_formatted_with_binary_units() {
         assert_eq!(size(0), "0.0 B");
         assert_eq!(size(1_536), "1.5 KiB");
         assert_eq!(size(12_900_000), "12.3 MiB");

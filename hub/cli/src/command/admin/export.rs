@@ -1,6 +1,6 @@
-//! `admin export` and `admin import`: the hub's objects as YAML, for moving them and for keeping them in Git.
+//! `admin export` and `admin import`: the hub's objects as YAML, to move them to another hub or store them in Git.
 //!
-//! No replacement of a backup: status, accounts and what agents reported are not in it.
+//! An export is not a backup: it omits status, accounts and agent reports.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -23,34 +23,35 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Export {
-    /// File to write; - for standard output
+    /// File to write, or - for standard output
     #[arg(short, long, value_name = "FILE", default_value = "-")]
     out: PathBuf,
-    /// Write Secrets too, in clear
+    /// Include Secrets, unencrypted
     #[arg(long)]
     with_secrets: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Import {
-    /// File that `admin export` wrote; - for standard input
+    /// File that `windlass admin export` wrote, or - for standard input
     #[arg(value_name = "FILE")]
     source: PathBuf,
-    /// Let the hub check everything and store nothing
+    /// Validate the objects on the hub without storing them
     #[arg(long)]
     dry_run: bool,
-    /// Delete Applications, ApplicationSets, AppProjects, Rollouts and RolloutPolicies that the file does not hold; what they
-    /// deployed stays in the clusters
+    /// Delete Applications, ApplicationSets, AppProjects, Rollouts and RolloutPolicies that are not in the file; their
+    /// deployed resources stay in the clusters
     #[arg(long)]
     prune: bool,
-    /// Do not ask before deleting
+    /// Skip the confirmation prompt of --prune
     #[arg(short, long)]
     yes: bool,
 }
 
-/// The Secret of accounts is never moved: it would shut out whoever imports it.
+/// The name of the accounts Secret. It is never exported or imported, because importing it would lock out the importing
+/// user.
 const ACCOUNTS: &str = "windlass-accounts";
-/// What only the hub writes.
+/// The paths of the fields that the hub manages, which are removed from exported objects.
 const OF_THE_HUB: &[&[&str]] = &[
     &["status"],
     &["operation"],
@@ -68,13 +69,13 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
     let may = client.get("/api/v1/account/can-i/hubs/update/*").await;
     if may.is_ok_and(|answer| json::text(&answer, &["value"]) == "no") {
         return Err(Failure::new(
-            "an export is for administrators: this account would get a part, and masks for secrets",
+            "only administrators can export: this account would get an incomplete export with masked secrets",
         )
         .into());
     }
     let mut all = Vec::new();
     let mut secrets: usize = 0;
-    // Decisions are copies, and all that they say is their status.
+    // PlacementDecisions are skipped because they are copies and consist only of status.
     for info in KINDS.iter().filter(|info| !matches!(info.kind, Kind::Event | Kind::PlacementDecision)) {
         for mut object in client.list(info.kind, None, &Query::default()).await? {
             if json::text(&object, &["kind"]) != info.name || is_accounts(&object) {
@@ -96,9 +97,9 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
             .and_then(|file| private::write(file, &text))
             .with_context(|| format!("cannot write {}", options.out.display()))?;
     }
-    output.say(format!("{} objects are exported", all.len()));
+    output.say(format!("exported {} objects", all.len()));
     if secrets > 0 {
-        output.say(format!("{secrets} Secrets are left out (--with-secrets writes them in clear)"));
+        output.say(format!("skipped {secrets} Secrets; pass --with-secrets to export them unencrypted"));
     }
     Ok(())
 }
@@ -110,10 +111,10 @@ pub(super) async fn import(client: &Client, options: Import, output: &mut Output
     }
     read.manifests.retain(|manifest| !is_accounts(&manifest.object));
     if read.manifests.is_empty() {
-        return Err(Failure::new("there is no object in the file").into());
+        return Err(Failure::new("the file contains no objects to import").into());
     }
     let kind = |object: &Value| Kind::of(json::text(object, &["apiVersion"]), json::text(object, &["kind"]));
-    // Namespaces before what is in them, projects before Applications: the order of kinds, but for that.
+    // Import Namespaces first and AppProjects second, because other objects depend on them.
     read.manifests.sort_by_key(|manifest| {
         let kind = kind(&manifest.object);
         (kind != Some(Kind::Namespace), kind != Some(Kind::AppProject), kind)
@@ -122,7 +123,8 @@ pub(super) async fn import(client: &Client, options: Import, output: &mut Output
     let mut kept = BTreeSet::new();
     for Manifest { object, place } in read.manifests {
         let Some(kind) = kind(&object) else {
-            failures.push(format!("{place}: {} is no object of the hub", json::text(&object, &["kind"])));
+            failures
+                .push(format!("{place}: the hub does not store objects of kind {}", json::text(&object, &["kind"])));
             continue;
         };
         let shown = shown(kind, &object);
@@ -138,7 +140,7 @@ pub(super) async fn import(client: &Client, options: Import, output: &mut Output
     if options.prune { prune(client, &options, &kept, output).await } else { Ok(()) }
 }
 
-/// Creates the object, or brings the live one to it.
+/// Creates the object, or replaces the live object if it differs. Returns the verb to print.
 async fn put(client: &Client, kind: Kind, mut object: Value, dry: bool) -> Result<&'static str> {
     strip(&mut object);
     let text = |value: &Value, field: &str| json::text(value, &["metadata", field]).to_owned();
@@ -165,7 +167,8 @@ async fn put(client: &Client, kind: Kind, mut object: Value, dry: bool) -> Resul
     Ok("updated")
 }
 
-/// Deletes what the file does not hold, without its finalizers: what was deployed stays.
+/// Deletes the objects that are not in the imported file. Their finalizers are removed first, so their deployed
+/// resources are kept.
 async fn prune(client: &Client, options: &Import, kept: &BTreeSet<String>, output: &mut Output) -> Result<()> {
     let mut gone = Vec::new();
     for kind in PRUNED {
@@ -176,9 +179,9 @@ async fn prune(client: &Client, options: &Import, kept: &BTreeSet<String>, outpu
             }
         }
     }
-    let question = format!("Are you sure you want to delete {} objects that the file does not hold?", gone.len());
+    let question = format!("Are you sure you want to delete {} objects that are not in the file?", gone.len());
     if !gone.is_empty() && !options.dry_run && !options.yes && !output.confirm(&question)? {
-        output.say("nothing is deleted");
+        output.say("cancelled: no objects were deleted");
         return Ok(());
     }
     for (kind, object) in gone {
@@ -201,7 +204,7 @@ fn strip(object: &mut Value) {
 }
 
 fn is_accounts(object: &Value) -> bool {
-    // Tokens and sessions count in no other group.
+    // Issued tokens and sessions are not valid on any other hub cluster.
     let is_issued = json::text(object, &["type"]) == "windlass.io/credentials";
     json::text(object, &["kind"]) == Kind::Secret.info().name
         && (is_issued || json::text(object, &["metadata", "name"]) == ACCOUNTS)
@@ -211,7 +214,7 @@ fn note(dry: bool) -> &'static str {
     if dry { " (dry run)" } else { "" }
 }
 
-/// `argoproj.io/AppProject argocd/p`, as argocd says it.
+/// Formats an object's kind and name as argocd does, such as `argoproj.io/AppProject argocd/p`.
 fn shown(kind: Kind, object: &Value) -> String {
     let info = kind.info();
     let text = |field: &str| json::text(object, &["metadata", field]);

@@ -1,4 +1,4 @@
-//! Finds `windlass-hub` and becomes it.
+//! Finds the `windlass-hub` binary and replaces this process with it.
 
 use std::{
     env,
@@ -13,14 +13,16 @@ use crate::failure::Failure;
 
 const PROGRAM: &str = "windlass-hub";
 
-/// Replaces this process by `windlass-hub` with these words: output, exit code and signals are that program's own. Comes back
-/// only with the reason why it could not.
+/// Replaces this process with `windlass-hub`, called with the arguments `words`. Returns only if that fails.
+///
+/// Output, exit code and signal handling are then those of `windlass-hub`.
 pub(super) fn become_hub(words: &[String]) -> anyhow::Error {
     let beside = env::current_exe().ok().and_then(|path| Some(path.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();
     let Some(program) = find(beside.as_deref(), env::split_paths(&path)) else {
         return Failure::new(format!(
-            "this needs the program {PROGRAM}, which is neither beside {} nor in PATH: run it where a hub is installed, or install that program here",
+            "this command needs the {PROGRAM} binary, which is neither next to {} nor in PATH: install the \
+             binary, or run the command on a hub's host",
             beside.unwrap_or_default().join("windlass").display()
         ))
         .into();
@@ -38,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_one_beside_goes_before_path() {
+    fn a_binary_in_the_same_directory_is_preferred_to_path() {
         let (beside, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let path = || std::iter::once(other.path().to_owned());
         assert_eq!(find(Some(beside.path()), path()), None);

@@ -1,4 +1,4 @@
-//! `admin settings rbac`: tries a policy, from a file or from the hub, with the code that the hub decides by.
+//! `admin settings rbac`: tests an RBAC policy from a file or from the hub, using the hub's own authorization code.
 
 use std::{
     path::{Path, PathBuf},
@@ -24,42 +24,47 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Rbac {
-    /// Ask whether a role, a user or a group may do something; exits 1 for no
+    /// Check whether a role, user or group is allowed to perform an action
+    ///
+    /// Prints Yes or No, and exits with 1 for No.
     Can(Can),
-    /// Name every line that cannot be read or has no effect; exits 1 if there is one
+    /// Check an RBAC policy for lines that are invalid or have no effect
+    ///
+    /// Exits with 1 if there is such a line.
     Validate(Source),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Source {
-    /// Lines of a policy, or YAML with the ConfigMap argocd-rbac-cm and AppProjects [default: what the hub has]
+    /// Policy to test: a CSV file, or YAML with the ConfigMap argocd-rbac-cm and AppProjects [default: the hub's
+    /// policy]
     #[arg(long, value_name = "FILE")]
     policy_file: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Can {
-    /// A role, a user or a group
+    /// Role, user or group to check
     subject: String,
-    /// get, create, update, delete, sync, rollback, override, action/GROUP/KIND/NAME
+    /// Action to check: get, create, update, delete, sync, rollback, override or action/GROUP/KIND/NAME
     action: String,
-    /// applications, applicationsets, clusters, projects, repositories, logs, ...
+    /// Resource type to check, such as applications, applicationsets, clusters, projects, repositories or logs
     resource: String,
-    /// PROJECT/NAME, a name or a URL
+    /// Object to check: PROJECT/NAME, a name or a URL
     #[arg(default_value = "*")]
     object: String,
     #[command(flatten)]
     source: Source,
-    /// A group of the subject; may be repeated
+    /// Group that the subject belongs to; can be repeated
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
-    /// Instead of policy.default
+    /// Default role to use instead of policy.default
     #[arg(long, value_name = "ROLE")]
     default_role: Option<String>,
-    /// With false, a resource or an action that does not exist is a no instead of an error
+    /// Treat an unknown resource type or action as an error; with --strict=false, the result is No
     #[arg(long, default_value = "true", default_missing_value = "true", num_args = 0..=1, require_equals = true, action = ArgAction::Set)]
     strict: bool,
-    /// Print nothing
+    /// Print nothing and report the result only in the exit code
     #[arg(short, long)]
     quiet: bool,
 }
@@ -119,7 +124,7 @@ fn of_file(file: &Path, output: &mut Output) -> Result<(Value, Vec<Value>)> {
     let config = others.into_iter().find(|object| manifest::name(object) == POLICY_CONFIG_MAP);
     if config.is_none() && projects.is_empty() {
         return Err(Failure::usage(format!(
-            "{}: there is no ConfigMap {POLICY_CONFIG_MAP} and no AppProject",
+            "{} contains neither the ConfigMap {POLICY_CONFIG_MAP} nor an AppProject",
             file.display()
         ))
         .into());

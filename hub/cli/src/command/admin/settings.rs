@@ -1,4 +1,4 @@
-//! `admin settings resource-overrides`: what the settings of a ConfigMap `argocd-cm` make of an object in a file.
+//! `admin settings resource-overrides`: tests the resource customizations of `argocd-cm` against a resource in a file.
 
 use std::{
     collections::BTreeMap,
@@ -30,30 +30,32 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Settings {
-    /// Health, ignored differences and actions that `resource.customizations` gives an object
+    /// Test the resource customizations of argocd-cm against a resource in a file
+    ///
+    /// These commands run locally and need no hub.
     #[command(subcommand)]
     ResourceOverrides(Overrides),
-    /// Who may do what
+    /// Test and validate RBAC policies
     #[command(subcommand)]
     Rbac(super::rbac::Rbac),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Overrides {
-    /// Print the health of the object
+    /// Print the health status of a resource
     Health(Given),
-    /// Print which of its fields are ignored
+    /// Print the fields of a resource that are ignored in diffs
     IgnoreDifferences(Given),
-    /// Print the actions that it offers
+    /// List the actions that are available for a resource
     ListActions(Given),
-    /// Print what an action changes
+    /// Print the changes that an action would make to a resource
     RunAction {
         #[command(flatten)]
         given: Given,
         /// Name of the action
         #[arg(value_name = "ACTION")]
         action: String,
-        /// Parameter of the action; may be repeated
+        /// Parameter of the action; can be repeated
         #[arg(long = "param", value_name = "NAME=VALUE", value_parser = parameter)]
         parameters: Vec<(String, String)>,
     },
@@ -61,16 +63,16 @@ pub(crate) enum Overrides {
 
 #[derive(Args, Debug)]
 pub(crate) struct Given {
-    /// Live object as YAML or JSON
+    /// File with the live resource, as YAML or JSON
     #[arg(value_name = "FILE")]
     object: PathBuf,
-    /// ConfigMap argocd-cm as YAML [default: the built-in rules alone]
+    /// File with the ConfigMap argocd-cm [default: use only the built-in rules]
     #[arg(long, value_name = "FILE")]
     argocd_cm_path: Option<PathBuf>,
 }
 
 fn parameter(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("NAME=VALUE is needed")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -83,7 +85,7 @@ pub(crate) fn run(command: &Overrides, output: &mut Output) -> Result<()> {
     }
 }
 
-/// The object, and what holds for it.
+/// A resource under test, with the customization scripts to apply to it.
 struct Trial {
     object: Value,
     scripts: Scripts,
@@ -93,13 +95,17 @@ impl Given {
     fn read(&self) -> Result<Trial> {
         let object = document(&self.object)?;
         if manifest::kind(&object).is_empty() {
-            return Err(Failure::usage(format!("{}: this is no Kubernetes object", self.object.display())).into());
+            return Err(Failure::usage(format!(
+                "{}: not a Kubernetes object: `kind` is missing",
+                self.object.display()
+            ))
+            .into());
         }
         let mut customizations = Customizations::default();
         if let Some(path) = &self.argocd_cm_path {
             let data = document(path)?.get("data").cloned().unwrap_or_default();
             let data: BTreeMap<String, String> = serde_json::from_value(data)
-                .with_context(|| format!("{}: a ConfigMap with texts in `data` is needed", path.display()))?;
+                .with_context(|| format!("{}: expected a ConfigMap with string values in `data`", path.display()))?;
             customizations = Customizations::new(&data);
             if !customizations.problems().is_empty() {
                 return Err(Failure::usage(customizations.problems().join("\n")).into());
@@ -110,7 +116,7 @@ impl Given {
 }
 
 impl Trial {
-    /// `group/Kind`, as Argo CD prints it.
+    /// Returns the resource's `group/Kind`, as Argo CD prints it.
     fn kind(&self) -> String {
         format!("{}/{}", manifest::group_version(&self.object).0, manifest::kind(&self.object))
     }
@@ -182,7 +188,7 @@ fn act(trial: &Trial, action: &str, parameters: &[(String, String)], output: &mu
             vec![match deed.map_err(Failure::usage)? {
                 Deed::Job(job) => Change::Create(job),
                 Deed::Patch(mut patch) => {
-                    // It binds the patch to one object of a cluster.
+                    // The patch's metadata only ties it to one live object in a cluster.
                     json::remove(&mut patch, &["metadata"]);
                     let mut changed = trial.object.clone();
                     strategic::merge(&mut changed, &patch)?;

@@ -1,4 +1,4 @@
-//! `appset approve`, `appset undelete`: a person's word on what a set takes away.
+//! `appset approve` and `appset undelete`: approve or undo the deletion of Applications by an ApplicationSet.
 
 use anyhow::Result;
 use clap::Args;
@@ -17,21 +17,21 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Approve {
-    /// Name, or NAMESPACE/NAME
+    /// ApplicationSet, as NAME or NAMESPACE/NAME
     name: String,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Undelete {
-    /// Name of the set, or NAMESPACE/NAME
+    /// ApplicationSet, as NAME or NAMESPACE/NAME
     name: String,
-    /// Only these; also what is gone already, for a day [default: all that still run]
+    /// Applications to restore, deleted up to a day ago [default: all deleted Applications whose resources still run]
     #[arg(value_name = "APPLICATION")]
     applications: Vec<String>,
-    /// Everything that the set took away in the last day
+    /// Restore every Application that the ApplicationSet deleted in the last day
     #[arg(long, conflicts_with = "applications")]
     all: bool,
 }
@@ -42,20 +42,23 @@ pub(super) async fn approve(client: &Client, options: Approve, output: &mut Outp
     let set = client.get(&address).await?;
     let withheld = json::text(&set, &["metadata", "annotations", WITHHELD_ANNOTATION]);
     if withheld.is_empty() {
-        output.say(format!("nothing of {namespace}/{name} waits for an approval"));
+        output.say(format!("ApplicationSet {namespace}/{name} has no deletions pending approval"));
         return Ok(());
     }
     let mut errors =
         view::items(&set, &["status", "conditions"]).filter(|it| json::text(it, &["type"]) == "ErrorOccurred");
     output.say(errors.next().map(|it| json::text(it, &["message"])).unwrap_or_default());
-    if !options.yes && !output.confirm(&format!("Are you sure you want to let {namespace}/{name} do so?"))? {
-        output.say(format!("{namespace}/{name} keeps waiting"));
+    if !options.yes
+        && !output
+            .confirm(&format!("Are you sure you want to approve these changes of ApplicationSet {namespace}/{name}?"))?
+    {
+        output.say(format!("cancelled: {namespace}/{name} is still waiting for approval"));
         return Ok(());
     }
-    // Only what was shown: another result has another name.
+    // The annotation identifies the change that was shown, so a different change is not approved by accident.
     let approval = json!({"metadata": {"annotations": {APPROVED_ANNOTATION: withheld}}});
     client.patch(&address, &approval).await?;
-    output.line(format!("applicationset '{namespace}/{name}' may go on ({withheld})"))
+    output.line(format!("applicationset '{namespace}/{name}': pending changes approved ({withheld})"))
 }
 
 pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Output) -> Result<()> {
@@ -73,24 +76,31 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
         for item in view::items(&answer, &["items"]) {
             let application = json::text(item, &["application"]);
             let text = match json::text(item, &["state"]) {
-                "Restored" => "restored: what it runs was never touched",
-                "Recreated" => "recreated from what it ran last: its resources were deleted and are made again",
+                "Restored" => "restored; its resources were not affected",
+                "Recreated" => {
+                    "recreated from the manifests that it last ran; its deleted resources are being created again"
+                }
                 "Deleting" => {
                     left.push(application.to_owned());
-                    "is being deleted: bring it back once it is gone"
+                    "is still being deleted: run this command again after the deletion has finished"
                 }
                 _ => {
                     left.push(application.to_owned());
-                    "is not among what the set took away in the last day"
+                    "cannot be restored: the ApplicationSet did not delete it in the last day"
                 }
             };
             output.line(format!("application '{namespace}/{application}' {text}"))?;
         }
     }
-    if left.is_empty() { Ok(()) } else { Err(Failure::new(format!("not brought back: {}", left.join(", "))).into()) }
+    if left.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(format!("failed to restore these Applications: {}", left.join(", "))).into())
+    }
 }
 
-/// The Applications that come back when nobody names them.
+/// Returns the Applications to restore if the user names none: those whose resources still run or, with `all`, every
+/// deleted one.
 fn chosen(known: &Value, all: bool) -> Result<Vec<String>, String> {
     let of = |states: &[&str]| -> Vec<String> {
         let items = view::items(known, &["items"]).filter(|item| states.contains(&json::text(item, &["state"])));
@@ -98,17 +108,18 @@ fn chosen(known: &Value, all: bool) -> Result<Vec<String>, String> {
     };
     let (held, gone) = (of(&["Held"]), of(&["Deleted", "Deleting"]));
     match (all, held.is_empty(), gone.is_empty()) {
-        (_, true, true) => Err("the set has taken nothing away in the last day".to_owned()),
+        (_, true, true) => Err("the ApplicationSet has not deleted any Application in the last day".to_owned()),
         (true, ..) => Ok(held.into_iter().chain(gone).collect()),
         (false, false, _) => Ok(held),
         (false, true, false) => Err(format!(
-            "nothing is held any more. These can be made again from what they ran last, by name or with --all: {}",
+            "no deleted Application still has running resources. To recreate these Applications from their last \
+             manifests, name them or pass --all: {}",
             gone.join(", ")
         )),
     }
 }
 
-/// Applications in one request.
+/// The maximum number of Applications in one undelete request.
 const BATCH: usize = 100;
 
 #[cfg(test)]
@@ -116,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_still_runs_comes_back_first() {
+    fn only_applications_with_running_resources_are_restored_by_default() {
         let known = |states: &[(&str, &str)]| {
             let items = states.iter().map(|(name, state)| json!({"application": name, "state": state}));
             json!({"items": items.collect::<Vec<_>>()})

@@ -1,5 +1,5 @@
-//! `appset generate` on this machine, by the generators that the hub uses: clusters from a file, repositories from where they are
-//! or from a directory.
+//! Local `appset generate`, with the hub's generator code. Clusters come from a file, and repositories are fetched or
+//! read from a local directory.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +26,7 @@ use windlass_render::{EntryKind, Limits, Tree};
 use super::providers;
 use crate::{command::render::Disk, failure::Failure, manifest::Manifest, output::Output};
 
-/// What stands in for a hub.
+/// The local inputs that generators use in place of a hub's clusters, objects and repositories.
 pub(super) struct Offline {
     clusters: Vec<ClusterView>,
     objects: Vec<Value>,
@@ -34,8 +34,11 @@ pub(super) struct Offline {
 }
 
 impl Offline {
-    /// Reads the file of clusters: `Cluster` objects, Argo CD's Secrets, or what `argocd cluster list -o json` prints; other objects
-    /// in it are there for cluster decision resources.
+    /// Reads the `--clusters` file: `Cluster` objects, Argo CD cluster Secrets, or the output of `argocd cluster list
+    /// -o json`.
+    ///
+    /// Other objects in the file are kept for generators that read objects, such as the cluster decision resource
+    /// generator.
     pub(super) fn new(clusters: Option<&Path>, directory: Option<&Path>, output: &mut Output) -> Result<Self> {
         let mut offline = Self {
             clusters: Vec::new(),
@@ -50,11 +53,11 @@ impl Offline {
             for document in documents {
                 offline.add(document.value, &mut secrets);
             }
-            // By name, as an API lists them: of two for one cluster the last one counts.
+            // Ordered by Secret name, like an API list. If two Secrets describe the same cluster, the last one is used.
             offline.clusters.extend(secrets.into_values().map(ClusterView::from));
             if offline.clusters.is_empty() {
                 let local = ClusterView::local().name;
-                output.say(format!("{} has no Cluster: generators know {local} only", path.display()));
+                output.say(format!("{} contains no clusters, so the generators see only {local}", path.display()));
             }
         }
         let is_complete = offline.objects.iter().any(|object| json::text(object, &["kind"]) == "Cluster");
@@ -88,7 +91,7 @@ impl Offline {
         }
     }
 
-    /// The Applications of a set, in the order of its generators.
+    /// Returns the Applications that an ApplicationSet generates, in the order of its generators.
     pub(super) async fn generate(
         self: &Arc<Self>,
         set: &Manifest,
@@ -103,12 +106,12 @@ impl Offline {
         }
         let name = NamespacedName::new(namespace, json::text(&set.object, &["metadata", "name"]));
         let offline = Arc::clone(self);
-        // Repositories are fetched as generators name them, which blocks.
+        // Generators fetch repositories on demand, which blocks the thread.
         let generated = tokio::task::spawn_blocking(move || {
             let limits = GenerateLimits::default();
             generate_again(&name, &spec.value, &offline.clusters, offline.as_ref(), &limits, &BTreeMap::new())
         });
-        let run = generated.await.context("the generator ended")?;
+        let run = generated.await.context("the ApplicationSet generators stopped unexpectedly")?;
         for note in self.repositories.take_notes() {
             output.say(note);
         }
@@ -121,7 +124,7 @@ impl Offline {
     }
 }
 
-/// A cluster as Argo CD's API shows it.
+/// Converts one item of `argocd cluster list -o json` to a cluster for the generators.
 fn listed(cluster: &Value) -> ClusterView {
     let map = |field: &str| -> BTreeMap<String, String> {
         let map = cluster.get(field).and_then(Value::as_object).into_iter().flatten();
@@ -187,7 +190,8 @@ impl Sources for Offline {
     }
 }
 
-/// Whether a plural is that of a kind, by the rules that Kubernetes guesses with; no schema says it here.
+/// Returns whether `plural` is the resource name of `kind`. No schema is available locally, so this uses Kubernetes'
+/// guessing rules.
 fn is_plural(plural: &str, kind: &str) -> bool {
     let (plural, kind) = (plural.to_lowercase(), kind.to_lowercase());
     let guessed = match kind.strip_suffix('y') {
@@ -212,12 +216,12 @@ fn join(root: &str, path: &str) -> String {
     }
 }
 
-/// A tree, and where in it the repository begins.
+/// A file tree with the path of the repository root inside it, or an error message.
 type Found = Result<(Arc<dyn Tree>, String), String>;
 
-/// Repositories as generators name them.
+/// Fetches and caches the repositories that generators refer to.
 struct Repositories {
-    /// What is read where a repository cannot be reached.
+    /// The directory to read if a repository cannot be fetched (`--repo`).
     directory: Option<PathBuf>,
     #[cfg(feature = "demo")]
     fetcher: fetch::Fetcher,
@@ -264,11 +268,11 @@ impl Repositories {
             Err(problem) => problem,
         };
         let Some(directory) = &self.directory else {
-            return Err(format!("{problem}; --repo DIR names a directory to read instead"));
+            return Err(format!("{problem}; pass --repo DIR to read a local checkout instead"));
         };
         let shown = directory.display();
         let root = std::fs::canonicalize(directory).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        let note = format!("{repo_url} at {revision} is read from {shown}: {problem}");
+        let note = format!("reading {repo_url} at {revision} from {shown}, because it cannot be fetched: {problem}");
         self.notes.lock().unwrap_or_else(PoisonError::into_inner).push(note);
         let (disk, start) = Disk::holding(&root, Limits::default().source_file_bytes);
         Ok((Arc::new(disk), start))
@@ -288,7 +292,7 @@ impl Repositories {
 
 #[cfg(feature = "demo")]
 mod fetch {
-    //! Fetching with the hub's own source layer, into a directory that goes with the command.
+    //! Fetches repositories with the hub's Git code into a temporary directory that is removed when the command ends.
 
     use std::{
         sync::{Arc, OnceLock},
@@ -299,7 +303,8 @@ mod fetch {
     use windlass_hub::source::{Repository, SourceConfig, Sources};
     use windlass_render::Tree;
 
-    /// A person waits, and there may be a directory to read instead.
+    /// The timeout for fetching a repository. It is short because the user is waiting and `--repo` may provide a
+    /// fallback.
     const PATIENCE: Duration = Duration::from_secs(20);
 
     #[derive(Default)]
@@ -308,7 +313,7 @@ mod fetch {
     }
 
     impl Fetcher {
-        /// Must be called on a thread that may block.
+        /// Fetches the file tree of a repository at a revision. Must be called on a thread that may block.
         pub(super) fn fetch(&self, repo_url: &str, revision: &str) -> Result<Arc<dyn Tree>, String> {
             let start = || {
                 let folder = tempfile::tempdir().ok()?;
@@ -316,7 +321,7 @@ mod fetch {
                 Some((folder, sources))
             };
             let Some((_, sources)) = self.started.get_or_init(start) else {
-                return Err("there is no room for temporary files".to_owned());
+                return Err("cannot create a temporary directory for the repository".to_owned());
             };
             let repository = Repository::new(repo_url);
             let fetching = async {
@@ -325,7 +330,7 @@ mod fetch {
             };
             match Handle::current().block_on(async { tokio::time::timeout(PATIENCE, fetching).await }) {
                 Ok(tree) => tree.map_err(|error| error.to_string()),
-                Err(_) => Err(format!("no answer within {} s", PATIENCE.as_secs())),
+                Err(_) => Err(format!("the repository did not respond within {} s", PATIENCE.as_secs())),
             }
         }
     }

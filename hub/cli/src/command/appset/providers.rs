@@ -1,4 +1,5 @@
-//! Forges and plugins for `appset generate` on this machine: asked directly, with Secrets and ConfigMaps from the file of clusters.
+//! Queries SCM providers and plugins directly for local `appset generate`. Their Secrets and ConfigMaps come from the
+//! `--clusters` file.
 
 use std::collections::BTreeMap;
 
@@ -10,24 +11,24 @@ use windlass_hub_core::generate::{
 };
 use windlass_protocol::{json, resource::SecretRef};
 
-/// Stands in for every Secret that the file does not have.
+/// The environment variable whose token is used for any Secret that the `--clusters` file lacks.
 const TOKEN: &str = "WINDLASS_PROVIDER_TOKEN";
 
-/// Asks once. Must be called on a thread that may block.
+/// Runs one query against an SCM provider or plugin. Must be called on a thread that may block.
 #[cfg(feature = "demo")]
 pub(super) fn ask(objects: &[Value], request: &Request) -> Result<Answer, ProviderError> {
     let given = Given(objects);
     tokio::runtime::Handle::current().block_on(windlass_hub::providers::ask_once(request, &given))
 }
 
-/// This build has no HTTP client for it.
+/// Validates the query and then fails, because this build has no HTTP client for providers.
 #[cfg(not(feature = "demo"))]
 pub(super) fn ask(objects: &[Value], request: &Request) -> Result<Answer, ProviderError> {
     windlass_hub_core::generate::provider::Inquiry::new(request, &Given(objects))?;
     Err(ProviderError::NoNetwork)
 }
 
-/// Objects of a file.
+/// The objects of the `--clusters` file, in which providers look up Secrets and ConfigMaps.
 struct Given<'a>(&'a [Value]);
 
 impl Given<'_> {
@@ -48,7 +49,7 @@ impl Objects for Given<'_> {
             let token = std::env::var(TOKEN).ok().filter(|token| !token.is_empty());
             return token.map(Some).ok_or_else(|| ProviderError::Field {
                 field: format!("Secret {namespace}/{secret_name}"),
-                message: format!("is not known here: set {TOKEN}, or add the Secret to the file of --clusters"),
+                message: format!("not found: set {TOKEN}, or add the Secret to the --clusters file"),
             });
         };
         if let Some(text) = json::at(secret, &["stringData", key]).and_then(Value::as_str) {
@@ -65,7 +66,7 @@ impl Objects for Given<'_> {
     fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, ProviderError> {
         let config_map = self.find("ConfigMap", namespace, name).ok_or_else(|| ProviderError::Field {
             field: format!("ConfigMap {namespace}/{name}"),
-            message: "is not known here: add it to the file of --clusters".to_owned(),
+            message: "not found: add the ConfigMap to the --clusters file".to_owned(),
         })?;
         let entries = config_map.get("data").and_then(Value::as_object).into_iter().flatten();
         Ok(entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect())

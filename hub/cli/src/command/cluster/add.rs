@@ -1,4 +1,4 @@
-//! `cluster add`: the Cluster object, a join token, and what to run with it.
+//! `cluster add` and `cluster token`: create the Cluster object and a join token, and print how to start the agent.
 
 use std::collections::BTreeMap;
 
@@ -16,21 +16,21 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Add {
-    /// Name; Applications name it in destination.name
+    /// Name of the cluster, as Applications specify it in destination.name
     name: String,
-    /// Label KEY=VALUE, which generators select by
+    /// Label that ApplicationSet generators can select the cluster by; can be repeated
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// Annotation KEY=VALUE
+    /// Annotation to add to the cluster; can be repeated
     #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = pair)]
     annotations: Vec<(String, String)>,
-    /// API server URL that Applications may name in destination.server
+    /// API server URL that Applications can use in destination.server; can be repeated
     #[arg(long = "server-url", visible_alias = "api-server", value_name = "URL")]
     servers: Vec<String>,
-    /// Reserve the cluster for a project
+    /// Project to reserve the cluster for
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
-    /// Keep a cluster that exists; labels, annotations, URLs and project given here are changed
+    /// If the cluster already exists, update the specified labels, annotations, URLs and project
     #[arg(long)]
     upsert: bool,
     #[command(flatten)]
@@ -45,22 +45,22 @@ pub(crate) struct Token {
     token: TokenOptions,
 }
 
-/// How a join token is made and shown.
+/// Options for creating and printing a join token.
 #[derive(Args, Debug)]
 pub(crate) struct TokenOptions {
-    /// How long the token may be redeemed
+    /// Time until the join token expires, at most 168h
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
     expires: u64,
-    /// Print Kubernetes manifests of an agent inside of the cluster instead of a command
+    /// Print Kubernetes manifests that run the agent in the cluster, instead of a command
     #[arg(long, conflicts_with = "output")]
     manifest: bool,
-    /// Image of the agent in the manifests
+    /// Agent image to use with --manifest
     #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
     image: String,
-    /// Hub that the agent dials, host:port, instead of those that the hub names
+    /// Hub address for the agent to connect to; can be repeated [default: the addresses that the hubs advertise]
     #[arg(long = "hub", value_name = "HOST:PORT")]
     hubs: Vec<String>,
-    /// Print the token as JSON or YAML instead
+    /// Print the join token as JSON or YAML, instead of a command
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
@@ -70,34 +70,34 @@ pub(super) async fn run(client: &Client, options: Add, output: &mut Output) -> R
     show(client, &options.name, verb, options.token, output).await
 }
 
-/// A token for a cluster that is registered.
+/// Creates and prints a join token for a cluster that is already registered.
 pub(super) async fn token(client: &Client, options: Token, output: &mut Output) -> Result<()> {
-    show(client, &options.name, "kept", options.token, output).await
+    show(client, &options.name, "unchanged", options.token, output).await
 }
 
 async fn show(client: &Client, name: &str, verb: &str, options: TokenOptions, output: &mut Output) -> Result<()> {
     let address = format!("{}/token", path(Kind::Cluster, None, Some(name)));
-    let asked = json!({"kind": "JoinToken", "apiVersion": "windlass.io/v1alpha1",
+    let request = json!({"kind": "JoinToken", "apiVersion": "windlass.io/v1alpha1",
         "spec": {"expirationSeconds": options.expires}});
-    let mut token = client.create(&address, &asked).await?;
+    let mut token = client.create(&address, &request).await?;
     if !options.hubs.is_empty() {
         json::set(&mut token, &["status", "hubs"], json!(options.hubs));
     }
     let join = Join::of(name, &token)?;
     let expires = json::text(&token, &["status", "expirationTimestamp"]);
-    output.say(format!("cluster '{name}' {verb}; its join token is good for one agent until {expires}"));
+    output.say(format!("cluster '{name}' {verb}; the join token can enrol one agent and expires at {expires}"));
     if let Some(format) = options.output {
         return output.document(format, &token);
     }
     if options.manifest {
-        output.say("apply what follows in the cluster: windlass cluster add ... --manifest | kubectl apply -f -");
+        output.say("apply these manifests to the cluster: windlass cluster add ... --manifest | kubectl apply -f -");
         return output.raw(&join.manifest(&options.image)?);
     }
-    output.say("run its agent where it reaches the cluster's API server and the hub (UDP):");
+    output.say("run this command on a host that can reach the cluster's API server and the hub (over UDP):");
     output.line(join.command())
 }
 
-/// Creates the Cluster, or with `--upsert` changes what was given. Says what it did.
+/// Creates the Cluster or, with `--upsert`, updates the specified fields. Returns the verb to print.
 async fn store(client: &Client, options: &Add) -> Result<&'static str> {
     let map = |pairs: &[(String, String)]| json!(pairs.iter().cloned().collect::<BTreeMap<_, _>>());
     let (mut metadata, mut spec) = (json!({}), json!({}));
@@ -121,15 +121,16 @@ async fn store(client: &Client, options: &Add) -> Result<&'static str> {
         Ok(_) => Ok("added"),
         Err(error) if error.is_already_exists() && options.upsert => {
             if patch == json!({"metadata": {}, "spec": {}}) {
-                return Ok("kept");
+                return Ok("unchanged");
             }
             client.patch(&path(Kind::Cluster, None, Some(&options.name)), &patch).await?;
-            Ok("changed")
+            Ok("updated")
         }
         Err(error) if error.is_already_exists() => {
             let name = &options.name;
             let message = format!(
-                "cluster '{name}' exists already: for a new token `windlass cluster token {name}`, to change it --upsert"
+                "cluster '{name}' already exists: pass --upsert to update it, or run `windlass cluster token \
+                 {name}` to get a new join token"
             );
             Err(Failure::new(message).into())
         }
@@ -137,7 +138,7 @@ async fn store(client: &Client, options: &Add) -> Result<&'static str> {
     }
 }
 
-/// What an agent needs to enrol.
+/// The values that an agent needs to enrol with a hub.
 struct Join<'a> {
     cluster: &'a str,
     token: &'a str,
@@ -146,12 +147,14 @@ struct Join<'a> {
 }
 
 impl<'a> Join<'a> {
+    /// Extracts the values from the hub's JoinToken response.
+    ///
     /// # Errors
-    /// The hub names no address that an agent could dial.
+    /// The response contains no hub address for the agent.
     fn of(cluster: &'a str, token: &'a Value) -> Result<Self> {
         let hubs: Vec<&str> = view::items(token, &["status", "hubs"]).filter_map(Value::as_str).collect();
         if hubs.is_empty() {
-            return Err(Failure::new("the hub names no address for agents: give one with --hub HOST:PORT").into());
+            return Err(Failure::new("the hub advertises no address for agents: pass one with --hub HOST:PORT").into());
         }
         Ok(Self {
             cluster,
@@ -161,7 +164,7 @@ impl<'a> Join<'a> {
         })
     }
 
-    /// The agent's command line.
+    /// Returns the shell command that starts the agent.
     fn command(&self) -> String {
         let mut words = vec!["windlass-agent".to_owned()];
         for hub in &self.hubs {
@@ -175,10 +178,10 @@ impl<'a> Join<'a> {
         words.join(" ")
     }
 
-    /// The manifests of an agent inside of the cluster.
+    /// Returns the manifests that run the agent inside the cluster.
     ///
     /// # Errors
-    /// A value that would not stay a text between quotes.
+    /// A value is empty or contains characters that are not safe in a quoted YAML string.
     fn manifest(&self, image: &str) -> Result<String> {
         let hubs = self.hubs.join(",");
         let values = [
@@ -191,13 +194,17 @@ impl<'a> Join<'a> {
         for (place, value) in values {
             let is_plain = |letter: char| letter.is_ascii_graphic() && !matches!(letter, '"' | '\\');
             if value.is_empty() || !value.chars().all(is_plain) {
-                return Err(Failure::new(format!("{value:?} cannot stand for {place} in the manifest")).into());
+                return Err(Failure::new(format!(
+                    "cannot use {value:?} for {place} in the agent manifests: the value must be non-empty ASCII \
+                     without spaces, quotes or backslashes"
+                ))
+                .into());
             }
         }
         let mut text = String::with_capacity(TEMPLATE.len().saturating_add(512));
         for line in TEMPLATE.lines() {
             let mut line = line.to_owned();
-            // The comments explain the placeholders; a token has no business in them.
+            // Skip the template's comments. They mention the placeholders and must not receive the token.
             if !line.trim_start().starts_with('#') {
                 for (place, value) in values {
                     line = line.replace(place, value);
@@ -210,7 +217,7 @@ impl<'a> Join<'a> {
     }
 }
 
-/// A word for a POSIX shell.
+/// Quotes an argument for a POSIX shell, if necessary.
 fn quoted(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:,@%+=[]".contains(letter);
     if !word.is_empty() && word.chars().all(is_plain) && !word.contains(['[', ']']) {
@@ -222,24 +229,24 @@ fn quoted(word: &str) -> String {
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("write KEY=VALUE".to_owned()),
+        _ => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
 fn duration(text: &str) -> Result<u64, String> {
     match Millis::parse_duration(text).map(Millis::as_secs) {
         Some(seconds) if (1..=EXPIRES_MAX).contains(&seconds) => Ok(seconds),
-        _ => Err("write a time such as 30m or 24h, 168h at most".to_owned()),
+        _ => Err("expected a duration such as 30m or 24h, at most 168h".to_owned()),
     }
 }
 
-/// The hub gives no token for longer: a week.
+/// The longest lifetime that the hub allows for a join token, in seconds: one week.
 const EXPIRES_MAX: u64 = 7 * 24 * 3600;
 
-/// The agent's manifests with places to fill in.
+/// The agent's manifests, with `${...}` placeholders.
 const TEMPLATE: &str = include_str!("../../../../../deploy/agent/agent.yaml");
 
-/// Image of the agent of this version.
+/// The default agent image, which has the same version as the CLI.
 const IMAGE: &str = concat!("windlass-agent:", env!("CARGO_PKG_VERSION"));
 
 #[cfg(test)]
@@ -277,7 +284,7 @@ mod tests {
         }
         let code: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
         let code = code.join("\n");
-        assert!(!code.contains("${"), "a place is left in {code}");
+        assert!(!code.contains("${"), "a placeholder is left in {code}");
         for value in ["wj.abc", PIN, "hub-1:7443,[::1]:7443", "registry/agent:1"] {
             assert!(code.contains(value), "{value}");
         }

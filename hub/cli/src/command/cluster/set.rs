@@ -1,4 +1,4 @@
-//! `cluster set`: labels, annotations, URLs and project of a registered cluster.
+//! `cluster set`: changes the labels, annotations, API server URLs and project of a registered cluster.
 
 use anyhow::Result;
 use clap::Args;
@@ -16,33 +16,33 @@ use crate::{
 pub(crate) struct Set {
     /// Name of the cluster
     cluster: String,
-    /// Label KEY=VALUE; other labels stay
+    /// Label to add or change; other labels are kept
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// Annotation KEY=VALUE; other annotations stay
+    /// Annotation to add or change; other annotations are kept
     #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = pair)]
     annotations: Vec<(String, String)>,
-    /// Take a label away
+    /// Key of a label to remove
     #[arg(long, value_name = "KEY")]
     remove_label: Vec<String>,
-    /// Take an annotation away
+    /// Key of an annotation to remove
     #[arg(long, value_name = "KEY")]
     remove_annotation: Vec<String>,
-    /// API server URLs that Applications may name, in place of those known
+    /// API server URL that Applications can use in destination.server; can be repeated, and replaces all existing URLs
     #[arg(long = "server-url", visible_alias = "api-server", value_name = "URL")]
     servers: Vec<String>,
-    /// Reserve the cluster for a project; "" for none
+    /// Project to reserve the cluster for; "" removes the reservation
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
-    /// Not supported: the name is what the agent's certificate says
+    /// Not supported: a cluster cannot be renamed, because its name is part of the agent's certificate
     #[arg(long, hide = true, value_name = "NAME")]
     name: Option<String>,
 }
 
 pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> Result<()> {
     if options.name.as_ref().is_some_and(|name| *name != options.cluster) {
-        let message =
-            "a cluster keeps its name, which its agent's certificate carries: add it anew under the other name";
+        let message = "cannot rename a cluster, because its name is part of the agent's certificate: add the cluster again \
+             under the new name";
         return Err(Failure::usage(message).into());
     }
     let mut patch = json!({});
@@ -62,7 +62,7 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
         json::set(&mut patch, &["spec", "project"], if project.is_empty() { Value::Null } else { json!(project) });
     }
     if patch == json!({}) {
-        return Err(Failure::usage("give at least one option to change, such as --label KEY=VALUE").into());
+        return Err(Failure::usage("nothing to change: pass at least one flag, such as --label KEY=VALUE").into());
     }
     client.patch(&path(Kind::Cluster, None, Some(&options.cluster)), &patch).await?;
     output.line(format!("Cluster '{}' updated.", options.cluster))

@@ -1,9 +1,11 @@
-//! Options of `helm template` that render nothing: those that only an installation, a download or a cluster heeds are accepted, since
-//! pipelines carry them; those whose work would be missing are refused with what to do instead.
+//! Flags of `helm template` that this command does not implement.
+//!
+//! Flags that only affect installation, downloads or cluster access are accepted and ignored, because pipelines pass
+//! them. Flags that would change the result are rejected with an alternative.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-/// Accepted, and without effect on a chart of this machine.
+/// Helm flags that are accepted and ignored, because they do not affect the rendering of a local chart.
 #[derive(Debug)]
 pub(super) struct Idle;
 
@@ -63,7 +65,7 @@ impl Args for Idle {
     fn augment_args(command: Command) -> Command {
         let new = |name: &'static str| Arg::new(name).long(name).hide(true);
         let switches = SWITCHES.map(|name| match name {
-            // It takes a strategy, too.
+            // `--wait` also accepts a strategy as its value.
             "wait" => new(name).action(ArgAction::Append).num_args(0..=1).require_equals(true),
             name => new(name).action(ArgAction::SetTrue),
         });
@@ -89,7 +91,7 @@ impl FromArgMatches for Idle {
     }
 }
 
-/// What only Helm itself does.
+/// Helm flags that are rejected, because they need a cluster, a download or an external tool.
 #[derive(Args, Debug)]
 pub(super) struct Refused {
     #[arg(long, hide = true)]
@@ -105,13 +107,13 @@ pub(super) struct Refused {
 }
 
 impl Refused {
-    /// What to do instead of an option that is not heeded here.
+    /// Returns an error that names an alternative if one of the unsupported flags is set.
     pub(super) fn check(&self) -> Result<(), String> {
         let is_given = |option: &Option<String>| option.as_ref().is_some_and(|value| !value.is_empty());
         let on_server = |option: &str| {
             format!(
-                "{option} is refused, since no cluster is asked here: leave it out, and check what is printed with \
-                 `kubectl apply --dry-run=server -f -`"
+                "{option} is not supported, because this command does not contact a cluster: remove the flag, and \
+                 pipe the output to `kubectl apply --dry-run=server -f -`"
             )
         };
         if self.validate {
@@ -124,18 +126,18 @@ impl Refused {
         }
         if is_given(&self.post_renderer) {
             return Err(
-                "--post-renderer is refused, since no programs are run here: pipe what is printed into it".into()
+                "--post-renderer is not supported: pipe the output of this command to the post-renderer instead".into(),
             );
         }
         if is_given(&self.repo) {
             return Err(
-                "--repo is refused, since no charts are fetched here: `helm pull --repo URL CHART` brings a file \
-                        to name instead"
+                "--repo is not supported, because this command does not download charts: run `helm pull --repo \
+                 URL CHART` and pass the downloaded file"
                     .into(),
             );
         }
         if self.verify {
-            return Err("--verify is refused, since no signatures are checked here: `helm verify FILE` does it".into());
+            return Err("--verify is not supported: check the chart's signature with `helm verify FILE` instead".into());
         }
         Ok(())
     }

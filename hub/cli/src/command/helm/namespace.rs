@@ -1,4 +1,4 @@
-//! The namespace of a release that names none: that of Helm's variable, else that of a context of the kubeconfig.
+//! Determines the namespace of a Helm release in the same way as Helm.
 
 use std::path::Path;
 
@@ -6,7 +6,10 @@ use windlass_protocol::json;
 
 use crate::kubeconfig::{Files, entry};
 
-/// Where the release would go. `given` is `--namespace`, `context` `--kube-context`, and `kubeconfig` the file that is named.
+/// Returns the release namespace: `given` (`--namespace`), `HELM_NAMESPACE`, the kubeconfig context's namespace, or
+/// `default`, in that order.
+///
+/// `context` is the value of `--kube-context`, and `kubeconfig` the value of `--kubeconfig`.
 pub(super) fn of_release(
     given: Option<&str>,
     context: Option<&str>,
@@ -18,13 +21,14 @@ pub(super) fn of_release(
     named.or_else(|| of_context(context, kubeconfig, variable)).unwrap_or_else(|| "default".to_owned())
 }
 
-/// Nothing where no kubeconfig can be read: a chart can be rendered without a cluster.
+/// Returns the namespace of the kubeconfig context. An unreadable kubeconfig yields `None`, because rendering needs no
+/// cluster.
 fn of_context(
     context: Option<&str>,
     kubeconfig: Option<&Path>,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Option<String> {
-    // This variable names the kubeconfig of a hub, which Helm does not know.
+    // Ignore the kubeconfig from this variable: it is for the hub, and Helm would not read it.
     let of_hub = variable("WINDLASS_KUBECONFIG");
     let named = kubeconfig.filter(|file| of_hub.as_deref().map(Path::new) != Some(*file));
     let config = Files::find(named).load().ok()?;
@@ -39,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn helms_variable_and_the_context_name_the_namespace() {
+    fn the_namespace_comes_from_the_flag_the_variable_or_the_context() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("config");
         let contexts = "contexts: [{name: a, context: {namespace: of-a}}, {name: b, context: {namespace: of-b}}]";

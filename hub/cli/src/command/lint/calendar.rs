@@ -1,4 +1,4 @@
-//! When the schedules of policies open, as the hub reads them: five fields, and a time zone by its name.
+//! Evaluates the window schedules of RolloutPolicies as the hub does: five cron fields and a named time zone.
 
 use croner::{
     Cron, Direction,
@@ -12,9 +12,9 @@ pub(super) struct Almanac;
 
 fn find(window: &SyncWindow, from: Millis, direction: Direction) -> Result<Option<Millis>, String> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
-    let cron: Cron = parser.parse(&window.schedule).map_err(|error| format!("its schedule: {error}"))?;
+    let cron: Cron = parser.parse(&window.schedule).map_err(|error| format!("invalid schedule: {error}"))?;
     let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
-    let zone = TimeZone::get(zone).map_err(|_| format!("there is no time zone {zone:?}"))?;
+    let zone = TimeZone::get(zone).map_err(|_| format!("unknown time zone {zone:?}"))?;
     let from = i64::try_from(from.0).ok().and_then(|from| Timestamp::from_millisecond(from).ok());
     let Some(from) = from.map(|from| from.to_zoned(zone)) else { return Ok(None) };
     let found = match direction {

@@ -1,4 +1,4 @@
-//! Findings for machines: JSON, and SARIF 2.1.0 (OASIS), which code review tools show beside the lines.
+//! Machine-readable lint output: JSON, and SARIF 2.1.0, which code review tools show next to the source lines.
 
 use serde_json::{Value, json};
 use windlass_hub_core::gating::{Extent, Reach};
@@ -7,7 +7,7 @@ use windlass_protocol::percent;
 
 use super::Run;
 
-/// One document: `findings`, `fixed`, `notes`, `policies`.
+/// Returns the results as one JSON document with the fields `findings`, `fixed`, `notes` and `policies`.
 pub(super) fn json(runs: &[Run]) -> String {
     let findings: Vec<Value> =
         runs.iter().flat_map(|run| run.report.findings.iter().map(|finding| entry(run, finding))).collect();
@@ -21,7 +21,9 @@ pub(super) fn json(runs: &[Run]) -> String {
     pretty(&json!({"findings": findings, "fixed": fixed, "notes": notes, "policies": policies}))
 }
 
-/// What a policy lets through: numbers where members are known, else texts such as `10 %`.
+/// Returns, as JSON, how many Applications a bad commit can reach under a RolloutPolicy.
+///
+/// The amounts are numbers if the Applications are known, and otherwise strings such as `10 %`.
 fn reach(run: &Run, policy: &PolicyReach) -> Value {
     let PolicyReach { file, line, name, among, steps } = policy;
     let extent = |extent: &Extent| extent.number().map_or_else(|| json!(extent.to_string()), |number| json!(number));
@@ -49,7 +51,8 @@ fn entry(run: &Run, finding: &Finding) -> Value {
     })
 }
 
-/// A log with one run; paths are those of the repository, as code review tools want them.
+/// Returns the results as a SARIF log with one run. Paths are relative to the repository root, as code review tools
+/// expect.
 pub(super) fn sarif(runs: &[Run]) -> String {
     let rules = rules();
     let described: Vec<Value> = rules

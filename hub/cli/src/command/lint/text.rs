@@ -1,4 +1,4 @@
-//! Findings for people: place, sentence, the line in question, what to do.
+//! Readable lint output: each finding with its location, message, source line and suggested fix.
 
 use anyhow::Result;
 use windlass_hub_core::gating::Reach;
@@ -7,7 +7,7 @@ use windlass_lint::{Finding, PolicyReach, Severity, rules};
 use super::Run;
 use crate::output::{Colour, Output, Table, clean};
 
-/// Every rule with its explanation.
+/// Prints every lint rule with its explanation.
 pub(super) fn explain(output: &mut Output) -> Result<()> {
     for rule in rules() {
         output.line(format!("{} ({})\n  {}", rule.id, rule.severity, rule.explanation))?;
@@ -18,7 +18,7 @@ pub(super) fn explain(output: &mut Output) -> Result<()> {
 pub(super) fn print(runs: &[Run], output: &mut Output) -> Result<()> {
     for run in runs {
         for (file, line, title) in &run.fixed {
-            let word = output.tint("mended", Colour::Green);
+            let word = output.tint("fixed", Colour::Green);
             output.line(format!("{}:{line}: {word}: {}", run.shown(file), clean(title)))?;
         }
         for finding in &run.report.findings {
@@ -46,20 +46,22 @@ pub(super) fn print(runs: &[Run], output: &mut Output) -> Result<()> {
     let fixable = |safe| findings.iter().filter_map(|one| one.fix.as_ref()).filter(|fix| fix.safe == safe).count();
     match (fixable(true), fixable(false)) {
         (0, 0) => {}
-        (safe, 0) => output.say(format!("{safe} can be mended with --fix")),
-        (safe, more) => output.say(format!("{safe} can be mended with --fix, {more} more with --fix --unsafe-fixes")),
+        (safe, 0) => output.say(format!("{safe} can be fixed with --fix")),
+        (safe, more) => output.say(format!("{safe} can be fixed with --fix, {more} more with --fix --unsafe-fixes")),
     }
     Ok(())
 }
 
-/// What a policy can cost, and what each of its steps lets through.
+/// Prints how many Applications a bad commit can reach under a RolloutPolicy, in total and for each step.
 fn reach(run: &Run, policy: &PolicyReach, output: &mut Output) -> Result<()> {
     let PolicyReach { file, line, name, among, steps } = policy;
     let (reached, members) = (policy.reached(), policy.members());
-    let of = if among.is_empty() { String::new() } else { format!(" of {members} members ({})", clean(among)) };
+    let of = if among.is_empty() { String::new() } else { format!(" of {members} ({})", clean(among)) };
     let file = clean(&run.shown(file));
-    output
-        .line(format!("{file}:{line}: RolloutPolicy {name}: a commit that fails soon reaches at most {reached}{of}"))?;
+    output.line(format!(
+        "{file}:{line}: RolloutPolicy {name}: Applications that a quickly failing commit can reach: at most \
+             {reached}{of}"
+    ))?;
     let mut table = Table::new(&["  STEP", "MEMBERS", "NEVER HEALTHY", "HEALTHY AT FIRST"]);
     for Reach { step, members, never_healthy, healthy_at_first } in steps {
         table.row([format!("  {step}"), members.to_string(), never_healthy.to_string(), healthy_at_first.to_string()]);

@@ -1,6 +1,6 @@
-//! `--sso`: sends a browser to the identity provider, and waits on loopback for the code that it comes back with.
+//! Single sign-on: opens the identity provider in a browser, and waits on a loopback port for the authorization code.
 //!
-//! The hub redeems the code, and only together with the sealed PKCE verifier that it gave this process.
+//! The hub redeems the code. It requires the encrypted PKCE verifier that it issued to this process.
 
 use std::{
     net::Ipv4Addr,
@@ -25,21 +25,21 @@ use crate::{
     output::{Output, clean},
 };
 
-/// As long as the hub waits.
+/// The time that the user has to log in. The hub uses the same limit.
 const WAIT_MAX: Duration = Duration::from_secs(600);
-/// Browsers open connections that they never use.
+/// The timeout for one callback connection. Browsers open connections that they never use.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 const CONNECTIONS_MAX: usize = 32;
 const HEAD_BYTES_MAX: u64 = 64 * 1024;
-/// As argocd, so that what is registered with the provider stays.
+/// The default callback port. It is the same as argocd's, so the redirect URL registered with the provider still works.
 pub(super) const PORT: u16 = 8085;
 
 #[derive(Args, Debug)]
 pub(super) struct Browser {
-    /// Port of localhost that the browser comes back to [default: 8085]
+    /// Local port for the single sign-on callback [default: 8085]
     #[arg(long, value_name = "PORT")]
     pub(super) sso_port: Option<u16>,
-    /// Open the browser; with false its address is only printed
+    /// Open a browser for single sign-on; with false, only print the login URL
     #[arg(
         long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1,
         require_equals = true, default_missing_value = "true"
@@ -47,23 +47,26 @@ pub(super) struct Browser {
     sso_launch_browser: bool,
 }
 
-/// What the hub gives a session for.
+/// Runs the browser login, and returns the request body that the hub exchanges for a session.
 pub(super) async fn authorize(client: &Client, browser: &Browser, output: &mut Output) -> Result<Value> {
     let port = browser.sso_port.unwrap_or(PORT);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
-    let listener = listener.with_context(|| format!("cannot listen on localhost:{port}: choose another --sso-port"))?;
+    let listener =
+        listener.with_context(|| format!("cannot listen on localhost:{port}: choose another port with --sso-port"))?;
     let question = json!({"port": listener.local_addr()?.port()});
     let begun = client.create("/auth/login", &question).await.map_err(super::of_sign_in)?;
     let [url, state, flow] = ["url", "state", "flow"].map(|field| json::text(&begun, &[field]));
     output.say(format!("log in with your browser at\n{}", clean(url)));
     if browser.sso_launch_browser && !launch(url) {
-        output.say("no browser could be started: open that address yourself");
+        output.say("cannot start a browser: open the URL above manually");
     }
-    let late = |_| Failure::new(format!("nobody logged in within {} minutes", WAIT_MAX.as_secs() / 60));
+    let late = |_| Failure::new(format!("single sign-on timed out after {} minutes", WAIT_MAX.as_secs() / 60));
     let query = timeout(WAIT_MAX, callback(&listener, state)).await.map_err(late)??;
     let Some(code) = parameter(&query, "code") else {
-        let said: Vec<_> = ["error", "error_description"].iter().filter_map(|name| parameter(&query, name)).collect();
-        return Err(Failure::new(format!("the identity provider refused: {}", clean(&said.join(": ")))).into());
+        let details: Vec<_> =
+            ["error", "error_description"].iter().filter_map(|name| parameter(&query, name)).collect();
+        let message = format!("the identity provider rejected the login: {}", clean(&details.join(": ")));
+        return Err(Failure::new(message).into());
     };
     Ok(json!({"flow": flow, "state": state, "code": code}))
 }
@@ -71,17 +74,17 @@ pub(super) async fn authorize(client: &Client, browser: &Browser, output: &mut O
 fn launch(url: &str) -> bool {
     let mut command = Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" });
     command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    // These programs open files and other applications, too.
+    // Pass only web URLs, because these commands also open files and start applications.
     (url.starts_with("https://") || url.starts_with("http://")) && command.spawn().is_ok()
 }
 
-/// The query of the first request that belongs to this login.
+/// Waits for the first callback request with the matching `state`, and returns its query string.
 async fn callback(listener: &TcpListener, state: &str) -> Result<String> {
     let mut requests = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if requests.len() < CONNECTIONS_MAX => {
-                let (stream, _) = accepted.context("cannot take the browser's connection")?;
+                let (stream, _) = accepted.context("cannot accept the browser's connection")?;
                 requests.spawn(timeout(REQUEST_TIME_MAX, answer(stream, state.to_owned())));
             }
             Some(done) = requests.join_next() => {
@@ -101,10 +104,10 @@ async fn answer(mut stream: TcpStream, state: String) -> Option<String> {
     let query = query.filter(|query| parameter(query, "state").as_ref() == Some(&state));
     let (status, text) = match query {
         Some(_) => ("200 OK", "You can close this page and go back to the terminal."),
-        None => ("404 Not Found", "This is not the login that windlass waits for."),
+        None => ("404 Not Found", "This request does not belong to the login that windlass is waiting for."),
     };
     let head = format!("Content-Type: text/plain\r\nContent-Length: {}\r\nConnection: close", text.len());
-    // The code counts, whether or not the browser is still there.
+    // The authorization code is valid even if the browser has already disconnected.
     let _ = stream.write_all(format!("HTTP/1.1 {status}\r\n{head}\r\n\r\n{text}").as_bytes()).await;
     query.map(str::to_owned)
 }

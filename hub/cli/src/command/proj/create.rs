@@ -26,10 +26,10 @@ pub(crate) struct Create {
     name: Option<String>,
     #[command(flatten)]
     spec: SpecOptions,
-    /// File with the project; - for standard input. Options change what it says
+    /// File with the AppProject, or - for standard input; flags override its fields
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Change one that exists and differs
+    /// Update the project if it already exists with a different spec
     #[arg(long)]
     upsert: bool,
 }
@@ -68,7 +68,10 @@ pub(super) async fn create(client: &Client, options: Create, output: &mut Output
         json::text(&wanted, &["metadata", "name"]).to_owned(),
     );
     if name.is_empty() {
-        return Err(Failure::usage("the project has no name: give one, or write metadata.name into the file").into());
+        return Err(Failure::usage(
+            "the project has no name: pass it as an argument, or set metadata.name in the file",
+        )
+        .into());
     }
     let address = path(Kind::AppProject, Some(&namespace), Some(&name));
     let verb = match client.find(&address).await? {
@@ -79,7 +82,8 @@ pub(super) async fn create(client: &Client, options: Create, output: &mut Output
         Some(live) => match patch::three_way(live.get("spec"), spec(&wanted), spec(&live)) {
             None => "unchanged",
             Some(_) if !options.upsert => {
-                let message = format!("the project {name} exists and differs: change it with --upsert");
+                let message =
+                    format!("project {name} already exists with a different spec: pass --upsert to update it");
                 return Err(Failure::new(message).into());
             }
             Some(spec) => {
@@ -94,7 +98,7 @@ pub(super) async fn create(client: &Client, options: Create, output: &mut Output
 pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> Result<()> {
     edit::project(client, &options.name, |project| {
         if options.spec.write(project)? == 0 {
-            return Err(Failure::usage("give at least one option to change").into());
+            return Err(Failure::usage("nothing to change: pass at least one flag, such as --description").into());
         }
         Ok(Change::Write)
     })
@@ -102,7 +106,7 @@ pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> R
     output.line(format!("project '{}' updated", options.name))
 }
 
-/// `spec` of an object; null where it has none.
+/// Returns the `spec` of an object, or null if it is missing.
 fn spec(object: &Value) -> &Value {
     object.get("spec").unwrap_or(&Value::Null)
 }
@@ -113,11 +117,11 @@ fn read(file: &std::path::Path, output: &mut Output) -> Result<Value> {
         return Err(Failure::new(read.problems.join("\n")).into());
     }
     let Some(manifest) = read.manifests.pop().filter(|_| read.manifests.is_empty()) else {
-        return Err(Failure::usage(format!("{} must hold one AppProject", file.display())).into());
+        return Err(Failure::usage(format!("{} must contain exactly one AppProject", file.display())).into());
     };
     let kind = json::text(&manifest.object, &["kind"]);
     if kind != Kind::AppProject.info().name {
-        return Err(Failure::usage(format!("{}: {kind:?} is no AppProject", manifest.place)).into());
+        return Err(Failure::usage(format!("{}: expected an AppProject, found {kind:?}", manifest.place)).into());
     }
     Ok(manifest.object)
 }

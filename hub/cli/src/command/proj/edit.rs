@@ -1,4 +1,4 @@
-//! How a project is changed: read, change, write back with the version that was read, and again when somebody was quicker.
+//! Read-modify-write updates of a project, retried on conflict, and the command `proj edit`.
 
 use std::{env, fs, process::Command};
 
@@ -20,18 +20,18 @@ pub(crate) struct Edit {
     name: String,
 }
 
-/// What a change found.
+/// The result of an edit function: whether the project must be written back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// The project is as wanted already.
+    /// The project already has the requested content.
     None,
     Write,
 }
 
-/// Changes a project; `change` is asked again with the newer project when somebody else wrote in between.
+/// Reads a project, applies `change` and writes it back. On a conflict, `change` runs again on the newer project.
 ///
 /// # Errors
-/// What `change` refuses, what the hub refuses, or others who never stop writing.
+/// `change` failed, the hub rejected the update, or every attempt ended in a conflict.
 pub(super) async fn project(
     client: &Client,
     name: &str,
@@ -54,10 +54,10 @@ pub(super) async fn project(
         }
     }
     Err(last.map_or_else(|| anyhow::anyhow!("no attempt was made"), anyhow::Error::new))
-        .context("others keep changing the project: try again")
+        .context("cannot update the project because another client keeps changing it: try again")
 }
 
-/// The list at a field of the spec, made where it is not there.
+/// Returns the list `spec.<field>` of a project, creating an empty list if the field is missing.
 pub(super) fn list<'a>(project: &'a mut Value, field: &str) -> Result<&'a mut Vec<Value>> {
     let path = ["spec", field];
     if json::at(project, &path).is_none_or(Value::is_null) {
@@ -66,19 +66,19 @@ pub(super) fn list<'a>(project: &'a mut Value, field: &str) -> Result<&'a mut Ve
     project
         .pointer_mut(&format!("/spec/{field}"))
         .and_then(Value::as_array_mut)
-        .with_context(|| format!("spec.{field} of the project is no list"))
+        .with_context(|| format!("spec.{field} of the project is not a list"))
 }
 
-/// `proj edit`: the spec in an editor, as `argocd proj edit` does it.
+/// Runs `proj edit`, which opens the project's spec in an editor as `argocd proj edit` does.
 pub(super) async fn run(client: &Client, options: Edit, output: &mut Output) -> Result<()> {
     let (namespace, name) = client.qualified(&options.name);
     let address = path(Kind::AppProject, Some(&namespace), Some(&name));
     let project = client.get(&address).await?;
     let before = project.get("spec").cloned().unwrap_or_else(|| json!({}));
     let text = edit_text(&name, &yaml::to_yaml(&before))?;
-    let after = yaml::value(&text).context("what was written is no YAML: nothing is changed")?;
+    let after = yaml::value(&text).context("the project was not changed, because the edited spec is not valid YAML")?;
     if !after.is_object() {
-        return Err(Failure::new("what was written is no map: nothing is changed").into());
+        return Err(Failure::new("the project was not changed, because the edited spec is not a YAML map").into());
     }
     if after == before {
         output.say("no changes");
@@ -86,12 +86,12 @@ pub(super) async fn run(client: &Client, options: Edit, output: &mut Output) -> 
     }
     let mut wanted = project;
     json::set(&mut wanted, &["spec"], after);
-    // A conflict is told, not overwritten: the person edited what is no longer there.
+    // Report a conflict instead of retrying, because the user edited an outdated version.
     client.replace(&address, &wanted).await?;
     output.line(format!("project '{name}' updated"))
 }
 
-/// What the person made of a text.
+/// Opens `text` in the user's editor and returns the edited text.
 fn edit_text(name: &str, text: &str) -> Result<String> {
     let set = |variable: &str| env::var(variable).ok().filter(|value| !value.trim().is_empty());
     let editor = set("WINDLASS_EDITOR").or_else(|| set("KUBE_EDITOR")).or_else(|| set("EDITOR"));
@@ -102,11 +102,14 @@ fn edit_text(name: &str, text: &str) -> Result<String> {
     let program = words.next().unwrap_or("vi");
     let ended = Command::new(program).args(words).arg(&file).status();
     let read = fs::read_to_string(&file);
-    // A file that stays behind holds nothing secret.
+    // A leftover file is harmless, because a project spec contains no secrets.
     let _ = fs::remove_file(&file);
     let ended = ended.with_context(|| format!("cannot run the editor {program:?}: set EDITOR"))?;
     if !ended.success() {
-        return Err(Failure::new(format!("the editor {program:?} ended with {ended}: nothing is changed")).into());
+        return Err(Failure::new(format!(
+            "the project was not changed, because the editor {program:?} failed ({ended})"
+        ))
+        .into());
     }
     read.with_context(|| format!("cannot read {}", file.display()))
 }
@@ -117,5 +120,5 @@ fn write_new(file: &std::path::Path, text: &str) -> std::io::Result<()> {
     fs::OpenOptions::new().write(true).create_new(true).open(file)?.write_all(text.as_bytes())
 }
 
-/// How often a project that others change meanwhile is tried again.
+/// The maximum number of attempts to update a project that is being changed concurrently.
 const ATTEMPTS: usize = 10;

@@ -1,6 +1,7 @@
-//! Entries of a project's lists, one at a time: sources, destinations, namespaces, kinds.
+//! Adds and removes single entries in a project's lists of sources, destinations, namespaces and resource kinds.
 //!
-//! Adding what is there and removing what is not there follow Argo CD: destinations refuse it, the others say so and succeed.
+//! As in Argo CD, adding a duplicate or removing a missing entry is an error for destinations. For sources, namespaces
+//! and kinds it only prints a message.
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
@@ -14,7 +15,7 @@ use crate::{client::Client, failure::Failure, output::Output};
 pub(crate) struct Source {
     /// Name of the project
     project: String,
-    /// URL, a pattern, or * for all
+    /// Repository URL, a pattern, or * for all repositories
     url: String,
 }
 
@@ -22,7 +23,7 @@ pub(crate) struct Source {
 pub(crate) struct SourceNamespace {
     /// Name of the project
     project: String,
-    /// Namespace or pattern
+    /// Namespace on the hub that contains Applications, or a pattern
     #[arg(value_name = "NAMESPACE")]
     source_namespace: String,
 }
@@ -31,37 +32,37 @@ pub(crate) struct SourceNamespace {
 pub(crate) struct Destination {
     /// Name of the project
     project: String,
-    /// URL of the cluster's API; its name with --name
+    /// API server URL of the cluster or, with --name, the cluster's name
     #[arg(value_name = "SERVER")]
     destination: String,
-    /// Namespace or pattern
+    /// Namespace in the cluster, or a pattern
     #[arg(value_name = "NAMESPACE")]
     target: String,
-    /// The cluster is given by its name
+    /// Treat SERVER as a cluster name instead of a URL
     #[arg(long)]
     name: bool,
 }
 
-/// A destination and the account to deploy as.
+/// The arguments that identify a destination and the service account that deploys to it.
 #[derive(Args, Debug)]
 pub(crate) struct ServiceAccount {
     /// Name of the project
     project: String,
-    /// URL of the cluster's API
+    /// API server URL of the cluster
     #[arg(value_name = "SERVER")]
     destination: String,
-    /// Namespace or pattern
+    /// Namespace in the cluster, or a pattern
     #[arg(value_name = "NAMESPACE")]
     target: String,
     /// Name of the service account
     #[arg(value_name = "SERVICE-ACCOUNT")]
     account: String,
-    /// Namespace of the service account, when it is another
+    /// Namespace of the service account, if it differs from the destination namespace
     #[arg(long, value_name = "NAMESPACE")]
     service_account_namespace: Option<String>,
 }
 
-/// `--list`.
+/// The values of `--list`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum List {
     #[value(alias = "white")]
@@ -74,11 +75,11 @@ enum List {
 pub(crate) struct ClusterKind {
     /// Name of the project
     project: String,
-    /// Group; "" for the core group
+    /// API group of the resource; "" for the core group
     group: String,
-    /// Kind
+    /// Kind of the resource
     kind: String,
-    /// Which list to change
+    /// List to change: the project's allow list or its deny list
     #[arg(short, long, value_enum, default_value = "allow")]
     list: List,
 }
@@ -87,11 +88,11 @@ pub(crate) struct ClusterKind {
 pub(crate) struct NamespacedKind {
     /// Name of the project
     project: String,
-    /// Group; "" for the core group
+    /// API group of the resource; "" for the core group
     group: String,
-    /// Kind
+    /// Kind of the resource
     kind: String,
-    /// Which list to change
+    /// List to change: the project's allow list or its deny list
     #[arg(short, long, value_enum, default_value = "deny")]
     list: List,
 }
@@ -100,11 +101,11 @@ pub(crate) struct NamespacedKind {
 pub(crate) struct Orphaned {
     /// Name of the project
     project: String,
-    /// Group; "" for the core group
+    /// API group of the resource; "" for the core group
     group: String,
-    /// Kind
+    /// Kind of the resource
     kind: String,
-    /// Pattern of names
+    /// Pattern for the names of the resources [default: all names]
     #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
     name: String,
 }
@@ -151,7 +152,8 @@ impl Destination {
         json!({key: self.destination, "namespace": self.target})
     }
 
-    /// Argo CD removes by name or by server, whichever fits.
+    /// Returns whether a project's destination entry equals this one. As in Argo CD, `--name` selects whether the
+    /// cluster name or the server URL is compared.
     fn fits(&self, entry: &Value) -> bool {
         self.is_in(entry, if self.name { "name" } else { "server" })
     }
@@ -160,14 +162,15 @@ impl Destination {
         json::text(entry, &[field]) == self.destination && json::text(entry, &["namespace"]) == self.target
     }
 
-    /// What to change of the command where the project has the destination under the cluster's other word.
+    /// Returns advice about `--name` if the project lists this destination by name but the user passed it as a URL, or
+    /// the reverse.
     fn hint(&self, list: &[Value]) -> &'static str {
         match self.name {
             false if list.iter().any(|entry| self.is_in(entry, "name")) => {
-                ": it is there by the name of its cluster: add --name"
+                ": the project lists it by cluster name, so pass --name"
             }
             true if list.iter().any(|entry| self.is_in(entry, "server")) => {
-                ": it is there by the server of its cluster: leave --name out"
+                ": the project lists it by server URL, so omit --name"
             }
             _ => "",
         }
@@ -262,7 +265,7 @@ pub(super) async fn namespaced_kind(
     place.change(client, &options.group, &options.kind, allow, output).await
 }
 
-/// One of the four lists of kinds.
+/// One of a project's four resource kind lists: allow or deny, for cluster-scoped or namespaced kinds.
 struct Kinds<'a> {
     project: &'a str,
     field: &'a str,
@@ -271,7 +274,8 @@ struct Kinds<'a> {
 }
 
 impl Kinds<'_> {
-    /// To allow is to add to the allowed, or to take from the denied.
+    /// Allows or denies a kind. Allowing adds the kind to an allow list or removes it from a deny list, and denying
+    /// does the reverse.
     async fn change(&self, client: &Client, group: &str, kind: &str, allow: bool, output: &mut Output) -> Result<()> {
         let (grows, which) = match self.list {
             List::Allow => (allow, "allowed"),
@@ -341,7 +345,7 @@ pub(super) async fn remove_orphaned(client: &Client, options: Orphaned) -> Resul
     .map(drop)
 }
 
-/// Adds an entry that is not there yet.
+/// Adds an entry to the list `spec.<field>` of a project, unless it is already present.
 async fn add(client: &Client, project: &str, field: &str, entry: Value) -> Result<Change> {
     let mut change = Change::None;
     edit::project(client, project, |project| {
@@ -356,7 +360,7 @@ async fn add(client: &Client, project: &str, field: &str, entry: Value) -> Resul
     Ok(change)
 }
 
-/// Removes an entry that is there.
+/// Removes an entry from the list `spec.<field>` of a project, if it is present.
 async fn remove(client: &Client, project: &str, field: &str, entry: &Value) -> Result<Change> {
     let mut change = Change::None;
     edit::project(client, project, |project| {

@@ -1,4 +1,4 @@
-//! The options that `proj create` and `proj set` share.
+//! The flags that `proj create` and `proj set` share.
 
 use anyhow::Result;
 use clap::Args;
@@ -7,52 +7,52 @@ use windlass_protocol::json;
 
 use crate::failure::Failure;
 
-/// What a project says, as options. A list that is given replaces the whole list.
+/// The flags that set fields of a project's spec. A flag for a list replaces the whole list.
 #[derive(Args, Debug, Default)]
 pub(super) struct SpecOptions {
-    /// Description
+    /// Description of the project
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Permitted destination, such as https://192.0.2.1:6443,default or in-cluster,*
+    /// Allowed destination, such as https://192.0.2.1:6443,default or in-cluster,*; can be repeated
     #[arg(short, long, value_name = "SERVER,NAMESPACE")]
     dest: Vec<String>,
-    /// Permitted repository
+    /// Allowed source repository; can be repeated
     #[arg(short, long, value_name = "URL")]
     src: Vec<String>,
-    /// Namespaces whose Applications may use the project
+    /// Namespaces whose Applications can use the project
     #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
     source_namespaces: Vec<String>,
-    /// OpenPGP keys that commits must be signed with
+    /// IDs of the GPG keys that commits must be signed with
     #[arg(long, value_name = "KEY-ID", value_delimiter = ',', value_parser = super::signature::key_id)]
     signature_keys: Vec<String>,
-    /// Report objects that belong to no Application
+    /// Set spec.orphanedResources; stored for Argo CD compatibility, and has no effect
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     orphaned_resources: Option<bool>,
-    /// Applications get a warning for orphaned resources
+    /// Set spec.orphanedResources.warn; stored for Argo CD compatibility, and has no effect
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     orphaned_resources_warn: Option<bool>,
-    /// Allowed cluster-scoped kind
+    /// Cluster-scoped resource kind to allow; can be repeated
     #[arg(long, value_name = "GROUP/KIND")]
     allow_cluster_resource: Vec<String>,
-    /// Denied cluster-scoped kind
+    /// Cluster-scoped resource kind to deny; can be repeated
     #[arg(long, value_name = "GROUP/KIND")]
     deny_cluster_resource: Vec<String>,
-    /// Allowed namespaced kind
+    /// Namespaced resource kind to allow; can be repeated
     #[arg(long, value_name = "GROUP/KIND")]
     allow_namespaced_resource: Vec<String>,
-    /// Denied namespaced kind
+    /// Namespaced resource kind to deny; can be repeated
     #[arg(long, value_name = "GROUP/KIND")]
     deny_namespaced_resource: Vec<String>,
-    /// Destination, and the service account to deploy as
+    /// Destination and the service account that deploys to it; can be repeated
     #[arg(long, value_name = "SERVER,NAMESPACE,ACCOUNT")]
     dest_service_accounts: Vec<String>,
 }
 
 impl SpecOptions {
-    /// Writes what was given into a project; tells how many options were given.
+    /// Writes the specified flags into a project's spec, and returns how many flags were specified.
     ///
     /// # Errors
-    /// A value that is not of its form.
+    /// A flag value has an invalid format.
     pub(super) fn write(&self, project: &mut Value) -> Result<usize> {
         let mut given = 0;
         let mut put = |field: &str, value: Value| {
@@ -112,14 +112,14 @@ fn all(texts: &[String], one: fn(&str) -> Result<Value>) -> Result<Vec<Value>> {
     texts.iter().map(|text| one(text)).collect()
 }
 
-/// `SERVER,NAMESPACE`; a cluster may be named instead.
+/// Parses a `--dest` value: `SERVER,NAMESPACE` or `CLUSTER_NAME,NAMESPACE`.
 fn destination(text: &str) -> Result<Value> {
     match text.split(',').collect::<Vec<_>>().as_slice() {
         [server, namespace] if server.contains("://") || server.starts_with(['*', '!']) => {
             Ok(json!({"server": server, "namespace": namespace}))
         }
         [name, namespace] => Ok(json!({"name": name, "namespace": namespace})),
-        _ => Err(Failure::usage(format!("--dest {text:?}: write SERVER,NAMESPACE")).into()),
+        _ => Err(Failure::usage(format!("invalid --dest {text:?}: expected SERVER,NAMESPACE")).into()),
     }
 }
 
@@ -128,15 +128,21 @@ fn service_account(text: &str) -> Result<Value> {
         [server, namespace, account] => {
             Ok(json!({"server": server, "namespace": namespace, "defaultServiceAccount": account}))
         }
-        _ => Err(Failure::usage(format!("--dest-service-accounts {text:?}: write SERVER,NAMESPACE,ACCOUNT")).into()),
+        _ => {
+            Err(Failure::usage(format!("invalid --dest-service-accounts {text:?}: expected SERVER,NAMESPACE,ACCOUNT"))
+                .into())
+        }
     }
 }
 
-/// `GROUP/KIND`, or the kind alone for the core group.
+/// Parses `GROUP/KIND`, or `KIND` alone for the core group.
 fn group_kind(text: &str) -> Result<Value> {
     match text.split('/').collect::<Vec<_>>().as_slice() {
         [kind] if !kind.is_empty() => Ok(json!({"group": "", "kind": kind})),
         [group, kind] if !kind.is_empty() => Ok(json!({"group": group, "kind": kind})),
-        _ => Err(Failure::usage(format!("{text:?} is no kind: write GROUP/KIND, or KIND of the core group")).into()),
+        _ => Err(Failure::usage(format!(
+            "invalid resource kind {text:?}: expected GROUP/KIND, or KIND for the core group"
+        ))
+        .into()),
     }
 }

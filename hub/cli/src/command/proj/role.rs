@@ -1,4 +1,4 @@
-//! `windlass proj role`: roles of a project, their policies, groups and tokens.
+//! `windlass proj role`: manages the roles of a project and their policies, groups and tokens.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -19,26 +19,26 @@ pub(crate) enum Role {
     /// List the roles of a project
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show one role
+    /// Show a project role with its policies and groups
     Get(Get),
-    /// Create a role
+    /// Create a role in a project
     Create(Create),
-    /// Delete a role
+    /// Delete a project role and revoke its tokens
     #[command(visible_alias = "rm")]
     Delete(Named),
-    /// Add a policy to a role
+    /// Add a policy to a project role
     AddPolicy(Policy),
-    /// Remove a policy from a role
+    /// Remove a policy from a project role
     RemovePolicy(Policy),
-    /// Give a role to a group
+    /// Grant a project role to a group of users
     AddGroup(Group),
-    /// Take a role from a group
+    /// Revoke a project role from a group of users
     RemoveGroup(Group),
-    /// Make a token of a role
+    /// Create a token for a project role
     CreateToken(tokens::CreateToken),
-    /// List the tokens of a role
+    /// List the tokens of a project role
     ListTokens(tokens::ListTokens),
-    /// Revoke a token of a role
+    /// Revoke a token of a project role
     DeleteToken(tokens::DeleteToken),
 }
 
@@ -46,7 +46,7 @@ pub(crate) enum Role {
 pub(crate) struct List {
     /// Name of the project
     project: String,
-    /// Print names, JSON or YAML
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Get {
     project: String,
     /// Name of the role
     role: String,
-    /// Print the role as it is written
+    /// Print the role as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
@@ -68,7 +68,7 @@ pub(crate) struct Named {
     project: String,
     /// Name of the role
     role: String,
-    /// Accepted, and not needed: a role is deleted without a question
+    /// Accepted for compatibility; this command never prompts for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -79,7 +79,7 @@ pub(crate) struct Create {
     project: String,
     /// Name of the role
     role: String,
-    /// Description
+    /// Description of the role
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     description: String,
 }
@@ -90,16 +90,16 @@ pub(crate) struct Policy {
     project: String,
     /// Name of the role
     role: String,
-    /// What may be done: get, create, update, delete, sync, override, action/...
+    /// Action that the policy covers: get, create, update, delete, sync, override or action/GROUP/KIND/NAME
     #[arg(short, long)]
     action: String,
-    /// allow or deny
+    /// Whether the policy allows or denies the action
     #[arg(short, long, default_value = "allow", value_parser = ["allow", "deny"])]
     permission: String,
-    /// To which object of the project; * for all
+    /// Name of the object in the project that the policy covers, or * for all
     #[arg(short, long)]
     object: String,
-    /// To which kind of object
+    /// Resource type that the policy covers
     #[arg(
         short, long, default_value = "applications",
         value_parser = ["applications", "applicationsets", "repositories", "clusters", "logs", "exec", "projects"]
@@ -113,7 +113,7 @@ pub(crate) struct Group {
     project: String,
     /// Name of the role
     role: String,
-    /// Name of the group, as the identity provider says it
+    /// Name of the group, as the identity provider reports it
     group: String,
 }
 
@@ -164,7 +164,7 @@ async fn get(client: &Client, options: Get, output: &mut Output) -> Result<()> {
     output.line(format!("{:<15}{}", "Role Name:", options.role))?;
     output.line(format!("{:<15}{}", "Description:", json::text(role, &["description"])).trim_end())?;
     output.line("Policies:")?;
-    // What every role may do without being told, as argocd prints it.
+    // Every role can implicitly read its own project. argocd prints this policy too.
     let (_, name) = client.qualified(&options.project);
     output.line(format!("p, proj:{name}:{}, projects, get, {name}, allow", options.role))?;
     for policy in view::items(role, &["policies"]).filter_map(Value::as_str) {
@@ -215,7 +215,7 @@ async fn delete(client: &Client, options: Named, output: &mut Output) -> Result<
 
 async fn policy(client: &Client, options: Policy, add: bool, output: &mut Output) -> Result<()> {
     let change = member(client, &options.project, &options.role, "policies", add, |name| {
-        // Repositories and clusters stand under their project too; a project is its own object.
+        // The object is always prefixed with the project name, for repositories and clusters too.
         format!(
             "p, proj:{name}:{}, {}, {}, {name}/{}, {}",
             options.role, options.resource, options.action, options.object, options.permission
@@ -223,7 +223,7 @@ async fn policy(client: &Client, options: Policy, add: bool, output: &mut Output
     })
     .await?;
     if change == Change::None {
-        output.say(if add { "the role has this policy already" } else { "the role has no such policy" });
+        output.say(if add { "the role already has this policy" } else { "the role does not have this policy" });
     }
     Ok(())
 }
@@ -239,7 +239,7 @@ async fn group(client: &Client, options: Group, add: bool, output: &mut Output) 
     output.line(format!("Group '{}' {did} role '{}'", options.group, options.role))
 }
 
-/// Adds a text to a list of a role, or removes it; `entry` gets the project's name.
+/// Adds a string to the list `field` of a role, or removes it. `entry` builds the string from the project's name.
 async fn member(
     client: &Client,
     project: &str,

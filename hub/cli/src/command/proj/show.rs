@@ -1,4 +1,4 @@
-//! A project as a row and as a page, in Argo CD's words.
+//! Formats a project as a table row and as a detailed view, with the same labels as `argocd proj`.
 
 use anyhow::Result;
 use serde_json::Value;
@@ -74,12 +74,12 @@ pub(super) fn page(output: &mut Output, project: &Value) -> Result<()> {
     Ok(())
 }
 
-/// `enabled (warn=true, ignored 2)`
+/// Summarizes a project's `orphanedResources` setting, such as `enabled (warn=true, ignored 2)`.
 fn orphaned(project: &Value) -> String {
     let Some(settings) = json::at(project, &["spec", "orphanedResources"]).filter(|value| value.is_object()) else {
         return "disabled".to_owned();
     };
-    // Argo CD warns unless it is told not to.
+    // In Argo CD, `warn` defaults to true.
     let warn = settings.get("warn").and_then(Value::as_bool).unwrap_or(true);
     match view::items(settings, &["ignore"]).count() {
         0 => format!("enabled (warn={warn})"),
@@ -95,7 +95,8 @@ fn destination(value: &Value) -> String {
     format!("{},{}", view::destination(&serde_json::json!({"destination": value})), json::text(value, &["namespace"]))
 }
 
-/// The same, with the word by which the project has it: commands that change it ask for that.
+/// Formats a destination, and appends `(--name)` if it is listed by cluster name. Commands that change it then need
+/// that flag.
 fn marked_destination(value: &Value) -> String {
     let mark = if json::text(value, &["server"]).is_empty() { " (--name)" } else { "" };
     format!("{}{mark}", destination(value))

@@ -1,4 +1,4 @@
-//! `signatureKeys` of a project.
+//! Adds and removes the GPG keys in a project's `spec.signatureKeys`.
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -13,22 +13,25 @@ use crate::{client::Client, view};
 pub(crate) struct Key {
     /// Name of the project
     project: String,
-    /// Id or fingerprint of an OpenPGP key
+    /// ID or fingerprint of the GPG key
     #[arg(value_name = "KEY-ID", value_parser = key_id)]
     key: String,
 }
 
 pub(super) fn key_id(text: &str) -> Result<String, &'static str> {
-    projects::key_id(text).ok_or("write the id of the key (16 hexadecimal digits) or its fingerprint")
+    projects::key_id(text).ok_or("expected a key ID (16 hexadecimal digits) or a fingerprint")
 }
 
 impl Key {
     pub(super) async fn add(&self, client: &Client) -> Result<()> {
         let change = |project: &mut Value| {
             let policies = view::items(project, &["spec", "sourceIntegrity", "git", "policies"]).count();
-            ensure!(policies == 0, "the project has sourceIntegrity: add the key there, with `windlass proj edit`");
+            ensure!(
+                policies == 0,
+                "the project uses spec.sourceIntegrity: add the key there with `windlass proj edit`"
+            );
             let keys = edit::list(project, "signatureKeys")?;
-            ensure!(!keys.iter().any(|key| self.is(key)), "the project has key {} already", self.key);
+            ensure!(!keys.iter().any(|key| self.is(key)), "the project already has the signature key {}", self.key);
             keys.push(json!({"keyID": self.key}));
             Ok(Change::Write)
         };
@@ -38,7 +41,7 @@ impl Key {
     pub(super) async fn remove(&self, client: &Client) -> Result<()> {
         let change = |project: &mut Value| {
             let keys = edit::list(project, "signatureKeys")?;
-            ensure!(keys.iter().any(|key| self.is(key)), "the project has no key {}", self.key);
+            ensure!(keys.iter().any(|key| self.is(key)), "the project does not have the signature key {}", self.key);
             keys.retain(|key| !self.is(key));
             Ok(Change::Write)
         };
@@ -46,7 +49,7 @@ impl Key {
     }
 
     fn is(&self, entry: &Value) -> bool {
-        // An id is the end of a fingerprint.
+        // A key ID is a suffix of the key's fingerprint.
         key_id(json::text(entry, &["keyID"]))
             .is_ok_and(|listed| listed.ends_with(&self.key) || self.key.ends_with(&listed))
     }

@@ -1,4 +1,4 @@
-//! `windlass proj windows`: when Applications of a project may sync.
+//! `windlass proj windows`: manages the sync windows that control when a project's Applications can sync.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -17,19 +17,19 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Windows {
-    /// List the windows of a project, and whether each is open now
+    /// List the sync windows of a project and whether each is active
     #[command(visible_alias = "ls")]
     List(List),
-    /// Add a window
+    /// Add a sync window to a project
     Add(Box<Add>),
-    /// Delete a window
+    /// Delete a sync window from a project
     #[command(visible_alias = "rm")]
     Delete(Delete),
-    /// Change a window
+    /// Change the schedule, duration or scope of a sync window
     Update(Box<Update>),
-    /// Let people sync whatever the window says
+    /// Allow manual syncs when a sync window blocks syncing
     EnableManualSync(Numbered),
-    /// Hold people to the window too
+    /// Make a sync window block manual syncs as well as automated syncs
     DisableManualSync(Numbered),
 }
 
@@ -37,17 +37,17 @@ pub(crate) enum Windows {
 pub(crate) struct List {
     /// Name of the project
     project: String,
-    /// Print JSON or YAML
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
 }
 
-/// A window by the number that `list` shows.
+/// The arguments that identify a sync window: its project and its index.
 #[derive(Args, Debug)]
 pub(crate) struct Numbered {
     /// Name of the project
     project: String,
-    /// Number of the window
+    /// ID of the sync window, as shown by `windlass proj windows list`
     id: usize,
 }
 
@@ -55,24 +55,24 @@ pub(crate) struct Numbered {
 pub(crate) struct Delete {
     #[command(flatten)]
     window: Numbered,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
 
-/// To what a window applies.
+/// The flags that select the Applications, namespaces and clusters that a sync window applies to.
 #[derive(Args, Debug)]
 pub(crate) struct Scope {
-    /// Applications, with wildcards
+    /// Applications that the window applies to; wildcards are allowed
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     applications: Vec<String>,
-    /// Namespaces, with wildcards
+    /// Destination namespaces that the window applies to; wildcards are allowed
     #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
     namespaces: Vec<String>,
-    /// Clusters, with wildcards
+    /// Clusters that the window applies to; wildcards are allowed
     #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     clusters: Vec<String>,
-    /// Description
+    /// Description of the sync window
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
 }
@@ -81,24 +81,24 @@ pub(crate) struct Scope {
 pub(crate) struct Add {
     /// Name of the project
     project: String,
-    /// allow or deny
+    /// Whether the window allows or denies syncs
     #[arg(short, long, value_parser = ["allow", "deny"])]
     kind: String,
-    /// When it opens, in five fields of cron, such as "0 22 * * *"
+    /// Start of the window as a five-field cron schedule, such as "0 22 * * *"
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     schedule: String,
-    /// How long it stays open, such as 1h
+    /// Length of the window, such as 1h
     #[arg(long, value_name = "TIME", value_parser = duration)]
     duration: String,
     #[command(flatten)]
     scope: Scope,
-    /// People may sync whatever the window says
+    /// Allow manual syncs when the window blocks syncing
     #[arg(long)]
     manual_sync: bool,
     /// Time zone of the schedule
     #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = time_zone)]
     time_zone: String,
-    /// Applications, namespaces and clusters must all fit, instead of one of them
+    /// Require --applications, --namespaces and --clusters to all match, instead of any one of them
     #[arg(long)]
     use_and_operator: bool,
 }
@@ -107,10 +107,10 @@ pub(crate) struct Add {
 pub(crate) struct Update {
     #[command(flatten)]
     window: Numbered,
-    /// When it opens
+    /// Start of the window as a five-field cron schedule, such as "0 22 * * *"
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     schedule: Option<String>,
-    /// How long it stays open
+    /// Length of the window, such as 1h
     #[arg(long, value_name = "TIME", value_parser = duration)]
     duration: Option<String>,
     #[command(flatten)]
@@ -137,7 +137,7 @@ async fn list(client: &Client, options: List, output: &mut Output) -> Result<()>
     let mut windows: Vec<Value> = view::items(&found, &["windows"]).cloned().collect();
     let is_shown = matches!(options.output, ListFormat::Table | ListFormat::Wide);
     for window in windows.iter_mut().filter(|_| !is_shown) {
-        // What the hub says of it is no part of the project.
+        // The hub computes `active`; it is not a field of the project.
         json::remove(window, &["active"]);
     }
     match options.output {
@@ -193,7 +193,8 @@ fn row(number: usize, window: &Value) -> Vec<String> {
     ]
 }
 
-/// As the hub judges it; `Unknown` for one that cannot be read, and so holds everything that it concerns.
+/// Returns the window's status as the hub reports it. `Unknown` means that the window is invalid, so it blocks all
+/// syncs in its scope.
 fn status(window: &Value) -> &'static str {
     match window.get("active").and_then(Value::as_bool) {
         Some(true) => "Active",
@@ -203,7 +204,7 @@ fn status(window: &Value) -> &'static str {
 }
 
 impl Scope {
-    /// Writes what was given; tells whether anything was.
+    /// Writes the specified flags into a sync window, and returns whether any flag was specified.
     fn write(&self, window: &mut Value) -> bool {
         let lists =
             [("applications", &self.applications), ("namespaces", &self.namespaces), ("clusters", &self.clusters)];
@@ -234,8 +235,8 @@ async fn add(client: &Client, options: Add) -> Result<()> {
     options.scope.check()?;
     let scope = &options.scope;
     if scope.applications.is_empty() && scope.namespaces.is_empty() && scope.clusters.is_empty() {
-        let message =
-            "a window without --applications, --namespaces or --clusters holds nothing: name some, such as '*'";
+        let message = "the sync window would not apply to any Application: pass --applications, --namespaces or --clusters \
+             ('*' matches all)";
         return Err(Failure::usage(message).into());
     }
     let mut window = json!({
@@ -259,17 +260,21 @@ async fn add(client: &Client, options: Add) -> Result<()> {
 async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
     let Numbered { project: name, id } = &options.window;
     if !options.yes && !output.confirm(&format!("Are you sure you want to delete sync window {id} of {name}?"))? {
-        output.say("the sync window is kept");
+        output.say("cancelled: the sync window was not deleted");
         return Ok(());
     }
-    // Numbers move when somebody deletes another one meanwhile: only the window that was first seen is deleted.
+    // IDs shift if another window is deleted concurrently, so a retry deletes only the window that was seen first.
     let mut seen: Option<Value> = None;
     edit::project(client, name, |project| {
         let list = edit::list(project, "syncWindows")?;
         let found = list.get(*id).cloned().ok_or_else(|| unknown(*id))?;
         let wanted = seen.get_or_insert_with(|| found.clone());
         if *wanted != found {
-            return Err(Failure::new("somebody changed the windows meanwhile: look again with list").into());
+            return Err(Failure::new(
+                "the project's sync windows were changed concurrently: check the IDs with `windlass proj windows \
+                 list` and try again",
+            )
+            .into());
         }
         list.remove(*id);
         Ok(Change::Write)
@@ -290,7 +295,11 @@ async fn update(client: &Client, options: Update) -> Result<()> {
                 given = true;
             }
         }
-        if given { Ok(()) } else { Err(Failure::usage("give at least one option to change").into()) }
+        if given {
+            Ok(())
+        } else {
+            Err(Failure::usage("nothing to change: pass at least one flag, such as --schedule").into())
+        }
     })
     .await
 }
@@ -314,30 +323,32 @@ async fn change(client: &Client, place: &Numbered, change: impl Fn(&mut Value) -
 }
 
 fn unknown(id: usize) -> Failure {
-    Failure::new(format!("the project has no sync window {id}: `windlass proj windows list` shows the numbers"))
+    Failure::new(format!("the project has no sync window with ID {id}: `windlass proj windows list` shows the IDs"))
 }
 
 fn schedule(text: &str) -> Result<String, String> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
     match parser.parse(text) {
         Ok(_) => Ok(text.to_owned()),
-        Err(error) => Err(format!("{error}: write minute, hour, day, month and weekday, such as \"0 22 * * *\"")),
+        Err(error) => Err(format!(
+            "{error}: expected five cron fields (minute, hour, day, month, weekday), such as \"0 22 * * *\""
+        )),
     }
 }
 
 fn time_zone(text: &str) -> Result<String, String> {
     match TimeZone::get(text) {
         Ok(_) => Ok(text.to_owned()),
-        Err(_) => Err("there is no such time zone: write its name, such as Europe/Berlin".to_owned()),
+        Err(_) => Err("unknown time zone: expected a name such as Europe/Berlin".to_owned()),
     }
 }
 
-/// A length of time with a unit, as Go reads it.
+/// Validates a positive duration in Go syntax, such as `1h30m`. The unit is required.
 fn duration(text: &str) -> Result<String, String> {
     let has_unit = text.ends_with(|letter: char| letter.is_ascii_alphabetic());
     match Millis::parse_duration(text).filter(|duration| has_unit && duration.0 > 0) {
         Some(_) => Ok(text.to_owned()),
-        None => Err("write a time such as 30m or 1h30m".to_owned()),
+        None => Err("expected a duration such as 30m or 1h30m".to_owned()),
     }
 }
 
@@ -348,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_is_shown_as_the_hub_judges_it() {
+    fn a_window_is_shown_with_the_status_from_the_hub() {
         let mut window = json!({"kind": "deny", "schedule": "0 22 * * *", "duration": "2h", "timeZone": "UTC"});
         assert_eq!(status(&window), "Unknown");
         json::set(&mut window, &["active"], json!(false));
@@ -356,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_before_anything_is_asked() {
+    fn invalid_schedules_durations_and_time_zones_are_rejected() {
         assert!(schedule("*/15 9-17 * jan MON-FRI").is_ok());
         for text in ["", "* * * *", "60 * * * *", "* 24 * * *", "* * 0 * *", "* * * 13 *", "0 0 * * * *"] {
             assert!(schedule(text).is_err(), "{text:?}");

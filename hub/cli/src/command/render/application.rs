@@ -1,4 +1,4 @@
-//! `windlass render --app`: what a hub would deploy for an Application, from a checkout of its repository.
+//! `windlass render --app`: renders the manifests that a hub would deploy for an Application, from local checkouts.
 
 use std::{
     fs,
@@ -42,7 +42,7 @@ pub(super) async fn render(
     let is_application = |object: &&Value| json::text(object, &["kind"]) == "Application";
     let mut applications = read.manifests.iter().map(|manifest| &manifest.object).filter(is_application);
     let (Some(app), None) = (applications.next(), applications.next()) else {
-        return Err(Failure::new(format!("{} holds not exactly one Application", file.display())).into());
+        return Err(Failure::new(format!("{} must contain exactly one Application", file.display())).into());
     };
     let (sources, limits) = (sources(app)?, Limits::default());
     let roots = checkouts(&sources, repositories)?;
@@ -69,7 +69,8 @@ pub(super) async fn render(
     Ok(built)
 }
 
-/// The directory of each source: those of one repository share theirs.
+/// Returns the local directory for each source, taken from the `--repo` flags. Sources in the same repository share a
+/// directory.
 fn checkouts(sources: &[ApplicationSource], given: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let place = |source: &ApplicationSource| format!("{} {}", source.repo_url, source.chart).trim().to_owned();
     let mut places = Vec::new();
@@ -80,7 +81,7 @@ fn checkouts(sources: &[ApplicationSource], given: &[PathBuf]) -> Result<Vec<Pat
     }
     if places.len() != given.len() {
         return Err(Failure::usage(format!(
-            "one --repo is needed for each of these, in this order: {}",
+            "pass one --repo for each repository or chart of the Application, in this order: {}",
             places.join(", ")
         ))
         .into());
@@ -99,14 +100,16 @@ fn sources(app: &Value) -> Result<Vec<ApplicationSource>> {
     Ok(parsed.map_err(|error| Failure::new(format!("spec.source: {error}")))?)
 }
 
-/// The source of an Application that has one.
+/// Returns the only source of an Application, or an error if it has several.
 pub(crate) fn one_source(app: &Value) -> Result<ApplicationSource> {
-    let several = "--local stands for one source: for several take --revisions, or `windlass render --app`";
+    let several =
+        "--local works only for an Application with one source: use --revisions or `windlass render --app` instead";
     let [source] = sources(app)?.try_into().map_err(|_| Failure::new(several))?;
     Ok(source)
 }
 
-/// What an Application tells its manifests about itself; its revision is that of the last sync.
+/// Returns the build environment (the `ARGOCD_APP_*` variables) of an Application, with the revision from its sync
+/// status.
 pub(crate) fn environment(app: &Value) -> BuildEnvironment {
     let text = |path: &[&str]| json::text(app, path).to_owned();
     let namespace = Some(json::text(app, &["metadata", "namespace"])).filter(|it| !it.is_empty());
@@ -117,7 +120,7 @@ pub(crate) fn environment(app: &Value) -> BuildEnvironment {
         app_namespace: text(&["spec", "destination", "namespace"]),
         project_name: view::project(app.get("spec").unwrap_or(&Value::Null)).to_owned(),
         revision: ApplicationStatus::of(app).sync().revision().to_owned(),
-        // Without it, charts that ask for something random say so.
+        // Without a random seed, only charts that use random functions fail, with their own error.
         chance: circumstances().map_or(Chance::None, Chance::Fresh),
         jsonnet: Some(&Jsonnet::BOUNDED),
         is_listed_source: app.get("spec").and_then(windlass_protocol::sources::listed).is_some(),
@@ -126,9 +129,9 @@ pub(crate) fn environment(app: &Value) -> BuildEnvironment {
     }
 }
 
-/// The commit of a checkout; empty where there is none, or no git.
+/// Returns the HEAD commit of a checkout, or an empty string if it is not a Git repository or git is not installed.
 fn revision(root: &Path) -> String {
-    let asked = Command::new("git").arg("-C").arg(root).args(["rev-parse", "HEAD"]).output();
-    let answer = asked.ok().filter(|output| output.status.success());
-    answer.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
+    let result = Command::new("git").arg("-C").arg(root).args(["rev-parse", "HEAD"]).output();
+    let output = result.ok().filter(|output| output.status.success());
+    output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
 }

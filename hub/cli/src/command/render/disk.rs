@@ -1,7 +1,8 @@
-//! The file system as a tree for the renderer.
+//! The local file system as a [`Tree`] for the renderer.
 //!
-//! For a kustomization the root of the tree is the root of the file system, because bases may lie beside or above the
-//! directory that is built; for an Application it is the repository. Links are followed inside of the root, as on the hub.
+//! For a kustomization, the tree starts at the file system root, because bases may be outside the directory that is
+//! built. For an Application, it starts at the repository root. As on the hub, symlinks are followed only within the
+//! root.
 
 use std::{
     fs, io,
@@ -11,7 +12,7 @@ use std::{
 
 use windlass_render::{Entry, EntryKind, Tree, TreeError};
 
-/// Files of this machine.
+/// A [`Tree`] that reads files from the local file system.
 #[derive(Debug)]
 pub(crate) struct Disk {
     root: PathBuf,
@@ -19,12 +20,12 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// The files below an absolute directory without links in its path.
+    /// Creates a tree with the directory `root` as its root. The path must be absolute and contain no symlinks.
     pub(crate) const fn at(root: PathBuf, file_max: u64) -> Self {
         Self { root, file_max }
     }
 
-    /// The file system that holds an absolute directory, and the directory's path in it.
+    /// Creates a tree for the whole file system, and returns it with the path of the absolute `directory` in that tree.
     pub(crate) fn holding(directory: &Path, file_max: u64) -> (Self, String) {
         let (mut root, mut names) = (PathBuf::new(), Vec::new());
         for part in directory.components() {
@@ -36,12 +37,12 @@ impl Disk {
         (Self { root, file_max }, names.join("/"))
     }
 
-    /// What stands at a path; `None` when nothing does.
+    /// Returns the real path and the metadata of a file or directory, or `None` if it does not exist.
     fn look(&self, path: &str) -> Result<Option<(PathBuf, fs::Metadata)>, TreeError> {
         let place = if path.is_empty() { self.root.clone() } else { self.root.join(path) };
         match fs::canonicalize(&place).and_then(|place| Ok((fs::metadata(&place)?, place))) {
             Ok((_, place)) if !place.starts_with(&self.root) => {
-                let message = "a symbolic link leaves the repository";
+                let message = "a symbolic link points outside the repository";
                 Err(TreeError::Link { path: path.to_owned(), message })
             }
             Ok((metadata, place)) => Ok(Some((place, metadata))),
@@ -85,7 +86,7 @@ impl Tree for Disk {
     }
 
     fn object_id(&self, path: &str) -> Result<Option<String>, TreeError> {
-        // Nothing is memoised here: an id only has to be there when the file is.
+        // Local renderings are not cached, so the ID only needs to exist when the file does.
         Ok(self.look(path)?.map(|_| path.to_owned()))
     }
 
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_is_a_tree() {
+    fn files_and_directories_are_read_from_disk() {
         let folder = tempfile::tempdir().unwrap();
         let root = fs::canonicalize(folder.path()).unwrap();
         fs::create_dir(root.join("deep")).unwrap();
@@ -126,7 +127,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_path_is_told_without_its_links() {
+    fn symlinks_in_a_path_are_resolved() {
         let folder = tempfile::tempdir().unwrap();
         let root = fs::canonicalize(folder.path()).unwrap();
         fs::create_dir(root.join("deep")).unwrap();

@@ -1,4 +1,4 @@
-//! The flags of `kustomize build` 5.8.1: those that matter here, those that change nothing, and those that are refused.
+//! The flags of `kustomize build` 5.8.1. Each is implemented, ignored or rejected.
 
 use anyhow::Result;
 use clap::{ArgAction, Args, ValueEnum};
@@ -8,24 +8,24 @@ use crate::{command::helm::circumstances, failure::Failure, output::Output};
 
 /// Flags of `kustomize build`.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "As in kustomize build")]
+#[command(next_help_heading = "Kustomize build options")]
 pub(super) struct Flags {
-    /// Where files that a kustomization names may be
+    /// Restriction on the location of files that a kustomization can load
     #[arg(long, value_enum, default_value = "LoadRestrictionsRootOnly", value_name = "WHERE")]
     load_restrictor: Restrictor,
     /// Order of the manifests, unless the kustomization has sortOptions
     #[arg(long, value_enum, value_name = "ORDER")]
     reorder: Option<Order>,
-    /// Add the label app.kubernetes.io/managed-by
+    /// Add the label app.kubernetes.io/managed-by to every resource
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_possible_values = true, hide_default_value = true, value_name = "BOOL")]
     enable_managedby_label: bool,
-    /// Render helmCharts, with the engine of `windlass helm template`
+    /// Render the helmCharts of a kustomization with the built-in Helm engine
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_possible_values = true, hide_default_value = true, value_name = "BOOL")]
     enable_helm: bool,
-    /// Kubernetes version that charts see
+    /// Kubernetes version to use for .Capabilities.KubeVersion in charts
     #[arg(long, default_value = "", hide_default_value = true, value_name = "VERSION")]
     helm_kube_version: String,
-    /// Versions and kinds that charts see besides the usual ones
+    /// API version or kind to add to .Capabilities.APIVersions in charts; can be repeated
     #[arg(long, value_name = "VERSION")]
     helm_api_versions: Vec<String>,
     #[command(flatten)]
@@ -34,10 +34,10 @@ pub(super) struct Flags {
     idle: Idle,
 }
 
-/// What is not done here; each is refused with the reason, unless it is turned off.
+/// Kustomize flags that are rejected when set to true, because they would run external code.
 #[derive(Args, Debug)]
 struct Refused {
-    /// Refused: generators and transformers that are programs or containers are never run
+    /// Not supported: plugins that run executables or containers are never run
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_possible_values = true, hide_default_value = true, value_name = "BOOL")]
     enable_alpha_plugins: bool,
     #[arg(long, hide = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true")]
@@ -46,10 +46,11 @@ struct Refused {
     enable_star: bool,
 }
 
-/// What only plugins and a `helm` program would see. Kustomize takes these without them, too, so that pipelines may carry them.
+/// Kustomize flags that are accepted and ignored, because they only affect plugins or the `helm` binary. Pipelines may
+/// still pass them.
 #[derive(Args, Debug)]
 struct Idle {
-    /// Environment variables of functions: accepted, since no function is run
+    /// Accepted for kustomize compatibility; ignored because KRM functions are never run
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
     #[arg(long, hide = true)]
@@ -68,38 +69,38 @@ struct Idle {
     stack_trace: Option<Option<bool>>,
 }
 
-/// `--load-restrictor`, in kustomize's words.
+/// The values of `--load-restrictor`, spelt as in kustomize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Restrictor {
-    /// In or below the directory of the kustomization
+    /// Allow only files in or below the kustomization's directory
     #[value(name = "LoadRestrictionsRootOnly")]
     RootOnly,
-    /// Anywhere
+    /// Allow files in any location
     #[value(name = "LoadRestrictionsNone")]
     None,
 }
 
-/// `--reorder`.
+/// The values of `--reorder`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Order {
-    /// By kind
+    /// Sort by resource kind
     Legacy,
-    /// As read
+    /// Keep the input order
     None,
 }
 
 impl Flags {
-    /// Refuses what is never done, and tells what kustomize calls deprecated.
+    /// Rejects unsupported flags, and prints kustomize's warnings for deprecated flags.
     pub(super) fn check(&self, output: &mut Output) -> Result<()> {
         let Refused { enable_alpha_plugins, enable_exec, enable_star } = self.refused;
-        let never_run = "programs and containers are never run; commit their output instead";
+        let never_run = "Windlass never runs plugin executables or containers; commit their output to Git instead";
         let refused = [
             ("--enable-alpha-plugins", enable_alpha_plugins),
             ("--enable-exec", enable_exec),
             ("--enable-star", enable_star),
         ];
         if let Some((flag, _)) = refused.iter().find(|(_, is_set)| *is_set) {
-            return Err(Failure::new(format!("{flag} is refused: {never_run}")).into());
+            return Err(Failure::new(format!("{flag} is not supported: {never_run}")).into());
         }
         if self.reorder.is_some() {
             output.say(
@@ -136,7 +137,7 @@ impl Flags {
         })
     }
 
-    /// The same as `kustomize.buildOptions`, which a hub has for its Applications.
+    /// Returns the flags as a `kustomize.buildOptions` string, the setting that a hub uses to render Applications.
     pub(super) fn to_build_options(&self) -> String {
         let mut options = Vec::new();
         if self.load_restrictor == Restrictor::None {

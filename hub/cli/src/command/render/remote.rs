@@ -1,7 +1,7 @@
-//! What kustomizations name by URL, fetched on this machine for one rendering.
+//! Fetches the remote resources of a kustomization for one local rendering.
 //!
-//! As kustomize does it: a web address is read as a file first; else, and for everything else, the `git` program clones,
-//! with the keys, credentials and proxies that its user has set up for it. On a hub the hub's sources do this.
+//! As in kustomize, an HTTP URL is first tried as a file. Anything else is cloned with the `git` binary, which uses the
+//! user's keys, credentials and proxies.
 
 use std::{process::Stdio, sync::Arc, time::Duration};
 
@@ -15,17 +15,19 @@ use windlass_render::{GitDirectory, Limits, Mounted, RenderError, Tree, is_web_a
 
 use super::{Disk, refused};
 
-/// How long the download of one file may take.
+/// The timeout for downloading one file.
 const FILE_TIME: Duration = Duration::from_secs(30);
 const REDIRECTS_MAX: usize = 5;
 
-/// Renders, and again with what is missing, until nothing is; `Limits::remotes` bounds how much that may be.
+/// Runs `render`, fetching the remote resources that it reports as missing and retrying until none is missing.
+///
+/// `Limits::remotes` limits the number of remote resources.
 pub(crate) async fn with_remotes<T>(
     tree: Arc<dyn Tree>,
     render: impl Fn(&dyn Tree) -> Result<T, RenderError>,
 ) -> Result<T> {
     let mut mounted = Mounted::new(tree);
-    // Removed when the rendering is done.
+    // The temporary clones are deleted when this function returns.
     let mut clones = Vec::new();
     loop {
         let error = match render(&mounted) {
@@ -38,7 +40,7 @@ pub(crate) async fn with_remotes<T>(
         }
         for url in missing {
             let fetched = mount(url, &mut mounted).await;
-            clones.extend(fetched.with_context(|| format!("cannot fetch {url}, which a kustomization names"))?);
+            clones.extend(fetched.with_context(|| format!("cannot fetch {url}, which a kustomization refers to"))?);
         }
     }
 }
@@ -47,31 +49,33 @@ async fn mount(url: &str, mounted: &mut Mounted) -> Result<Option<TempDir>> {
     let directory = GitDirectory::parse(url);
     if is_web_address(url) {
         let read = tokio::time::timeout(FILE_TIME, read_file(url)).await;
-        match read.context("the server takes too long").flatten() {
+        match read.context("the download timed out").flatten() {
             Ok(content) => {
                 mounted.add_file(url, content);
                 return Ok(None);
             }
             Err(error) if directory.is_none() => return Err(error),
-            // Perhaps a repository.
+            // The URL may be a Git repository instead of a file.
             Err(_) => {}
         }
     }
-    let Some(directory) = directory else { bail!("it names no repository") };
+    let Some(directory) = directory else { bail!("the URL is neither an HTTP file nor a Git repository") };
     if mounted.refer(url, &directory) {
         return Ok(None);
     }
-    let clone = tempfile::tempdir().context("cannot make a directory for the clone")?;
+    let clone = tempfile::tempdir().context("cannot create a temporary directory for the clone")?;
     let time = Duration::from_millis(directory.timeout.0);
     let cloned = tokio::time::timeout(time, clone_into(&clone, &directory)).await;
-    cloned.with_context(|| format!("git takes longer than {} s; ?timeout= allows more", time.as_secs()))??;
-    let root = std::fs::canonicalize(clone.path()).context("the clone is gone")?;
+    cloned.with_context(|| {
+        format!("git timed out after {} s; add ?timeout= to the URL to allow more time", time.as_secs())
+    })??;
+    let root = std::fs::canonicalize(clone.path()).context("cannot read the directory of the clone")?;
     mounted.add_repository(&directory, Arc::new(Disk::at(root, Limits::default().source_file_bytes)));
     mounted.refer(url, &directory);
     Ok(Some(clone))
 }
 
-/// Clones with the commands that kustomize runs, so that the user's Git configuration and credentials count.
+/// Clones with the same git commands as kustomize, so that the user's Git configuration and credentials apply.
 async fn clone_into(clone: &TempDir, directory: &GitDirectory) -> Result<()> {
     let repository = directory.repository.as_str();
     let reference = if directory.reference.is_empty() { "HEAD" } else { &directory.reference };
@@ -87,7 +91,7 @@ async fn clone_into(clone: &TempDir, directory: &GitDirectory) -> Result<()> {
     for step in steps {
         let mut command = Command::new("git");
         command.args(&step).current_dir(clone.path()).stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.context("cannot run git, which fetches repositories")?;
+        let output = command.output().await.context("cannot run git, which is needed to fetch repositories")?;
         if !output.status.success() {
             bail!("git {}: {}", step.join(" "), String::from_utf8_lossy(&output.stderr).trim());
         }
@@ -96,10 +100,10 @@ async fn clone_into(clone: &TempDir, directory: &GitDirectory) -> Result<()> {
 }
 
 async fn read_file(url: &str) -> Result<Vec<u8>> {
-    let mut address: Uri = url.parse().context("it is no URL")?;
+    let mut address: Uri = url.parse().context("invalid URL")?;
     for _ in 0..=REDIRECTS_MAX {
         let mut config = kube::Config::new(address.clone());
-        // The client puts its own path before that of the request.
+        // The kube client prepends the path of its base URL to each request, so the base URL must have no path.
         let path = address.path_and_query().map_or("/", |path| path.as_str()).to_owned();
         config.cluster_url = format!(
             "{}://{}",
@@ -116,25 +120,25 @@ async fn read_file(url: &str) -> Result<Vec<u8>> {
             continue;
         }
         if status != StatusCode::OK {
-            bail!("the server answers {status}");
+            bail!("the server responded with {status}");
         }
         let limit = usize::try_from(Limits::default().source_file_bytes).unwrap_or(usize::MAX);
         let read = Limited::new(response.into_body(), limit).collect().await;
-        let content = read.map_err(|error| anyhow::anyhow!("it cannot be read: {error}"))?.to_bytes();
+        let content = read.map_err(|error| anyhow::anyhow!("cannot read the response: {error}"))?.to_bytes();
         if content.trim_ascii_start().first() == Some(&b'<') {
-            bail!("the server answers with a page for people");
+            bail!("the server returned an HTML page instead of a manifest");
         }
         return Ok(content.into());
     }
     bail!("the server redirects more than {REDIRECTS_MAX} times")
 }
 
-/// Where a redirection leads; never from https to http.
+/// Resolves the target of an HTTP redirect. A redirect from HTTPS to HTTP is an error.
 fn redirected(from: &Uri, target: &str) -> Result<Uri> {
     let host = from.authority().map_or("", |host| host.as_str());
     let scheme = from.scheme_str().unwrap_or("https");
     let target = if target.starts_with('/') { format!("{scheme}://{host}{target}") } else { target.to_owned() };
-    let target: Uri = target.parse().context("the server redirects to nowhere")?;
+    let target: Uri = target.parse().context("the server redirects to an invalid URL")?;
     match target.scheme_str() {
         Some("https") => Ok(target),
         Some("http") if scheme == "http" => Ok(target),

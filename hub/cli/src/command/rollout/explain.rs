@@ -1,4 +1,4 @@
-//! `rollout explain`: why a rollout does not move, member by member, and what to do.
+//! `rollout explain`: shows why a rollout and each of its Applications is waiting, and the commands that resolve it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,11 +21,11 @@ use crate::{
     view,
 };
 
-/// Members that are shown of those that wait for the same.
+/// The maximum number of Applications to list for each waiting reason, unless `--all` is set.
 const SAME_MAX: usize = 5;
-/// Where members stand that wait for nothing.
+/// The states of Applications that are not waiting for anything and are omitted from the explanation.
 const SETTLED: [&str; 3] = ["Proven", "Returned", "Superseded"];
-/// What an Application says that waits for a rollout, or cannot have one.
+/// The Application condition types that explain why a rollout has not started or cannot start.
 pub(super) const PENDING: [&str; 4] = [
     conditions::ROLLOUT_PENDING,
     conditions::QUARANTINED,
@@ -35,12 +35,13 @@ pub(super) const PENDING: [&str; 4] = [
 
 #[derive(Args, Debug)]
 pub(crate) struct Explain {
-    /// Name of the rollout, or of the ApplicationSet, Application or AppProject whose newest one is meant; NAMESPACE/NAME in another namespace
+    /// Name of the rollout, or of an ApplicationSet, Application or AppProject to select its latest rollout; may be
+    /// NAMESPACE/NAME
     name: String,
-    /// Show every member, also where many wait for the same
+    /// List every Application, instead of the first 5 for each waiting reason
     #[arg(long)]
     all: bool,
-    /// Print what the hub answers instead
+    /// Print the explanation as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
 }
@@ -57,14 +58,14 @@ pub(super) async fn run(client: &Client, options: Explain, output: &mut Output) 
     lines(&rollout, &explanation, most).iter().try_for_each(|line| output.line(line))
 }
 
-/// What the hub says of a rollout.
+/// Fetches the `explanation` subresource of a Rollout from the hub.
 pub(super) async fn fetch(client: &Client, rollout: &Value) -> Result<Value, ApiError> {
     let (namespace, name) =
         (json::text(rollout, &["metadata", "namespace"]), json::text(rollout, &["metadata", "name"]));
     client.get(&format!("{}/explanation", path(Kind::Rollout, Some(namespace), Some(name)))).await
 }
 
-/// An explanation as text.
+/// Formats a rollout explanation as lines of text, listing at most `most` Applications for each waiting reason.
 pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<String> {
     let status = explanation.get("status").unwrap_or(&Value::Null);
     let revision: String = view::brief(json::text(rollout, &["spec", "revision"]));
@@ -96,7 +97,8 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
     lines
 }
 
-/// The commands of something that waits, each with what it brings about.
+/// Returns the commands that the hub suggests for a blocked rollout or Application, each with its effect as a shell
+/// comment.
 fn ways(wait: &Value) -> impl Iterator<Item = String> {
     view::items(wait, &["ways"]).map(|way| {
         let (command, effect) = (json::text(way, &["command"]), json::text(way, &["effect"]));
@@ -104,7 +106,7 @@ fn ways(wait: &Value) -> impl Iterator<Item = String> {
     })
 }
 
-/// The steps as a table.
+/// Returns a table with the progress of each rollout step.
 pub(super) fn steps(status: &Value) -> Table {
     let mut table = Table::new(&["STEP", "STATE", "MEMBERS", "PROVEN", "ON THE WAY", "FAILED", "LEFT OUT", "GATES"]);
     for step in view::items(status, &["steps"]) {
@@ -124,7 +126,8 @@ pub(super) fn steps(status: &Value) -> Table {
     table
 }
 
-/// What is asked while the current step soaks, as a table: at most so many of each state, and how many are left out.
+/// Returns a table of the current step's metric and HTTP checks, with at most `most` rows per state, and the number of
+/// omitted rows.
 pub(super) fn checks(status: &Value, most: usize) -> (Option<Table>, usize) {
     let mut table = Table::new(&["CHECK", "APPLICATION", "VALUE", "LIMITS", "STATE"]);
     let (mut shown, mut left) = (BTreeMap::<&str, usize>::new(), 0);
@@ -141,13 +144,15 @@ pub(super) fn checks(status: &Value, most: usize) -> (Option<Table>, usize) {
     ((!shown.is_empty()).then_some(table), left)
 }
 
-/// Who does not move. Those of a step that wait for the same stand together, and only the first `most` of them are named; what holds the
-/// whole rollout is not said again.
+/// Returns the lines that describe unfinished Applications, grouped by state, step and reason.
+///
+/// Each group names at most `most` Applications. A reason that was already printed for the whole rollout is not
+/// repeated.
 fn members(status: &Value, most: usize) -> Vec<String> {
     let whole = json::text(status, &["rollout", "why"]);
     let mut groups: Vec<(String, &str, Vec<&Value>)> = Vec::new();
-    let stands_still = |member: &&Value| !SETTLED.contains(&json::text(member, &["state"]));
-    for member in view::items(status, &["members"]).filter(stands_still) {
+    let is_unfinished = |member: &&Value| !SETTLED.contains(&json::text(member, &["state"]));
+    for member in view::items(status, &["members"]).filter(is_unfinished) {
         let (state, step, why) =
             (json::text(member, &["state"]), json::text(member, &["step"]), json::text(member, &["why"]));
         let title = if step.is_empty() { state.to_owned() } else { format!("{state}, step {step}") };
@@ -177,7 +182,7 @@ fn members(status: &Value, most: usize) -> Vec<String> {
     lines
 }
 
-/// Applications with one of these conditions, each with what it says.
+/// Returns the name and condition message of each Application that has a condition of one of the types in `kinds`.
 pub(super) fn waiting(applications: &[Value], kinds: &[&str]) -> Vec<(String, String)> {
     let waits = |app: &Value| {
         let conditions = ApplicationStatus::of(app).conditions();
@@ -187,13 +192,14 @@ pub(super) fn waiting(applications: &[Value], kinds: &[&str]) -> Vec<(String, St
     applications.iter().filter_map(waits).collect()
 }
 
-/// Nothing of this name has a rollout: its Applications may say why.
+/// Explains why the named object has no Rollout, using the conditions of its Applications.
 async fn without_rollout(client: &Client, options: &Explain, output: &mut Output) -> Result<()> {
     let (namespace, name) = client.qualified(&options.name);
     let (set, applications) = owned(client, &namespace, &name).await?;
     if applications.is_empty() && set.is_none() {
         let message = format!(
-            "no rollout, ApplicationSet, Application or AppProject is named {namespace}/{name}: windlass rollout list"
+            "no rollout, ApplicationSet, Application or AppProject is named {namespace}/{name}: see `windlass \
+             rollout list`"
         );
         return Err(Failure::new(message).into());
     }
@@ -215,15 +221,18 @@ async fn without_rollout(client: &Client, options: &Explain, output: &mut Output
             .chain(&set)
             .chain(&project)
             .any(|object| !json::text(object, &["metadata", "annotations", ROLLOUT_POLICY_ANNOTATION]).is_empty());
-        let hint = if policy { "" } else { ", and it follows no policy" };
-        return output.line(format!("{namespace}/{name} has no rollout, and nothing of it waits for one{hint}"));
+        let hint = if policy { "" } else { "; it has no RolloutPolicy" };
+        return output
+            .line(format!("{namespace}/{name} has no rollout, and none of its Applications is waiting for one{hint}"));
     }
-    output
-        .line(format!("{namespace}/{name} has no rollout yet; {} of its Applications wait for one", waiting.len()))?;
+    output.line(format!(
+        "{namespace}/{name} has no rollout yet; {} of its Applications are waiting for one",
+        waiting.len()
+    ))?;
     let most = if options.all { usize::MAX } else { SAME_MAX };
     for (application, why) in waiting.iter().take(most) {
         output.line(format!("{application}: {}", clean(why)))?;
     }
     let left = waiting.len().saturating_sub(most);
-    if left > 0 { output.line(format!("{left} more: --all shows them")) } else { Ok(()) }
+    if left > 0 { output.line(format!("and {left} more; pass --all to list them")) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! `rollout history`: what became of earlier changes, and who decided.
+//! `rollout history`: lists finished rollouts and the decisions that were made about them.
 
 use std::collections::BTreeSet;
 
@@ -18,17 +18,17 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct History {
-    /// Name of the ApplicationSet, Application or AppProject; NAMESPACE/NAME in another namespace
+    /// ApplicationSet, Application or AppProject, as NAME or NAMESPACE/NAME
     name: String,
-    /// Print the rollouts instead
+    /// Print the finished rollouts as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
-    /// Show every decision that is kept, not the newest 20
+    /// Show all recorded decisions, instead of the latest 20
     #[arg(long)]
     all: bool,
 }
 
-/// Decisions that are shown.
+/// The number of most recent decisions to show, unless `--all` is set.
 const DECISIONS_SHOWN: usize = 20;
 
 pub(super) async fn run(client: &Client, options: History, output: &mut Output) -> Result<()> {
@@ -46,7 +46,7 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
     }
     let mut decisions = audit::known(client, &own).await?;
     for owner in owners {
-        // Of what releases it with others.
+        // Add the decisions about Rollouts of the ApplicationSet or project that include this Application.
         let others = audit::known(client, &owner).await?.into_iter();
         decisions.extend(others.filter(|link| names.contains(&link.decision.rollout.to_string())));
     }
@@ -59,7 +59,9 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
             ))
             .into());
         }
-        output.say(format!("{namespace}/{name} has no finished rollout: windlass rollout list"));
+        output.say(format!(
+            "{namespace}/{name} has no finished rollout; `windlass rollout list` shows rollouts in progress"
+        ));
         return Ok(());
     }
     let mut table = Table::new(&["FINISHED", "NAME", "CAUSE", "REVISION", "PHASE", "DECIDED BY", "WHY"]);
@@ -71,7 +73,7 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
             view::brief(json::text(rollout, &["spec", "revision"])),
             json::text(rollout, &["status", "phase"]).to_owned(),
             deciders(rollout),
-            // Without the commands that could have followed.
+            // Omit the suggested commands at the end of the message, which no longer apply.
             json::text(rollout, &["status", "message"]).split(": windlass ").next().unwrap_or_default().to_owned(),
         ]);
     }
@@ -86,19 +88,19 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
         output.table(&audit::table(decisions.iter().skip(left).rev()))?;
     }
     if left > 0 {
-        output.line(format!("and {left} older ones (--all)"))?;
+        output.line(format!("and {left} older decisions; pass --all to list them"))?;
     }
     Ok(())
 }
 
-/// When it was over; of one from before that was noted, when it began.
+/// Returns the time at which a Rollout finished, or its creation time if an older hub did not record that.
 fn ended(rollout: &Value) -> String {
     let finished = json::text(rollout, &["status", "finishedAt"]);
     let created = json::text(rollout, &["metadata", "creationTimestamp"]);
     if finished.is_empty() { created } else { finished }.to_owned()
 }
 
-/// `admin (approve), ann (promote)`
+/// Formats the users who made decisions about a Rollout, such as `admin (approve), ann (promote)`.
 fn deciders(rollout: &Value) -> String {
     let decisions = view::items(rollout, &["status", "decisions"]);
     let decisions = decisions.map(|one| format!("{} ({})", json::text(one, &["by"]), json::text(one, &["decision"])));

@@ -1,4 +1,4 @@
-//! `rollout list` and `rollout get`, once or as changes come.
+//! `rollout list` and `rollout get`, with optional watching for changes.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const COLUMNS: Columns = Columns {
 pub(crate) struct List {
     #[command(flatten)]
     options: ListOptions,
-    /// Go on with a line for each change
+    /// After listing the rollouts, watch them and print a row for each change
     #[arg(short, long)]
     watch: bool,
 }
@@ -36,7 +36,7 @@ pub(crate) struct List {
 pub(crate) struct Get {
     #[command(flatten)]
     options: GetOptions,
-    /// Show it as `list` does, and go on with a line for each change
+    /// Print the rollout as a table row, then watch it and print a row for each change
     #[arg(short, long)]
     watch: bool,
 }
@@ -73,7 +73,7 @@ pub(super) async fn get(client: &Client, Get { options, watch }: Get, output: &m
     page(client, &rollout, output).await
 }
 
-/// Prints what there is, then each Rollout again that has changed, as kubectl does.
+/// Prints the given Rollouts, then prints each Rollout again when it changes, like `kubectl get --watch`.
 async fn changes(
     client: &Client,
     (namespace, which): (Option<&str>, WatchParams),
@@ -98,7 +98,7 @@ async fn changes(
         }
     }
     output.flush()?;
-    // Watches begin anew when a hub ends them, and tell everything again: only what differs is news.
+    // A restarted watch sends every object again, so print only objects that differ from the last output.
     let mut events = follow::changes(client, (Kind::Rollout, namespace), which);
     while let Some(change) = events.next().await {
         let rollout = match change {
@@ -109,16 +109,16 @@ async fn changes(
                 continue;
             }
         };
-        // Another hub may be a moment behind the one before.
+        // After a failover, the new hub may briefly return older versions.
         let last = newest.entry(view::qualified(&rollout)).or_default();
         if version(&rollout) < *last {
             continue;
         }
         *last = version(&rollout);
         let now = shown(&rollout, format);
-        // A moment after its creation it has no status yet.
-        let is_told = !json::text(&rollout, &["status", "phase"]).is_empty();
-        if is_told && known.insert(view::qualified(&rollout), now.clone()) != Some(now) {
+        // A Rollout has no status immediately after it is created.
+        let has_phase = !json::text(&rollout, &["status", "phase"]).is_empty();
+        if has_phase && known.insert(view::qualified(&rollout), now.clone()) != Some(now) {
             one(output, format, &mut table, &rollout)?;
             output.flush()?;
         }
@@ -130,7 +130,7 @@ fn version(rollout: &Value) -> u64 {
     json::text(rollout, &["metadata", "resourceVersion"]).parse().unwrap_or_default()
 }
 
-/// What of a Rollout is news when it changes: what is printed of it.
+/// Returns the part of a Rollout that is compared to decide whether a change must be printed in this format.
 fn shown(rollout: &Value, format: ListFormat) -> Value {
     match format {
         ListFormat::Name => Value::Null,
@@ -182,9 +182,9 @@ async fn page(client: &Client, rollout: &Value, output: &mut Output) -> Result<(
     let (step, steps) = (number(rollout, "step"), number(rollout, "steps"));
     let place = format!("{step} of {steps}");
     output.field("Step", &if name.is_empty() { place } else { format!("{name} ({place})") })?;
-    let said = json::text(rollout, &["status", "message"]);
-    if !said.is_empty() {
-        output.field("Message", said)?;
+    let message = json::text(rollout, &["status", "message"]);
+    if !message.is_empty() {
+        output.field("Message", message)?;
     }
     output.field("Proven", &format!("{} of {}", number(rollout, "proven"), number(rollout, "members")))?;
     output.field("Manual", &number(rollout, "manual"))?;
@@ -200,14 +200,15 @@ async fn page(client: &Client, rollout: &Value, output: &mut Output) -> Result<(
         known.map_or_else(|| uid.to_owned(), list::plain_name)
     };
     let names: Vec<&str> = view::items(rollout, &["status", "stepNames"]).filter_map(Value::as_str).collect();
-    // A hub from before explanations says nothing of single members.
+    // An older hub has no explanation endpoint, so the STATE column stays empty.
     let explanation = explain::fetch(client, rollout).await.unwrap_or_default();
     let states: BTreeMap<&str, &str> = view::items(&explanation, &["status", "members"])
         .map(|member| (json::text(member, &["application"]), json::text(member, &["state"])))
         .collect();
     let mut table = Table::new(&["STEP", "APPLICATION", "CLUSTER", "STATE", "DIGEST", "PREVIOUS"]);
     for (step, members) in view::items(rollout, &["spec", "steps"]).enumerate() {
-        // As policies and ApplicationSets name them: steps without members are left out of a rollout.
+        // Prefer the step names from the policy or ApplicationSet. Positions differ, because a rollout omits empty
+        // steps.
         let step = names.get(step).map_or_else(|| step.saturating_add(1).to_string(), |name| (*name).to_owned());
         for member in view::items(members, &["members"]) {
             let short = |field: &str| json::text(member, &[field]).chars().take(19).collect::<String>();

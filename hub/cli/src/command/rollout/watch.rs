@@ -1,4 +1,4 @@
-//! `rollout watch`: one live picture of a rollout, until it is over.
+//! `rollout watch`: shows the live progress of a rollout until it finishes.
 
 use std::time::Duration;
 
@@ -24,27 +24,29 @@ use crate::{
     view,
 };
 
-/// Between two looks: the clock and other objects change an explanation too, so that there is nothing to watch.
+/// The polling interval. An explanation cannot be watched, because it also changes with time and with other objects.
 const LOOK: Duration = Duration::from_secs(1);
-/// A commit is read, and its rollout begins, within this time.
+/// The time to wait for the hub to read a new commit and start its rollout.
 const BEGINS: Duration = Duration::from_secs(15);
-/// The hubs' clock and the one on the wall drift apart between two ticks, so that one and the same end is told a little earlier or later.
+/// Two reported end times that differ by at most this much are treated as equal. The hubs' logical clock drifts from
+/// wall-clock time between ticks.
 const SAME_END: Millis = Millis::from_secs(10);
-/// Members that do not move are shown so far.
+/// The maximum number of Applications to list for each waiting reason.
 const SAME_MAX: usize = 3;
 
 #[derive(Args, Debug)]
 pub(crate) struct Watch {
-    /// Name of the rollout, or of the ApplicationSet, Application or AppProject whose newest one is meant; NAMESPACE/NAME in another namespace
+    /// Name of the rollout, or of an ApplicationSet, Application or AppProject to select its latest rollout; may be
+    /// NAMESPACE/NAME
     name: String,
-    /// Seconds to watch; 0 watches until the rollout is over
+    /// Fail if the rollout has not finished after this many seconds; 0 waits indefinitely
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     timeout: u64,
 }
 
-/// Ends well when the rollout has succeeded, and nothing newer is held.
+/// Follows a rollout until it finishes. Returns `Ok` only if it succeeded and no newer commit is blocked.
 pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) -> Result<()> {
-    // What was true before a hub went away is no end.
+    // Reject stale reads, so that outdated data from a hub without a leader cannot end the watch.
     let client = &client.strict();
     let limit = Some(Duration::from_secs(options.timeout)).filter(|limit| !limit.is_zero());
     let (begun, mut patience) = (Instant::now(), Patience::new(limit.unwrap_or(PATIENCE).min(PATIENCE)));
@@ -59,7 +61,7 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
         }
     };
     let (namespace, name) = client.qualified(&options.name);
-    // Whoever names one of them means no other.
+    // If the user named a specific Rollout, newer Rollouts of its owner are ignored.
     let owner = Some(options.name.as_str()).filter(|_| view::qualified(&rollout) != format!("{namespace}/{name}"));
     let (mut screen, mut over) = (Screen::default(), None);
     loop {
@@ -78,17 +80,21 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
             Err(error) => return Err(error.into()),
         }
         if limit.is_some_and(|limit| begun.elapsed() >= limit) {
-            let message = format!("{} is not over after {} s", view::qualified(&rollout), options.timeout);
+            let message = format!(
+                "timed out: rollout {} has not finished after {} s",
+                view::qualified(&rollout),
+                options.timeout
+            );
             return Err(Failure::new(message).into());
         }
         tokio::time::sleep(LOOK).await;
     }
 }
 
-/// What was shown last.
+/// The output that was last printed, used to redraw it or to avoid repeating it.
 #[derive(Debug, Default)]
 struct Screen {
-    /// Without the time at which the present waiting ends.
+    /// The last status line, without the time at which the current wait ends.
     line: String,
     until: Option<Millis>,
     drawn: usize,
@@ -99,7 +105,7 @@ impl Screen {
         if output.is_live() {
             return output.redraw(&picture(rollout, explanation), &mut self.drawn);
         }
-        // One line for each change.
+        // Without a terminal, print one line for each change.
         let status = explanation.get("status").unwrap_or(&Value::Null);
         let line = line(&view::qualified(rollout), status);
         let end = json::text(status, &["rollout", "until"]);
@@ -115,7 +121,7 @@ impl Screen {
         Ok(())
     }
 
-    /// Something else may stand below the picture: the next one is drawn after that.
+    /// Makes the next redraw start on a new line, so that it does not overwrite a warning that was printed in between.
     const fn leave(&mut self) {
         self.drawn = 0;
     }
@@ -128,7 +134,10 @@ fn is_same_end(one: Option<Millis>, other: Option<Millis>) -> bool {
     }
 }
 
-/// How the watching ends; `None` while it goes on. `owner` is whose newest Rollout is meant, `over` since when this one is.
+/// Returns the final result of the watch, or `None` if it must continue.
+///
+/// `owner` is set if the user named an owner instead of a Rollout. `over` records when the Rollout was first seen as
+/// finished.
 async fn end(
     client: &Client,
     (rollout, owner): (&Value, Option<&str>),
@@ -142,7 +151,10 @@ async fn end(
     }
     let held = |status: &Value| {
         let name = view::qualified(rollout);
-        Some(Err(Failure::new(format!("{name} is {phase}, and a newer commit waits for a person: {}", why(status)))))
+        Some(Err(Failure::new(format!(
+            "rollout {name} is {phase}, but a newer commit is blocked until a user acts: {}",
+            why(status)
+        ))))
     };
     if owner.is_some() && is_held(explanation) {
         return Ok(held(status));
@@ -155,24 +167,25 @@ async fn end(
     if let Some(newer) = find(client, owner).await?.filter(is_newer) {
         let explanation = explain::fetch(client, &newer).await?;
         let status = explanation.get("status").unwrap_or(&Value::Null);
-        // A window opens by itself, and says when.
+        // A pause with an end time is a closed window, which opens without user action.
         let is_waiting =
             json::text(status, &["phase"]) == "Paused" && json::text(status, &["rollout", "until"]).is_empty();
         return Ok(if is_waiting { held(status) } else { Some(Ok(())) });
     }
     let (namespace, name) = client.qualified(owner);
     let (_, applications) = owned(client, &namespace, &name).await?;
-    // A newer commit that has waited for the end begins in a moment.
+    // A newer commit that was waiting for this Rollout to finish is about to start its own.
     let is_due = applications.iter().any(waits) && over.get_or_insert_with(Instant::now).elapsed() < BEGINS;
     Ok((!is_due).then_some(Ok(())))
 }
 
-/// Whether a newer commit waits that no rollout can take.
+/// Returns whether a newer commit is blocked from starting a rollout, for example by an invalid RolloutPolicy.
 fn is_held(explanation: &Value) -> bool {
     json::at(explanation, &["status", "held"]).is_some()
 }
 
-/// Whether a rollout may begin for an Application in a moment: none does for one that is away, or that only a person syncs.
+/// Returns whether a rollout is about to start for an Application. This excludes unreachable Applications and those
+/// that need a manual sync.
 fn waits(app: &Value) -> bool {
     let is_due = |condition: ConditionView<'_>| {
         condition.kind() == conditions::ROLLOUT_PENDING && !condition.message().contains("windlass app sync")
@@ -180,7 +193,8 @@ fn waits(app: &Value) -> bool {
     view::health(app) != "Unknown" && ApplicationStatus::of(app).conditions().any(is_due)
 }
 
-/// The Rollout that is meant: of an ApplicationSet or Application, that of what Git holds at this moment.
+/// Returns the Rollout to watch. If the name is an owner, first refreshes from Git and waits briefly for the latest
+/// commit's Rollout to start.
 async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Value> {
     let (namespace, name) = client.qualified(named);
     let (_, applications) = owned(client, &namespace, &name).await?;
@@ -190,11 +204,13 @@ async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Val
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
     match client.patch(&address, &patch).await {
         Err(error) if error.is_passing() => return Err(error.into()),
-        Err(error) => output.say(format!("Warning: Git is not asked for its newest commit: {error}")),
+        Err(error) => output.say(format!(
+            "Warning: cannot refresh from Git, so this may not be the rollout of the latest commit: {error}"
+        )),
         Ok(_) => {}
     }
     loop {
-        // What was read waits a moment for its rollout to begin.
+        // After the hub has read a commit, its rollout takes a moment to start.
         let (_, applications) = owned(client, &namespace, &name).await?;
         let is_read = |app: &Value| json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_none();
         let found = find(client, named).await?;
@@ -214,19 +230,19 @@ async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Val
     }
 }
 
-/// What is drawn on a terminal: the explanation, and how long the present waiting lasts.
+/// Returns the lines to draw on a terminal: the explanation and a countdown for the current wait.
 fn picture(rollout: &Value, explanation: &Value) -> Vec<String> {
     let mut lines = explain::lines(rollout, explanation, SAME_MAX);
     let status = explanation.get("status").unwrap_or(&Value::Null);
     let until = Millis::parse_rfc3339(json::text(status, &["rollout", "until"]));
     if let Some(left) = until.map(|until| until.since(now())).filter(|left| left.as_secs() > 0) {
         lines.push(String::new());
-        lines.push(format!("{} to go{}", clock(left.as_secs()), next(status)));
+        lines.push(format!("{} remaining{}", clock(left.as_secs()), next(status)));
     }
     lines
 }
 
-/// What comes after the current step.
+/// Returns a `, then step NAME` suffix for the next step, or an empty string if there is none.
 fn next(status: &Value) -> String {
     let mut later = view::items(status, &["steps"]).filter(|step| json::text(step, &["state"]) == "Later");
     let Some(step) = later.next() else { return String::new() };
@@ -235,13 +251,13 @@ fn next(status: &Value) -> String {
     format!(", then step {}{gates}", clean(json::text(step, &["name"])))
 }
 
-/// `1:05:09`
+/// Formats seconds as `M:SS` or `H:MM:SS`.
 fn clock(seconds: u64) -> String {
     let (hours, minutes, seconds) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
     if hours > 0 { format!("{hours}:{minutes:02}:{seconds:02}") } else { format!("{minutes}:{seconds:02}") }
 }
 
-/// Where a rollout stands, in one line; of failed members, the first with its words.
+/// Returns a one-line summary of a rollout: its phase, step, progress, first failed Application and waiting reason.
 fn line(name: &str, status: &Value) -> String {
     let steps: Vec<&Value> = view::items(status, &["steps"]).collect();
     let number = |step: &Value, field: &str| step.get(field).and_then(Value::as_u64).unwrap_or_default();
@@ -263,7 +279,7 @@ fn line(name: &str, status: &Value) -> String {
     clean(&line)
 }
 
-/// What a rollout waits for, and the commands that end that.
+/// Returns the reason why a rollout is waiting, followed by the commands that resolve it.
 fn why(status: &Value) -> String {
     let whole = status.get("rollout").unwrap_or(&Value::Null);
     let ways = view::items(whole, &["ways"]).map(|way| ["command", "effect"].map(|field| json::text(way, &[field])));
@@ -278,7 +294,7 @@ mod tests {
     use crate::tests::captured;
 
     #[test]
-    fn a_soak_is_told_again_when_it_begins_anew() {
+    fn a_soak_is_printed_again_only_when_it_restarts() {
         let (mut output, data, _) = captured();
         let (mut screen, rollout) = (Screen::default(), json!({"metadata": {"namespace": "argocd", "name": "r1"}}));
         for second in ["10", "11", "09", "10", "40", "41"] {
@@ -288,13 +304,13 @@ mod tests {
             screen.show(&rollout, &explanation, &mut output).unwrap();
         }
         let text = data.text();
-        let told: Vec<&str> =
+        let printed: Vec<&str> =
             text.lines().filter_map(|line| line.split_once("until 2026-01-01T00:10:")).map(|it| it.1).collect();
-        assert_eq!(told, ["10Z", "40Z"], "{text}");
+        assert_eq!(printed, ["10Z", "40Z"], "{text}");
     }
 
     #[test]
-    fn nobody_waits_for_a_rollout_that_cannot_begin() {
+    fn the_watch_does_not_wait_for_a_rollout_that_cannot_start() {
         let app = |health: &str, message: &str| json!({"status": {"health": {"status": health}, "conditions": [{"type": "RolloutPending", "message": message}]}});
         assert!(waits(&app("Healthy", "commit 1 waits for its rollout to begin")));
         assert!(!waits(&app("Unknown", "commit 1 waits for its rollout to begin")));
@@ -302,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_runs_in_hours_and_minutes() {
+    fn the_countdown_shows_hours_only_when_needed() {
         assert_eq!([59, 61, 3_909].map(clock), ["0:59", "1:01", "1:05:09"]);
     }
 }
