@@ -3,6 +3,7 @@
 mod brake;
 mod offline;
 mod providers;
+mod selectors;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -200,7 +201,11 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     }
     output.line("")?;
     output.table(&table)?;
-    applications(output, &set)
+    applications(output, &set)?;
+    // Flush first, so that a terminal shows the warning below the tables.
+    output.flush()?;
+    selectors::check_against_hub(client, &set, output).await;
+    Ok(())
 }
 
 /// Prints each Application's rollout step and status, if the ApplicationSet's status lists them.
@@ -248,6 +253,8 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
             Some(format) => output.document(format, &answer)?,
             None => output.line(format!("ApplicationSet '{}' {verb}{dry}", view::qualified(&answer)))?,
         }
+        output.flush()?;
+        selectors::check_against_hub(client, &wanted, output).await;
     }
     Ok(())
 }
@@ -267,7 +274,11 @@ pub(crate) async fn generate_offline(options: Generate, output: &mut Output) -> 
     for set in read_sets(&files, output)? {
         let own = json::text(&set.object, &["metadata", "namespace"]);
         let namespace = if own.is_empty() { CONTROL_NAMESPACE } else { own };
-        all.extend(offline.generate(&set, namespace, output).await?);
+        let generated = offline.generate(&set, namespace, output).await?;
+        if !selectors::check_against_file(&set.object, offline.clusters(), output) && generated.is_empty() {
+            selectors::warn_about_empty_result(&set.object, output);
+        }
+        all.extend(generated);
     }
     print_generated(&all, options.output, output)
 }
@@ -281,7 +292,11 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
         json::set(&mut wanted, &["metadata", "namespace"], json!(namespace));
         let address = format!("{}/generate", path(Kind::ApplicationSet, Some(&namespace), None));
         let list = client.create(&address, &wanted).await?;
-        all.extend(view::items(&list, &["items"]).cloned());
+        let generated: Vec<Value> = view::items(&list, &["items"]).cloned().collect();
+        if !selectors::check_against_hub(client, &wanted, output).await && generated.is_empty() {
+            selectors::warn_about_empty_result(&wanted, output);
+        }
+        all.extend(generated);
     }
     print_generated(&all, options.output, output)
 }

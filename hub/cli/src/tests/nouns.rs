@@ -340,6 +340,28 @@ async fn a_cluster_is_listed_as_argo_lists_it_and_changed() {
 }
 
 #[tokio::test]
+async fn appset_commands_warn_about_a_selector_that_matches_no_cluster() {
+    let hub = hub().await;
+    good(&hub, "cluster add eu-1 --label env=staging").await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("set.json");
+    let set = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "shop"},
+        "spec": {"generators": [{"clusters": {"selector": {"matchLabels": {"env": "prod"}}}}]},
+    });
+    std::fs::write(&file, set.to_string()).unwrap();
+    let lines = ["create", "generate"].map(|verb| format!("appset {verb} {}", file.display()));
+    for is_unmatched in [true, false] {
+        for line in lines.iter().map(String::as_str).chain(["appset get shop"]) {
+            let ended = run(&hub, line).await;
+            let has_warned = ended.talk.contains("spec.generators[0].clusters.selector");
+            assert_eq!((ended.code, has_warned), (0, is_unmatched), "{line}: {ended:?}");
+        }
+        good(&hub, "cluster set eu-1 --label env=prod").await;
+    }
+}
+
+#[tokio::test]
 async fn the_cluster_list_shows_a_clock_skew() {
     let hub = hub().await;
     for (name, seconds) in [("fast", 10_800), ("slow", -95)] {

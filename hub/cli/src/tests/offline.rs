@@ -80,6 +80,20 @@ async fn generated_applications_are_printed_under_the_right_columns() {
     let first = ended.talk.lines().next().unwrap_or_default();
     assert!(first.starts_with(&clusters.display().to_string()) && first.contains("in-cluster"), "{ended:?}");
     assert_eq!(ended.code, 0);
+    assert!(ended.talk.contains("spec.generators[0].clusters.selector"), "the selector matches nothing: {ended:?}");
+}
+
+#[tokio::test]
+async fn an_empty_result_causes_a_warning_but_no_failure() {
+    let folder = tempfile::tempdir().unwrap();
+    let set = folder.path().join("set.yaml");
+    let text = "apiVersion: argoproj.io/v1alpha1\nkind: ApplicationSet\nmetadata: {name: shop}\nspec:\n  \
+                generators: [{list: {elements: []}}]\n  template:\n    metadata: {name: '{{name}}'}\n    \
+                spec: {project: p, source: {repoURL: r, path: d}, destination: {name: c, namespace: x}}\n";
+    fs::write(&set, text).unwrap();
+    let ended = generate(&format!("{} --repo {} -o name", set.display(), folder.path().display())).await;
+    assert_eq!((ended.code, ended.data.as_str()), (0, ""), "{ended:?}");
+    assert!(ended.talk.contains("Warning: ApplicationSet shop "), "{ended:?}");
 }
 
 /// Parses a YAML stream of Applications into a map from name to spec. `name` is the JSON pointer of the name.

@@ -68,6 +68,11 @@ impl Offline {
         Ok(offline)
     }
 
+    /// Returns the clusters that the generators can select.
+    pub(super) fn clusters(&self) -> &[ClusterView] {
+        &self.clusters
+    }
+
     fn add(&mut self, value: Value, secrets: &mut BTreeMap<String, ClusterSecret>) {
         let items = match value {
             Value::Array(items) => items,
