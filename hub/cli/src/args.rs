@@ -57,12 +57,12 @@ pub(crate) struct Global {
 
 const HUB: &str = "Hub";
 
-/// Returns the command tree, set up to ignore environment variables that are empty.
+/// Returns the command tree with its examples, set up to ignore environment variables that are empty.
 ///
 /// CI systems often define unused variables as empty strings, and kubectl also treats those as unset.
 pub(crate) fn command() -> clap::Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
-    Arguments::command().mut_args(|arg| match arg.get_env().is_some_and(is_empty) {
+    crate::help::with_examples(Arguments::command()).mut_args(|arg| match arg.get_env().is_some_and(is_empty) {
         true => arg.env(None::<&'static str>),
         false => arg,
     })

@@ -12,6 +12,7 @@ mod command;
 mod demo;
 mod failure;
 mod follow;
+mod help;
 mod kubeconfig;
 mod manifest;
 mod output;

@@ -31,7 +31,8 @@ pub(super) async fn check_against_hub(client: &Client, set: &Value, output: &mut
 
 /// Warns about each cluster selector of `set` that matches none of the local `clusters`. Returns whether it warned.
 pub(super) fn check_against_file(set: &Value, clusters: &[ClusterView], output: &mut Output) -> bool {
-    let advice = "that is known locally. Compare the selector with the labels in the file that you pass with --clusters";
+    let advice =
+        "that is known locally. Compare the selector with the labels in the file that you pass with --clusters";
     warn_about_unmatched(set, clusters, advice, output)
 }
 
