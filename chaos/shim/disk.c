@@ -1,22 +1,22 @@
 /*
- * A disk that misbehaves on demand and remembers everything: a library for LD_PRELOAD (Linux, glibc or musl).
+ * Disk fault injection and write tracing: a library for LD_PRELOAD (Linux, glibc or musl).
  *
  *   cc -shared -fPIC -O2 -o disk.so disk.c -lpthread
  *   LD_PRELOAD=./disk.so WINDLASS_SHIM_DIR=/data WINDLASS_SHIM_CONTROL=/run/control windlass-hub serve ...
  *
- * It looks at what a program does to the files and folders below one directory, and never touches anything else. It
+ * It intercepts operations on the files and directories under one directory and passes all others through. It
  * sees calls that go through the C library, which is how Rust's standard library and the hub's database write.
  *
  *   WINDLASS_SHIM_DIR      the directory (must exist when the program starts); without it the library does nothing
  *   WINDLASS_SHIM_TRACE    append every change and every sync to this file (outside of the directory), in order
  *   WINDLASS_SHIM_CONTROL  a text file (outside of the directory) that is read before each call, so that faults can be
  *                          switched while the program runs; replace it by rename. One `key=value` a line:
- *     fsync_ms=1000          fsync and fdatasync take so much longer
+ *     fsync_ms=1000          fsync and fdatasync are delayed by this many milliseconds
  *     fsync_fail=1           fsync and fdatasync fail with EIO
  *     full=all               every write and every creation fails with ENOSPC
- *     full=growth            only what makes a file larger, and creations, fail with ENOSPC
- *     full_after=65536       after so many more bytes, counted from this change of the file: short write, then ENOSPC
- *   WINDLASS_SHIM_FAULTS   the same, separated by blanks, used while there is no control file
+ *     full=growth            only creating or growing a file fails with ENOSPC
+ *     full_after=65536       after this many further bytes, counted from this change of the file: short write, then ENOSPC
+ *   WINDLASS_SHIM_FAULTS   the same settings, separated by spaces, used while there is no control file
  *
  * Trace: records of `kind (1), file (8), a (8), b (8), path bytes (4), other path bytes (4), data bytes (4)`, then path,
  * other path, data; integers in the machine's order. A file is its inode number. Others may append marks (kind 'M'):
@@ -24,8 +24,8 @@
  *   C create (path)          T truncate at open      W write at a: data        Z set length a
  *   A allocate a..a+b        S sync of a file        D sync of a folder (path) R rename path to other
  *   U unlink path            K make folder path      X remove folder path      L link path to other
- * sync_file_range is passed on and not recorded: it promises nothing. A record is written when the call has returned
- * and before its caller sees that, under one lock, so the order of the trace is an order that happened.
+ * sync_file_range is passed on and not recorded: it gives no durability guarantee. A record is written when the call has returned
+ * and before its caller sees that, under one lock, so the trace has the order in which the calls took effect.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -110,7 +110,7 @@ static void look(void) {
 		syscall(SYS_close, fd);
 	}
 	errno = saved;
-	/* Only a change starts a new budget. */
+	/* Reset the byte budget only if the control file changed. */
 	if (strcmp(text, faults.text) == 0) return;
 	snprintf(faults.text, sizeof faults.text, "%s", text);
 	parse(text);
@@ -121,7 +121,7 @@ static int below(const char *path) {
 		&& (path[directory_bytes] == '/' || path[directory_bytes] == 0);
 }
 
-/* The path of an open file, when it lies below the directory. */
+/* Gets the path of an open file, if it is under the directory. */
 static int watched(int fd, char path[PATH_MAX]) {
 	if (directory_bytes == 0) return 0;
 	char link[64];
@@ -134,7 +134,7 @@ static int watched(int fd, char path[PATH_MAX]) {
 	return below(path);
 }
 
-/* The resolved path of something that need not exist yet, when it lies below the directory. */
+/* Resolves a path that need not exist yet, if it is under the directory. */
 static int watched_name(int at, const char *name, char path[PATH_MAX]) {
 	if (directory_bytes == 0 || name == NULL) return 0;
 	int saved = errno, found = 0;
@@ -191,7 +191,7 @@ static void record(char kind, uint64_t file, uint64_t a, uint64_t b, const char 
 		PUT(data[part].iov_base, some);
 		bytes -= some;
 	}
-	/* Appended at once, so that marks of other processes never land inside of a record. */
+	/* Append with one write, so that marks from other processes never land inside a record. */
 	if (syscall(SYS_write, trace, buffer, total) != (long)total) {
 		fprintf(stderr, "disk shim: the trace cannot be written\n");
 		abort();
@@ -213,7 +213,7 @@ static int full_for_creation(void) {
 	return 0;
 }
 
-/* How many of `bytes` at `offset` still fit; -1 with errno when none does. */
+/* Returns how many of `bytes` at `offset` still fit, or -1 with errno set if none do. */
 static ssize_t room(const struct stat *file, off_t offset, size_t bytes) {
 	look();
 	int grows = offset + (off_t)bytes > file->st_size;
@@ -276,7 +276,7 @@ int openat64(int at, const char *name, int flags, ...) { MODE(flags) return open
 int creat(const char *name, mode_t mode) { return open_at(AT_FDCWD, name, O_CREAT | O_WRONLY | O_TRUNC, mode); }
 int creat64(const char *name, mode_t mode) { return open_at(AT_FDCWD, name, O_CREAT | O_WRONLY | O_TRUNC, mode); }
 
-/* All writes: at `offset`, or where the file stands (-1). */
+/* Handles every write: at `offset`, or at the current file position if that is -1. */
 static ssize_t write_at(int fd, const struct iovec *data, int parts, off_t offset) {
 	struct stat file;
 	char path[PATH_MAX];
@@ -354,7 +354,7 @@ static int allocate(int fd, int mode, off_t offset, off_t bytes) {
 	struct stat file;
 	char path[PATH_MAX];
 	if (!regular(fd, &file) || !watched(fd, path)) return (int)syscall(SYS_fallocate, fd, mode, offset, bytes);
-	/* Holes and shifted ranges are not modelled: say so instead of recording something else. */
+	/* Holes and shifted ranges are not modelled: fail instead of recording a wrong trace. */
 	if (mode & ~1) {
 		errno = EOPNOTSUPP;
 		return -1;
@@ -377,7 +377,7 @@ int fallocate64(int fd, int mode, off_t offset, off_t bytes) { return allocate(f
 int posix_fallocate(int fd, off_t offset, off_t bytes) { return allocate(fd, 0, offset, bytes) == 0 ? 0 : errno; }
 int posix_fallocate64(int fd, off_t offset, off_t bytes) { return posix_fallocate(fd, offset, bytes); }
 
-/* The kernel's copies would pass unseen: callers fall back to reading and writing. */
+/* In-kernel copies would bypass the trace, so they fail and callers fall back to reading and writing. */
 ssize_t copy_file_range(int from, off_t *from_at, int to, off_t *to_at, size_t bytes, unsigned flags) {
 	char path[PATH_MAX];
 	if (watched(to, path)) {
@@ -405,7 +405,7 @@ static int sync_file(int fd, long call) {
 	long wait = faults.fsync_ms;
 	int fail = faults.fsync_fail;
 	pthread_mutex_unlock(&lock);
-	/* Without the lock: a slow sync of one file holds up nobody else. */
+	/* Sleep without the lock, so that a slow sync does not block other files. */
 	struct timespec pause = { wait / 1000, (wait % 1000) * 1000000L };
 	while (wait > 0 && nanosleep(&pause, &pause) != 0 && errno == EINTR) {}
 	if (fail) {
@@ -413,7 +413,7 @@ static int sync_file(int fd, long call) {
 		return -1;
 	}
 	pthread_mutex_lock(&lock);
-	/* When it is recorded, what counts is the record: nothing was written since it began, thanks to the lock. */
+	/* The lock ensures that nothing is written between the sync and its trace record. */
 	int result = (int)syscall(call, fd);
 	if (result == 0) record_path(S_ISDIR(file.st_mode) ? 'D' : 'S', file.st_ino, path, NULL);
 	pthread_mutex_unlock(&lock);

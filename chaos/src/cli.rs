@@ -1,4 +1,4 @@
-//! The command line: arguments, one line per seed, exit code.
+//! The `windlass-chaos` command line: arguments, output and exit code.
 
 use std::{
     io::{Error, ErrorKind},
@@ -15,9 +15,10 @@ use crate::{
     recording, simulate,
 };
 
-/// Seeded simulation of a Windlass fleet, and faults against its real processes.
+/// Test Windlass with seeded simulations, injected faults and load
 #[derive(Debug, Parser)]
 #[command(name = "windlass-chaos", version)]
+#[command(after_help = examples(&[("Simulate a fleet with seed 7", "sim --seed 7")]))]
 pub struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -25,40 +26,55 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs the pure crates in virtual time; the same seed gives the same trace.
+    /// Simulate a fleet in virtual time and check its invariants
+    ///
+    /// The same seed always produces the same trace.
+    #[command(after_help = examples(&[
+        ("Simulate seeds 1 to 100", "sim --seed 1 --seeds 100"),
+        ("Print every event of a run with a misbehaving agent", "sim --seed 7 --trouble bad-agent -v"),
+    ]))]
     Sim(SimArguments),
-    /// Runs real hub processes and hurts them; the seed only narrows what happens.
+    /// Inject faults into a cluster of real hub processes
+    ///
+    /// The seed does not make a run fully reproducible, because process timing varies.
+    #[command(after_help = examples(&[
+        ("List the fault scenarios", "cluster --list"),
+        ("Kill the leader of five hubs", "cluster --hubs 5 leader-killed"),
+    ]))]
     Cluster(ClusterArguments),
-    /// Puts many agents on real hub processes and measures.
+    /// Measure real hub processes under the load of many agents
+    #[command(after_help = examples(&[
+        ("Measure how fast 1,000 agents reconnect to three hubs", "load --agents 1000 --hubs 3 reconnect"),
+    ]))]
     Load(LoadArguments),
 }
 
 #[derive(Args, Debug)]
 struct SimArguments {
-    /// First seed; decides everything that happens.
+    /// First random seed to simulate; the seed determines every event
     #[arg(long)]
     seed: u64,
-    /// How many seeds, counted up from the first.
+    /// Number of consecutive seeds to simulate
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Events of the safety phase; the liveness phase follows.
+    /// Number of events to simulate with faults, before checking that the fleet converges
     #[arg(long, default_value_t = Options::STEPS)]
     steps: u64,
-    /// A bug to plant: the run is expected to find it.
+    /// Deliberate bug to inject, to test that an invariant detects it
     #[arg(long, value_enum)]
     plant: Option<Plant>,
-    /// What one participant does wrong all the time.
+    /// Misbehaviour to simulate for the whole run, in addition to the random faults
     #[arg(long, value_enum)]
     trouble: Option<Trouble>,
-    /// Prints every event.
+    /// Print every event
     #[arg(long, short)]
     verbose: bool,
-    /// Writes the commands of each seed to `seed-N.log` in this folder, for the archive of a release.
+    /// Write each seed's Raft log to `seed-N.log` in this directory, for replay tests of later Windlass versions
     #[arg(long, value_name = "FOLDER")]
     record: Option<PathBuf>,
 }
 
-/// Runs what was asked for; fails when a seed fails.
+/// Runs the selected command and returns a failure exit code if it finds a violation or cannot finish.
 #[must_use]
 pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.command {
@@ -78,7 +94,7 @@ fn run_simulations(arguments: &SimArguments) -> ExitCode {
         println!("{}", describe(&options, &outcome));
         failed += u64::from(outcome.failure.is_some());
         if let Some(Err(error)) = arguments.record.as_deref().map(|folder| record(folder, seed, &outcome)) {
-            eprintln!("error: the commands of seed {seed} cannot be written: {error}");
+            eprintln!("error: failed to write the recorded log of seed {seed}: {error}");
             return ExitCode::FAILURE;
         }
     }
@@ -93,7 +109,8 @@ fn record(folder: &Path, seed: u64, outcome: &Outcome) -> Result<(), Error> {
     std::fs::write(folder.join(format!("seed-{seed}.log")), bytes)
 }
 
-/// One line for a seed that holds; the whole story for one that does not.
+/// Formats the outcome of a seed: one line if it passed, otherwise the violation, the last events and the command that
+/// reproduces it.
 #[must_use]
 pub fn describe(options: &Options, outcome: &Outcome) -> String {
     let seed = options.seed;
@@ -120,4 +137,44 @@ pub fn describe(options: &Options, outcome: &Outcome) -> String {
         reproduce.push_str(&format!(" --plant {}", plant.name()));
     }
     format!("{text}covered: {}\nreproduce: {reproduce} -v", outcome.coverage)
+}
+
+/// Formats the "Examples:" section of a command's help from pairs of a description and the arguments.
+pub(crate) fn examples(examples: &[(&str, &str)]) -> String {
+    let entries =
+        examples.iter().map(|(description, arguments)| format!("  # {description}\n  windlass-chaos {arguments}"));
+    format!("Examples:\n{}", entries.collect::<Vec<_>>().join("\n\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::Arguments;
+
+    /// Checks that `command` and its subcommands each have a summary and examples that invoke them.
+    fn check_help(command: &clap::Command, path: &[&str]) {
+        let name = path.join(" ");
+        let summary = command.get_about().map(ToString::to_string).unwrap_or_default();
+        assert!(!summary.is_empty() && !summary.contains('\n'), "{name} needs a one-line summary");
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        assert!(help.starts_with("Examples:\n"), "{name} has no examples");
+        let examples: Vec<&str> =
+            help.lines().skip(1).map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        assert!(!examples.is_empty(), "{name} has no examples");
+        for example in examples {
+            let matches = Arguments::command().try_get_matches_from(example.split(' ')).unwrap();
+            let subcommands = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
+            let invoked: Vec<&str> = example.split(' ').take(1).chain(subcommands.map(|(name, _)| name)).collect();
+            assert!(invoked.starts_with(path), "`{example}` does not invoke {name}");
+        }
+        for subcommand in command.get_subcommands() {
+            check_help(subcommand, &[path, &[subcommand.get_name()]].concat());
+        }
+    }
+
+    #[test]
+    fn every_command_has_a_summary_and_examples_that_parse() {
+        check_help(&Arguments::command(), &["windlass-chaos"]);
+    }
 }

@@ -1,17 +1,18 @@
-//! Faults against real processes: `windlass-chaos cluster`.
+//! Fault injection against real hub processes: `windlass-chaos cluster`.
 //!
-//! A group of hub binaries on loopback, clients that record what they did, and a fault. What is under test is everything:
-//! processes, disks, QUIC, TLS. The seed narrows what happens and does not fix it: threads and sockets have their own mind.
+//! Each test starts a hub cluster on loopback, runs clients that record their operations, and injects a fault. This
+//! covers real processes, disks, QUIC and TLS. The seed does not make a run fully reproducible, because thread and
+//! socket timing varies.
 //!
-//! | module | what |
+//! | module | purpose |
 //! |---|---|
-//! | `group`, `programs` | hub processes: found, join, kill, pause, restart |
-//! | `links` | UDP proxies between the hubs: loss, delay, doubles, order, blocks by (sender, receiver) |
-//! | `api`, `register`, `workload` | clients with the discipline of real ones |
-//! | `history`, `linearizable` | what they did, and whether one register could have done it |
-//! | `fleet` | agents in this process, and something to deliver to them |
-//! | `stage` | group, clients and final examination of every scenario |
-//! | `kill`, `scenarios`, `bench` | what to run; `cli` says how |
+//! | `group`, `programs` | start, join, kill, pause and restart hub processes |
+//! | `links` | UDP proxies that drop, delay, duplicate, reorder or block datagrams per (sender, receiver) |
+//! | `api`, `register`, `workload` | API clients that retry as real clients do |
+//! | `history`, `linearizable` | the recorded client operations and their linearizability check |
+//! | `fleet` | in-process agents and a Git repository to deploy to them |
+//! | `stage` | the setup and final checks that all scenarios share |
+//! | `kill`, `scenarios`, `bench` | the tests and benchmarks, which `cli` selects |
 
 pub mod api;
 pub mod bench;

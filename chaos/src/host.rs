@@ -1,6 +1,7 @@
-//! Programs on this machine, for tests and chaos: processes with a log, free ports, work directories, bounded waiting.
+//! Test utilities for the local machine: child processes with logs, free ports, work directories and polling with a
+//! deadline.
 //!
-//! Nothing here outlives its value, listens on anything but loopback, or waits without a deadline.
+//! Every resource is released on drop, listens only on loopback, and waits with a deadline.
 
 mod ports;
 mod process;

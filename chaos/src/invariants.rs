@@ -1,5 +1,5 @@
-//! What must hold at every event, one property a file, each with the promise that it checks. They look at what really happened (log, disks,
-//! clusters), never at what a part of the system believes.
+//! The invariants that the simulation checks after each event, one per file. They inspect the actual log, disks and
+//! clusters, never a component's own view of them.
 
 mod acknowledged;
 mod apart;
@@ -23,18 +23,18 @@ pub(crate) use self::{
     replicas::Replicas, requests::Requests, rings::Rings, rollouts::Rollouts,
 };
 
-/// A property does not hold.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// Its name, as [`Failure`](crate::Failure) shows it.
+    /// The name of the invariant, as shown in [`Failure`](crate::Failure).
     pub(crate) invariant: &'static str,
-    /// The promise behind it, in words.
+    /// A description of the guarantee that was violated.
     pub(crate) rule: &'static str,
-    /// What was seen instead, with the names of what it concerns.
+    /// A description of the violation that names the affected objects.
     pub(crate) message: String,
 }
 
-/// All properties with what they remember.
+/// The state of all invariant checkers that keep data between events.
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
     pub(crate) acknowledged: Acknowledged,

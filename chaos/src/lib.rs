@@ -1,20 +1,22 @@
-//! Chaos for Windlass, in two tiers: `sim`, a seeded simulation of a fleet, exact to the bit; and `cluster`, faults against real
-//! processes.
+//! Chaos testing for Windlass: `sim` is a deterministic, seeded simulation of a fleet, and `cluster` injects faults
+//! into real processes.
 //!
 //! # Simulation
 //!
-//! The pure crates, driven by an event queue in virtual time. One seed decides everything: how many clusters, which faults, every delay. A run has a safety phase (workload and faults, all
-//! invariants checked at each event) and a liveness phase (faults off, everything must converge). The same seed gives the same
-//! trace, byte for byte; a failure prints the line that reproduces it.
+//! An event queue in virtual time drives the crates that do no IO. The seed determines the number of clusters, the
+//! faults and every delay. A run has a safety phase, which injects faults and checks all invariants after each event,
+//! and a liveness phase, in which faults stop and the fleet must converge. The same seed produces a byte-identical
+//! trace, and a failure prints the command that reproduces it.
 //!
-//! What is real: hub core (apply, planner, snapshots), sessions and codec, engine. What is modelled: Raft as a total order of
-//! entries, QUIC as ordered streams of a connection that may end, disks, API servers, Git. Rendering is not under test.
-//! The simulation reads no clock, no socket and no disk.
+//! The hub core (apply, planner, snapshots), the sessions, the codec and the sync engine are the real code. Raft is
+//! modelled as a total order of entries, and QUIC as ordered streams on a connection that can break. Disks, API servers
+//! and Git are modelled too. Rendering is not tested. The simulation uses no real clock, socket or disk.
 //!
 //! # Cluster
 //!
-//! Hub binaries on loopback, killed, paused, cut off and restarted while clients record what they are told; see [`cluster`].
-//! [`load`] puts thousands of agents on them and measures. [`shim`] is a disk that misbehaves; [`host`] holds what that and the end-to-end tests need of the machine.
+//! [`cluster`] kills, pauses, isolates and restarts hub binaries on loopback while clients record the responses.
+//! [`load`] measures hubs with thousands of agents. [`shim`] injects disk faults. [`host`] provides processes, ports
+//! and directories for these and for the end-to-end tests.
 
 pub mod cli;
 pub mod cluster;

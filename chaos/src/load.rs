@@ -1,17 +1,17 @@
-//! Many agents against real hub processes: `windlass-chaos load`.
+//! Load tests with many agents against real hub processes: `windlass-chaos load`.
 //!
-//! The agents are the real protocol's agent half over real QUIC with identities of their own, enrolled with real tokens; what
-//! they lack is a cluster. So what is measured is the hub, and the way back to it.
+//! Each agent enrols with a real token and runs the real session protocol over QUIC, but has no Kubernetes cluster. The
+//! tests therefore measure the hub and the connections to it.
 //!
-//! | module | what |
+//! | module | purpose |
 //! |---|---|
-//! | `agent` | one agent: enrols, dials with backoff, keeps a session |
-//! | `crowd` | many of them, and what they have seen |
-//! | `measure` | memory per session; the return of everybody after a restart of all hubs |
-//! | `deliver` | a commit to the last agent; changes in a cluster to the API |
-//! | `rollout` | a commit through the steps of a policy, and back, with simulated clusters |
-//! | `stage` | the repository, the set, whole agents |
-//! | `cli` | arguments |
+//! | `agent` | one agent that enrols, connects with backoff and keeps a session |
+//! | `crowd` | a set of agents and their statistics |
+//! | `measure` | memory per session, and reconnect time after all hubs restart |
+//! | `deliver` | latency from a commit to the last agent, and from a cluster change to the API |
+//! | `rollout` | duration of a rollout and a rollback on simulated clusters |
+//! | `stage` | the Git repository, the ApplicationSet and complete agents |
+//! | `cli` | command-line arguments |
 
 pub mod agent;
 pub mod cli;

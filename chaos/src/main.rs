@@ -1,4 +1,4 @@
-//! The binary `windlass-chaos`: parses arguments and prints what the library found. Never simulates anything itself.
+//! The entry point of the `windlass-chaos` binary. All logic is in the library.
 
 use std::process::ExitCode;
 

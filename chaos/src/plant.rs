@@ -1,48 +1,48 @@
-//! Bugs that can be planted on purpose: they prove that the invariants find what they are for.
+//! Deliberate bugs that verify that the simulation's invariants detect real mistakes.
 //!
-//! Always compiled, reachable only by the flag `--plant`. Each one is a mistake that somebody could make in a shell or a replica.
+//! They are always compiled in, but enabled only by `--plant`. Each is a plausible mistake in the hub's or agent's IO
+//! code, or in a replica.
 
 use clap::ValueEnum;
 
-/// A mistake that the run makes from its beginning on.
+/// A deliberate bug that is active for the whole simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Plant {
-    /// The agent ends every assignment that a whole delta does not name.
+    /// The agent deletes every assignment that is missing from a full state update
     AbsenceDeletes,
-    /// The planner proposes without uids, revisions and ordinals to hold it to what it saw.
+    /// The planner omits the UID, revision and ordinal preconditions from its proposals
     NoPreconditions,
-    /// A gateway computes deltas from an older state and calls them the newest.
+    /// A gateway computes updates from an outdated state but labels them with the latest generation
     OlderGeneration,
-    /// The agent's disk comes back as it was one checkpoint earlier.
+    /// After a restart, the agent's disk reverts to the previous checkpoint
     DiskRollsBack,
-    /// A replica puts its own clock into what it applies.
+    /// A replica uses its own clock when it applies log entries
     OwnTime,
-    /// The agent says that a resume point is durable before it is.
+    /// The agent treats a resume point as durable before it is written
     ForgetsOperations,
-    /// The gateway acknowledges receipts before they are committed.
+    /// The gateway acknowledges status reports before they are committed
     AcknowledgesEarly,
-    /// The gateway proposes receipts of one session side by side and says "busy" when a batch is lost: a later batch then
-    /// acknowledges the lost one.
+    /// The gateway proposes a session's status reports concurrently, so a later batch acknowledges a lost one
     PipelinesReceipts,
-    /// A gateway refuses for good from a replica that is behind the log.
+    /// A gateway permanently refuses an agent based on a replica that lags behind the log
     RefusesFromMemory,
-    /// A restarted replica skips one entry of its log.
+    /// A restarted replica skips one log entry
     SkipsEntry,
-    /// The agent prunes whatever it finds that is tracked and not desired, whatever the policy says.
+    /// The agent prunes resources even if the sync policy disables pruning
     PrunesAlways,
-    /// The planner writes what generators ask for in the name of whoever changed the set.
+    /// The planner deletes generated Applications under a user's name, which bypasses the deletion safeguard
     BorrowsNames,
-    /// The gateway takes receipts for those of whichever cluster their Application is on.
+    /// The gateway accepts an agent's status reports for Applications on other clusters
     BelievesReceipts,
-    /// No hub tells what its clock shows: the newest word counts.
+    /// Hubs do not report their clocks, so the latest timestamp from any hub is trusted
     TrustsAnyClock,
-    /// A hub issues tokens and certificates by its own clock.
+    /// A hub issues tokens and certificates using only its own clock
     IssuesByOwnClock,
-    /// The gateway takes what an agent said of the release before for its word on the newest one.
+    /// The gateway attributes a health report for the previous bundle to the latest bundle
     CountsOldHealth,
-    /// Replicas take a check without an answer for a good one.
+    /// Replicas treat a rollout check without a result as passed
     TakesSilenceForGood,
-    /// Replicas forget answers of checks that are outside of their limits.
+    /// Replicas ignore failed rollout check results
     ForgetsBadAnswers,
 }
 
@@ -68,7 +68,7 @@ impl Plant {
         Self::ForgetsBadAnswers,
     ];
 
-    /// What `--plant` calls it.
+    /// Returns the value of `--plant` that selects this bug.
     #[must_use]
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()

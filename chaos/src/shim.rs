@@ -1,8 +1,8 @@
-//! A disk that misbehaves on demand: slow or failing syncs, a full disk, and a trace of everything that was written.
+//! Disk fault injection: slow or failing fsyncs, a full disk, and a trace of all writes.
 //!
-//! The disk itself is `chaos/shim/disk.c`, preloaded into the program under test; its first page documents variables,
-//! control file and trace. Here it is compiled (a C compiler is all it needs), aimed at a directory, and told what to do.
-//! Linux only. Never loaded into this process, never installed anywhere.
+//! The faults are implemented in `chaos/shim/disk.c`, which is preloaded into the process under test. Its header
+//! documents the environment variables, the control file and the trace format. This module compiles it with the system
+//! C compiler and controls it. It works only on Linux, and is never installed or loaded into the current process.
 //!
 //! ```no_run
 //! # fn main() -> anyhow::Result<()> {
@@ -33,31 +33,32 @@ use anyhow::{Context as _, Result, ensure};
 pub use self::clock::Clock;
 pub use self::trace::{Event, Marker, read_trace};
 
-/// What the disk does wrong. The default is nothing.
+/// The disk faults to inject. The default injects none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// How much longer every `fsync` and `fdatasync` takes (milliseconds count).
+    /// The delay added to every `fsync` and `fdatasync`, with millisecond resolution.
     pub fsync: Duration,
-    /// Every `fsync` and `fdatasync` fails with EIO.
+    /// Whether every `fsync` and `fdatasync` fails with EIO.
     pub fsync_fails: bool,
-    /// Which writes fail for want of space.
+    /// The writes that fail with ENOSPC.
     pub full: Full,
-    /// The disk is full after so many more bytes, counted from when this is set: a short write, then ENOSPC.
+    /// The number of further bytes after which the disk is full. The write that crosses the limit is short, and later
+    /// ones fail with ENOSPC.
     pub full_after: Option<u64>,
 }
 
-/// How full a disk is.
+/// The simulated level of disk exhaustion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Full {
     #[default]
     Not,
-    /// What makes a file larger, or makes a file, fails with ENOSPC; overwriting works.
+    /// Creating or growing a file fails with ENOSPC, but overwriting works.
     Growth,
     /// Every write fails with ENOSPC.
     All,
 }
 
-/// The disk below one directory, for any number of programs.
+/// A fault injector for the files under one directory. Several processes can share it.
 #[derive(Debug, Clone)]
 pub struct Disk {
     library: PathBuf,
@@ -67,28 +68,32 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A disk for `directory`, which is made when missing; what it does wrong is written to the file `control`, which
-    /// must lie outside. Compiles the library when that has not been done yet.
+    /// Creates a fault injector for `directory`, creating the directory and compiling the library if needed. The active
+    /// faults are stored in the file `control`, which must be outside `directory`.
     ///
     /// # Errors
-    /// Without a C compiler, or when a folder cannot be made.
+    /// Fails if there is no C compiler or the directory cannot be created.
     pub fn new(directory: &Path, control: &Path) -> Result<Self> {
-        fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))?;
-        let directory = directory.canonicalize().with_context(|| format!("resolve {}", directory.display()))?;
-        ensure!(!control.starts_with(&directory), "the control file lies on the disk that it controls");
+        fs::create_dir_all(directory).with_context(|| format!("failed to create {}", directory.display()))?;
+        let directory =
+            directory.canonicalize().with_context(|| format!("failed to resolve {}", directory.display()))?;
+        ensure!(
+            !control.starts_with(&directory),
+            "the control file must be outside the directory in which faults are injected"
+        );
         let disk = Self { library: library()?, directory, control: control.to_path_buf(), trace: None };
         disk.set(&Faults::default())?;
         Ok(disk)
     }
 
-    /// Records every change to the file `trace` (appended; outside of the directory); [`read_trace`] reads it.
+    /// Appends every change to the file `trace`, which must be outside the directory. Read it with [`read_trace`].
     #[must_use]
     pub fn recording(mut self, trace: &Path) -> Self {
         self.trace = Some(trace.to_path_buf());
         self
     }
 
-    /// The environment of a program that is to run on this disk.
+    /// Returns the environment variables that enable fault injection in a child process.
     #[must_use]
     pub fn environment(&self) -> Vec<(&'static str, OsString)> {
         let mut variables = vec![
@@ -100,14 +105,14 @@ impl Disk {
         variables
     }
 
-    /// Changes what the disk does wrong; in force from the next call of the program on.
+    /// Sets the active faults, effective from the child process's next file operation.
     ///
     /// # Errors
-    /// When the control file cannot be replaced.
+    /// Fails if the control file cannot be replaced.
     pub fn set(&self, faults: &Faults) -> Result<()> {
         let aside = self.control.with_extension("new");
-        fs::write(&aside, faults.text()).with_context(|| format!("write {}", aside.display()))?;
-        fs::rename(&aside, &self.control).with_context(|| format!("replace {}", self.control.display()))
+        fs::write(&aside, faults.text()).with_context(|| format!("failed to write {}", aside.display()))?;
+        fs::rename(&aside, &self.control).with_context(|| format!("failed to replace {}", self.control.display()))
     }
 }
 
@@ -126,20 +131,20 @@ impl Faults {
     }
 }
 
-/// The compiled library; compiled once for each version of its source, beside this executable.
+/// Returns the path of the disk fault library, compiling it once per version of its source.
 ///
 /// # Errors
-/// Without a C compiler (`cc`, or what `CC` names).
+/// Fails if there is no C compiler (`cc`, or the one in `CC`).
 pub fn library() -> Result<PathBuf> {
     compiled("disk", SOURCE)
 }
 
-/// A compiled library, beside this executable.
+/// Compiles a C source into a shared library next to the current executable, unless it is cached, and returns its path.
 fn compiled(name: &str, source: &str) -> Result<PathBuf> {
-    let executable = std::env::current_exe().context("find this executable")?;
-    let beside = executable.parent().context("an executable lies in a folder")?;
+    let executable = std::env::current_exe().context("failed to find the path of the current executable")?;
+    let beside = executable.parent().context("the current executable has no parent directory")?;
     compiled_in(name, source, &beside.join("windlass-shim")).or_else(|error| {
-        // An installed executable may lie where nobody may write.
+        // The directory of an installed executable may be read-only.
         let own = std::env::temp_dir().join(format!("windlass-shim-{}", std::process::id()));
         compiled_in(name, source, &own).map_err(|_| error)
     })
@@ -152,12 +157,12 @@ fn compiled_in(name: &str, text: &str, folder: &Path) -> Result<PathBuf> {
     if path.is_file() {
         return Ok(path);
     }
-    fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
-    // Several test processes may do this at once: each under a name of its own, then one rename.
+    fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
+    // Several test processes may compile at once, so each uses a unique name and renames the result.
     let thread = std::thread::current().id();
     let own = format!("{name}-{}-{thread:?}", std::process::id());
     let (source, object) = (folder.join(format!("{own}.c")), folder.join(format!("{own}.so")));
-    fs::write(&source, text).with_context(|| format!("write {}", source.display()))?;
+    fs::write(&source, text).with_context(|| format!("failed to write {}", source.display()))?;
     let compiler = std::env::var_os("CC").unwrap_or_else(|| "cc".into());
     let output = Command::new(&compiler)
         .args(["-shared", "-fPIC", "-O2", "-o"])
@@ -165,10 +170,10 @@ fn compiled_in(name: &str, text: &str, folder: &Path) -> Result<PathBuf> {
         .arg(&source)
         .arg("-lpthread")
         .output()
-        .with_context(|| format!("run the C compiler {}", compiler.display()))?;
-    ensure!(output.status.success(), "{name}.c does not compile:\n{}", String::from_utf8_lossy(&output.stderr));
-    fs::rename(&object, &path).with_context(|| format!("rename {}", object.display()))?;
-    fs::remove_file(&source).with_context(|| format!("remove {}", source.display()))?;
+        .with_context(|| format!("failed to run the C compiler {}", compiler.display()))?;
+    ensure!(output.status.success(), "failed to compile {name}.c:\n{}", String::from_utf8_lossy(&output.stderr));
+    fs::rename(&object, &path).with_context(|| format!("failed to rename {}", object.display()))?;
+    fs::remove_file(&source).with_context(|| format!("failed to remove {}", source.display()))?;
     Ok(path)
 }
 
@@ -192,7 +197,7 @@ mod tests {
             Self { folder, disk }
         }
 
-        /// Runs a script in the data directory; whether it succeeded, and what it complained about.
+        /// Runs a script in the data directory. Returns whether it succeeded, and its standard error.
         fn run(&self, script: &str) -> (bool, String) {
             let mut command = Command::new("sh");
             command.args(["-c", script]).current_dir(self.folder.path().join("data")).envs(self.disk.environment());
@@ -206,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn records_what_happens_below_the_directory_and_nothing_else() {
+    fn records_only_changes_under_the_directory() {
         let shell = Shell::new();
         let script = "mkdir d; printf one > d/a; printf two >> d/a; mv d/a d/b; sync d/b; sync d; echo x > ../else";
         assert_eq!(shell.run(script), (true, String::new()));
@@ -231,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_what_fits_and_a_freed_one_everything() {
+    fn a_full_disk_truncates_writes_until_space_is_freed() {
         let shell = Shell::new();
         assert!(shell.run("printf 0123456789 > a").0);
         shell.disk.set(&Faults { full: Full::Growth, ..Faults::default() }).unwrap();
@@ -243,7 +248,7 @@ mod tests {
         shell.disk.set(&Faults { full_after: Some(4), ..Faults::default() }).unwrap();
         assert!(!shell.run("printf 0123456789 >> a").0);
         let text = fs::read_to_string(shell.folder.path().join("data/a")).unwrap();
-        assert_eq!(text, "new34567890123", "the write was cut");
+        assert_eq!(text, "new34567890123", "the write must be truncated");
         shell.disk.set(&Faults::default()).unwrap();
         assert!(shell.run("echo > b").0);
     }

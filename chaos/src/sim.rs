@@ -1,13 +1,13 @@
-//! A run: the world, its events one after the other, and what came of it.
+//! The simulation: its world state, event loop and outcome.
 //!
-//! | file | models |
+//! | module | models |
 //! |---|---|
-//! | `timeline`, `random`, `profile`, `event` | virtual time, chance, parameters, what can happen |
-//! | `hub`, `planner`, `gateway`, `outbox` | replicas on the log, leaders, the hub's end of sessions, their batches |
-//! | `agent` and below, `kubernetes` | the agent's process, disk and end of sessions; its API server |
-//! | `client`, `git`, `fault` | people, commits, breakage |
-//! | `mischief`, `clocks`, `rings`, `checks` | one agent that breaks all rules; one clock that is a year ahead; commits that crash or err |
-//! | `history`, `liveness` | the truth to judge by; the phase in which all must converge |
+//! | `timeline`, `random`, `profile`, `event` | virtual time, randomness, run parameters, event types |
+//! | `hub`, `planner`, `gateway`, `outbox` | replicas, the leader's planner, the hub side of sessions, report batching |
+//! | `agent`, `kubernetes` | the agent's process, disk and sessions; its API server |
+//! | `client`, `git`, `fault` | users, commits, injected faults |
+//! | `mischief`, `clocks`, `rings`, `checks` | a misbehaving agent; a wrong clock; gated rollouts and their checks |
+//! | `history`, `liveness` | the reference data for invariants; the final convergence phase |
 
 mod agent;
 mod checks;
@@ -61,31 +61,33 @@ use crate::{
     invariants::{Finding, Invariants},
 };
 
-/// Everything that exists in a run.
+/// The complete state of one simulation run.
 #[derive(Debug)]
 pub(crate) struct World {
     time: Timeline,
     plant: Option<Plant>,
     trouble: Option<Trouble>,
-    /// Numbers of the receipts that the bad agent made up.
+    /// The sequence numbers of the status reports that the misbehaving agent forged.
     made_up: BTreeSet<ReceiptSeq>,
     log: Vec<Arc<Envelope>>,
     hubs: BTreeMap<u64, Hub>,
-    /// The hub that was elected last; it may be down, or no longer know that it leads.
+    /// The most recently elected hub. It may be down or may have lost its leader state.
     leader: u64,
-    /// Entries that at least one replica has applied.
+    /// The number of log entries that at least one replica has applied.
     first_applied: usize,
     git: Git,
     /// Bundles that never become healthy.
     crashing: BTreeSet<Digest>,
-    /// On a quorum before a digest is proposed; never lost here.
+    /// The rendered content by digest. Real hubs store it on a quorum before proposing its digest, so the simulation
+    /// never loses it.
     blobs: BTreeMap<Digest, Arc<Vec<u8>>>,
-    /// By name of the Cluster that each serves.
+    /// The agents, keyed by cluster name.
     agents: BTreeMap<String, Agent>,
     links: BTreeMap<u64, Link>,
     next_link: u64,
     outboxes: BTreeMap<u64, Outbox>,
-    /// Clusters that were removed from the hub at some time, or whose agent lost its disk: what they still hold is nobody's.
+    /// The clusters that were removed at some point or whose agent lost its disk. They may have leftover resources that
+    /// no Application manages.
     forgetful: BTreeSet<String>,
     history: History,
     invariants: Invariants,
@@ -93,7 +95,7 @@ pub(crate) struct World {
     failure: Option<Failure>,
 }
 
-/// Runs one seed: safety phase, then liveness phase.
+/// Simulates one seed: first the safety phase with faults, then the liveness phase without them.
 #[must_use]
 pub fn simulate(options: &Options) -> Outcome {
     let mut world = World::new(options);
@@ -143,7 +145,7 @@ impl World {
         }
     }
 
-    /// The first events; the group is bootstrapped without faults.
+    /// Bootstraps the hub cluster without faults and schedules the first events.
     fn begin(&mut self) {
         let profile = self.time.profile.clone();
         self.time.note(format_args!("{profile:?}"));
@@ -162,7 +164,7 @@ impl World {
         let command = Command::Bootstrap { cluster_id: "sim".to_owned(), trust_domain: "sim".to_owned(), uids };
         self.time.faults = false;
         self.elect();
-        // Who founds a group lets the others in.
+        // The hub that bootstraps the cluster also admits the other hubs.
         let founder = if self.trouble == Some(Trouble::WrongClock) { clocks::FOUNDER } else { self.leader };
         self.propose(founder, ("hub", command), Vec::new(), Waiter::Gateway);
         let names: Vec<String> = self.agents.keys().cloned().collect();
@@ -237,7 +239,7 @@ impl World {
         }
     }
 
-    /// Takes a verdict in; the first failure ends the run.
+    /// Records the result of an invariant check. The first violation ends the run.
     fn judge(&mut self, verdict: Result<(), Finding>) {
         if let Err(Finding { invariant, rule, message }) = verdict {
             self.fail(invariant, rule, message);

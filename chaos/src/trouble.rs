@@ -1,27 +1,27 @@
-//! What one participant does wrong in a run, on top of its faults: everybody else must not notice.
+//! Persistent misbehaviours that a simulation can add to its random faults. They must not affect the rest of the fleet.
 
 use clap::ValueEnum;
 
-/// Chosen by the flag `--trouble`.
+/// A misbehaviour that lasts for the whole simulation run, selected with `--trouble`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Trouble {
-    /// One agent among a hundred sends what is too large, too much, out of order and about the Applications of others, again and again.
+    /// One of 100 agents keeps sending oversized, out-of-order and forged messages
     BadAgent,
-    /// The clock of one hub is a year ahead; later the group is restored from a backup.
+    /// One hub's clock is a year ahead, and the hub cluster is later restored from a backup
     WrongClock,
-    /// Commits that crash on every cluster, in a fleet that is released ring by ring.
+    /// Some commits crash on every cluster, and the fleet is updated by gated rollouts
     BadCommits,
-    /// The same in a fleet that shares one directory, with clusters that join while commits are on their way.
+    /// Like bad-commits, but all clusters share one source directory and new clusters join during rollouts
     Newcomers,
 }
 
 impl Trouble {
-    /// Whether one fleet is released ring by ring, and nothing else happens.
+    /// Returns whether users only run gated rollouts to one fleet, instead of the general workload.
     pub(crate) const fn is_in_rings(self) -> bool {
         matches!(self, Self::BadCommits | Self::Newcomers)
     }
 
-    /// What `--trouble` calls it.
+    /// Returns the value of `--trouble` that selects this misbehaviour.
     #[must_use]
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()

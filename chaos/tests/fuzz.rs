@@ -1,7 +1,7 @@
-//! Seeded mutation of what comes from outside: nothing that is read there panics.
+//! Seeded mutation fuzzing, which checks that parsers of external input never panic.
 //!
-//! Each target runs for `WINDLASS_FUZZ_SECONDS` (2). A failure prints its seed and the input;
-//! `WINDLASS_FUZZ_SEED=N WINDLASS_FUZZ_SECONDS=0` runs that one case again.
+//! Each target runs for `WINDLASS_FUZZ_SECONDS` (default 2). A failure prints its seed and input. Rerun that case with
+//! `WINDLASS_FUZZ_SEED=N WINDLASS_FUZZ_SECONDS=0`.
 
 #![allow(
     clippy::indexing_slicing,

@@ -1,6 +1,7 @@
-//! Sessions between a real hub and real agents in one process: identities that change, run out or are replaced under them.
+//! Tests sessions between a real hub and real agents in one process while certificates expire, renew or change their
+//! root CA.
 //!
-//! The hub is driven through its replica, the agents work on simulated clusters. Waiting is for the state to change.
+//! The tests drive the hub through its replica and wait for state changes. The agents run on simulated clusters.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
@@ -27,14 +28,14 @@ use windlass_protocol::{ids::Digest, resource::Kind, time::Millis};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A hub of one node, and where it keeps its data.
+/// A single-node hub and its data directory.
 struct Hub {
     config: Config,
     node: Node,
     folder: tempfile::TempDir,
 }
 
-/// An agent that may be stopped and started again on its data.
+/// An agent that can be stopped and restarted with the same data.
 struct Agent {
     name: String,
     config: AgentConfig,
@@ -60,7 +61,7 @@ impl Hub {
         }
         init(&config).await.unwrap();
         let node = Node::start(&config).await.unwrap();
-        // The same places after a restart.
+        // Keep the same addresses after a restart.
         (config.listen_agents, config.listen_api) = (node.agents_address, node.api_address);
         Self { config, node, folder }
     }
@@ -96,10 +97,10 @@ impl Hub {
                 revision.changed().await.unwrap();
             }
         };
-        assert!(timeout(PATIENCE, waiting).await.is_ok(), "waited in vain for {what}");
+        assert!(timeout(PATIENCE, waiting).await.is_ok(), "timed out waiting for {what}");
     }
 
-    /// Proposes the next step of a rotation; gives the pin of the root that signs then.
+    /// Proposes the next step of a root CA rotation and returns the pin of the root that signs afterwards.
     async fn rotate(&self, step: impl FnOnce(&TrustRecord) -> TrustRecord) -> String {
         let record = step(self.node.replica.state().trust());
         let roots = windlass_transport::identity::TrustBundle::from_pem(&record.roots).unwrap();
@@ -142,13 +143,13 @@ impl Agent {
         (**state.cluster(&object.uid).unwrap()).clone()
     }
 
-    /// What the agent says about its identity.
+    /// Returns the certificate trust information that the agent reports in `status.facts.trust`.
     fn trust(&self, state: &State) -> Value {
         let object = state.object(&ObjectKey::new(Kind::Cluster, "", self.name.as_str())).unwrap();
         object.value().pointer("/status/facts/trust").cloned().unwrap_or_default()
     }
 
-    /// Connected, with a certificate below this root.
+    /// Returns whether the agent is connected with a certificate issued under the root `pin`.
     fn is_below(&self, state: &State, pin: &str) -> bool {
         self.record(state).session.is_some() && self.trust(state)["issuedBelow"] == json!(pin)
     }
@@ -170,7 +171,7 @@ async fn a_root_is_replaced_with_agents_connected_and_one_offline() {
     let new = hub.begin_rotation().await;
     assert_ne!(new, old);
     let told = trust::unready(&hub.node.replica.state()).unwrap();
-    assert_eq!(told, (vec!["east".to_owned()], 1), "nobody can have renewed yet");
+    assert_eq!(told, (vec!["east".to_owned()], 1), "no agent can have renewed yet");
     hub.wait("a certificate below the new root", |state| east.is_below(state, &new)).await;
     let state = hub.node.replica.state();
     assert_eq!(east.trust(&state)["roots"], json!([new, old]));
@@ -178,23 +179,23 @@ async fn a_root_is_replaced_with_agents_connected_and_one_offline() {
     assert_ne!(east.record(&state).serial, before.serial);
     assert_eq!(trust::unready(&state).unwrap(), (Vec::new(), 0));
 
-    // It knows the old root only: the cross-signed certificate lets it in.
+    // This agent knows only the old root, so it connects by way of the cross-signed certificate.
     west.start();
-    hub.wait("the one that was offline", |state| west.is_below(state, &new)).await;
+    hub.wait("the offline agent to renew its certificate", |state| west.is_below(state, &new)).await;
 
     assert_eq!(hub.finish_rotation().await, new);
     hub.wait("one root", |state| {
         [&east, &west].iter().all(|agent| agent.is_below(state, &new) && agent.trust(state)["roots"] == json!([new]))
     })
     .await;
-    // And everybody comes back.
+    // Agents can still reconnect after the rotation.
     west.stop(&hub).await;
     west.start();
     hub.wait("a session below the new root", |state| west.is_below(state, &new)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_missed_a_whole_rotation_renews_as_a_stranger() {
+async fn an_agent_that_missed_a_whole_rotation_renews_without_a_valid_certificate() {
     let hub = Hub::start(None).await;
     let mut agent = hub.join("edge").await;
     agent.stop(&hub).await;
@@ -207,10 +208,10 @@ async fn an_agent_that_missed_a_whole_rotation_renews_as_a_stranger() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_whose_certificate_has_run_out_may_only_renew() {
+async fn an_agent_whose_certificate_has_expired_may_only_renew() {
     let hub = Hub::start(Some(Duration::from_secs(2))).await;
     let agent = hub.join("edge").await;
-    // Faster than the agent looks at its certificate: the hub ends the session, and no handshake succeeds any more.
+    // The certificate expires before the agent checks it, so the hub closes the session and normal handshakes fail.
     let first = agent.record(&hub.node.replica.state()).serial;
     hub.wait("a renewed certificate in use", |state| {
         let record = agent.record(state);
@@ -222,11 +223,11 @@ async fn an_agent_whose_certificate_has_run_out_may_only_renew() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_outlives_the_certificate_that_it_began_with() {
-    // Renewed when the agent first looks again, after ten seconds.
+    // The agent renews the certificate at its first check, after ten seconds.
     let hub = Hub::start(Some(Duration::from_secs(15))).await;
     let agent = hub.join("edge").await;
     let first = agent.record(&hub.node.replica.state()).serial;
-    // No object changes with it.
+    // A renewal changes no API object, so poll for it.
     let renewed = async |known: &[Option<[u8; 16]>]| {
         let serial = || agent.record(&hub.node.replica.state()).serial;
         let is_new = async || Ok(Some(serial()).filter(|serial| !known.contains(serial)));
@@ -240,14 +241,14 @@ async fn a_session_outlives_the_certificate_that_it_began_with() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_that_restarts_sends_its_agents_away_and_gets_them_back() {
+async fn a_restarting_hub_disconnects_its_agents_and_they_reconnect() {
     let Hub { config, node, folder } = Hub::start(None).await;
     let hub = Hub { config, node, folder };
     let mut agent = hub.join("east").await;
     let Hub { config, node, folder } = hub;
     let begun = std::time::Instant::now();
     node.stop().await;
-    assert!(begun.elapsed() < Duration::from_secs(5), "an agent that is sent away goes at once");
+    assert!(begun.elapsed() < Duration::from_secs(5), "the agent must disconnect promptly after GoAway");
     let port = config.listen_agents;
     windlass_chaos::host::wait_until(PATIENCE, "the agents' port", async || Ok(Some(std::net::UdpSocket::bind(port)?)))
         .await
@@ -257,6 +258,6 @@ async fn a_hub_that_restarts_sends_its_agents_away_and_gets_them_back() {
     let mut status = hub.node.replica.raft().status();
     timeout(PATIENCE, status.wait_for(|status| status.leader.is_some())).await.unwrap().unwrap();
     hub.node.replica.read_barrier().await.unwrap();
-    hub.wait("the agent's return", |state| agent.record(state).session.is_some()).await;
+    hub.wait("the agent to reconnect", |state| agent.record(state).session.is_some()).await;
     agent.stop(&hub).await;
 }

@@ -1,12 +1,14 @@
-//! The simulation as a test: fixed seeds hold, the same seed gives the same trace, and every planted bug is found.
+//! Runs the simulation as a test: fixed seeds pass, the same seed produces the same trace, and every planted bug is
+//! detected.
 
-#![allow(clippy::print_stdout, reason = "what a seed covered is shown beside its test")]
+#![allow(clippy::print_stdout, reason = "each test prints its seed's coverage")]
 
 use std::ops::RangeInclusive;
 
 use windlass_chaos::{Options, Plant, Trouble, cli, recording, simulate};
 
-/// Events of the safety phase in tests: short enough for a minute in a debug build, long enough for every kind of fault.
+/// The number of events with faults per run. It is low enough to finish in a minute in a debug build, and high enough
+/// to inject every kind of fault.
 const STEPS: u64 = 2_000;
 
 fn run(seeds: impl Iterator<Item = u64>) {
@@ -18,7 +20,7 @@ fn run(seeds: impl Iterator<Item = u64>) {
     }
 }
 
-// Four tests, so that they share the cores.
+// The seeds are split into four tests so that they run in parallel.
 
 #[test]
 fn seeds_1_to_5_hold() {
@@ -40,11 +42,11 @@ fn seeds_16_to_20_hold() {
     run(16..=20);
 }
 
-/// Seeds that once found a bug.
+/// Regression test with seeds that have detected bugs.
 #[test]
 fn seeds_of_old_bugs_hold() {
-    // 3 and 4: receipts of a restarted agent that were in the log before its session.
-    // 1029: an Application that was brought back after its end counted twice in its set's budget.
+    // Seeds 3 and 4: status reports of a restarted agent reach the log before its session does. Seed 1029: an
+    // Application that is restored after deletion must not count twice against its ApplicationSet's deletion budget.
     for seed in [3, 4, 1029] {
         let options = Options::new(seed);
         let outcome = simulate(&options);
@@ -59,27 +61,27 @@ fn holds(options: &Options) {
 }
 
 #[test]
-fn a_hundred_agents_do_not_notice_a_bad_one() {
+fn a_misbehaving_agent_does_not_affect_the_others() {
     holds(&Options { steps: STEPS, trouble: Some(Trouble::BadAgent), ..Options::new(1) });
 }
 
 #[test]
-fn nobody_notices_a_clock_that_is_a_year_ahead() {
-    // Another hub's clock each time.
+fn a_clock_that_is_a_year_ahead_has_no_effect() {
+    // Each seed makes a different hub's clock wrong.
     for seed in 1..=3 {
         holds(&Options { trouble: Some(Trouble::WrongClock), ..Options::new(seed) });
     }
 }
 
 #[test]
-fn a_commit_that_crashes_stays_in_its_ring() {
+fn a_crashing_commit_stays_in_the_first_step() {
     for seed in 1..=3 {
         holds(&Options { trouble: Some(Trouble::BadCommits), ..Options::new(seed) });
     }
 }
 
 #[test]
-fn clusters_that_join_get_what_others_have_proven() {
+fn new_clusters_get_the_verified_revision() {
     let mut joins = 0;
     for seed in 1..=4 {
         let options = Options { trouble: Some(Trouble::Newcomers), ..Options::new(seed) };
@@ -88,7 +90,7 @@ fn clusters_that_join_get_what_others_have_proven() {
         assert!(outcome.failure.is_none(), "{}", cli::describe(&options, &outcome));
         joins += outcome.coverage.joins;
     }
-    assert!(joins > 0, "no cluster joined while a commit was on its way");
+    assert!(joins > 0, "no cluster joined while a rollout was in progress");
 }
 
 #[test]
@@ -125,7 +127,7 @@ fn planted_bugs_of_agents_are_found() {
     for plant in [Plant::AbsenceDeletes, Plant::DiskRollsBack, Plant::ForgetsOperations] {
         is_found(plant, 1..=12);
     }
-    // An Application without pruning must lose a manifest: few seeds do.
+    // This needs a manifest to be removed from an Application without pruning, which few seeds do.
     is_found(Plant::PrunesAlways, 29..=56);
 }
 
@@ -139,10 +141,10 @@ fn planted_bugs_of_gateways_are_found() {
 }
 
 #[test]
-fn planted_bugs_that_let_one_speak_for_others_are_found() {
+fn planted_bugs_of_misplaced_trust_are_found() {
     is_found_with(Some(Trouble::BadAgent), Plant::BelievesReceipts, 1..=2);
     is_found_with(Some(Trouble::BadCommits), Plant::CountsOldHealth, 1..=3);
-    // An answer has to be lost in the moment that counts: few seeds do that.
+    // This needs a check result to be lost at the decisive moment, which few seeds do.
     is_found_with(Some(Trouble::BadCommits), Plant::TakesSilenceForGood, 20..=26);
     is_found_with(Some(Trouble::BadCommits), Plant::ForgetsBadAnswers, 8..=18);
     for plant in [Plant::TrustsAnyClock, Plant::IssuesByOwnClock] {

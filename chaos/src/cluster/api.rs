@@ -1,20 +1,20 @@
-//! A hub's API as a client of the tests speaks to it: one request, one [`Answer`]. Never retries, never hides a failure.
+//! A test client for the hub API. Each request returns one [`Answer`]; the client never retries or hides a failure.
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use reqwest::{Certificate, Client, Method, StatusCode};
 use serde_json::Value;
 
-/// How long a client waits for one answer. Longer than an election, shorter than the hub's own limit: a paused hub must not
-/// hold a client for long.
+/// The timeout of one request. It is longer than a leader election but shorter than the hub's own timeout, so that a
+/// paused hub does not block a client for long.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The header that says that a read may be behind.
+/// The response header with which a hub marks a read as possibly stale.
 const READ_HEADER: &str = "windlass-read";
 
-/// The hubs of a group, with what it takes to speak to them. Cheap to clone; a clone has connections of its own.
+/// The addresses and credentials of all hubs in a hub cluster. It is cheap to clone and contains no connections.
 #[derive(Clone, Debug)]
 pub struct Access {
     inner: Arc<Inner>,
@@ -28,87 +28,92 @@ struct Inner {
 
 impl std::fmt::Debug for Inner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the token.
+        // Keep the token out of logs.
         f.debug_struct("Inner").field("hubs", &self.hubs).finish_non_exhaustive()
     }
 }
 
-/// Connections to every hub of a group.
+/// An HTTP client for all hubs in a hub cluster.
 #[derive(Clone, Debug)]
 pub struct Api {
     access: Access,
     client: Client,
 }
 
-/// How a request ended.
+/// The result of one API request.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// The hub did what was asked; a read says here whether it may be behind.
+    /// The request succeeded.
     Ok {
         body: Value,
-        /// `follower` or `stale`, when the hub says so.
+        /// `follower` or `stale`, if the hub marked the read as possibly stale.
         label: Option<String>,
     },
-    /// A definite refusal; nothing was changed.
+    /// The hub rejected the request and changed nothing.
     Refused {
         code: u16,
-        /// `reason` of the Kubernetes `Status` in the answer.
+        /// The `reason` of the Kubernetes `Status` in the response.
         reason: String,
         message: String,
-        /// As of [`Self::Ok`]: that there is no such object may be old news, too.
+        /// The staleness label, as in [`Self::Ok`]. A "not found" response can be stale too.
         label: Option<String>,
     },
-    /// Certainly not done: the request never arrived, or the hub had no place for it.
+    /// The request certainly had no effect: the connection failed, or the hub returned 429.
     NotDone(String),
-    /// No answer, or one that leaves it open.
+    /// The request may or may not have taken effect: there was no response, or a server error.
     Unknown(String),
 }
 
 impl Access {
-    /// From the administrator's kubeconfig and the addresses (`host:port`) of all hubs.
+    /// Reads the credentials from the admin kubeconfig. `hubs` lists the `host:port` address of every hub.
     ///
     /// # Errors
-    /// When the kubeconfig cannot be read.
+    /// Fails if the kubeconfig is invalid or lacks the CA certificate or the token.
     pub fn new(kubeconfig: &str, hubs: Vec<String>) -> Result<Self> {
         windlass_transport::install_crypto_provider();
         let config = windlass_protocol::yaml::value(kubeconfig).context("the kubeconfig is not YAML")?;
-        let text = |pointer: &str| config.pointer(pointer).and_then(Value::as_str).context("a kubeconfig without it");
-        let authority = text("/clusters/0/cluster/certificate-authority-data").context("certificate authority")?;
-        let roots = STANDARD.decode(authority).context("the authority is not base64")?;
-        let roots = Certificate::from_pem_bundle(&roots).context("the authority is no certificate")?;
-        let token = text("/users/0/user/token").context("token")?.to_owned();
+        let text = |pointer: &str| {
+            config.pointer(pointer).and_then(Value::as_str).context("the field is missing from the kubeconfig")
+        };
+        let authority = text("/clusters/0/cluster/certificate-authority-data")
+            .context("failed to read certificate-authority-data")?;
+        let roots =
+            STANDARD.decode(authority).context("certificate-authority-data in the kubeconfig is not valid base64")?;
+        let roots = Certificate::from_pem_bundle(&roots)
+            .context("certificate-authority-data in the kubeconfig is not a PEM certificate")?;
+        let token = text("/users/0/user/token").context("failed to read the user's token")?.to_owned();
         Ok(Self { inner: Arc::new(Inner { roots, token, hubs }) })
     }
 
-    /// How many hubs there are.
+    /// Returns the number of hubs.
     #[must_use]
     pub fn hubs(&self) -> usize {
         self.inner.hubs.len()
     }
 
-    /// Fresh connections.
+    /// Creates a client with its own connection pool.
     ///
     /// # Errors
-    /// When TLS cannot be set up.
+    /// Fails if TLS cannot be set up.
     pub fn connect(&self) -> Result<Api> {
         let client = Client::builder()
             .tls_certs_only(self.inner.roots.clone())
             .connect_timeout(ANSWER_TIME_MAX)
             .timeout(ANSWER_TIME_MAX)
             .build()
-            .context("no HTTP client")?;
+            .context("failed to create the HTTP client")?;
         Ok(Api { access: self.clone(), client })
     }
 }
 
 impl Api {
-    /// How many hubs there are.
+    /// Returns the number of hubs.
     #[must_use]
     pub fn hubs(&self) -> usize {
         self.access.hubs()
     }
 
-    /// One request to the hub at `hub` (counted from 0).
+    /// Sends one request to the hub with the zero-based index `hub`.
     pub async fn send(&self, hub: usize, method: Method, path: &str, body: Option<&Value>) -> Answer {
         let Some(address) = self.access.inner.hubs.get(hub) else {
             return Answer::NotDone(format!("there is no hub {hub}"));
@@ -126,20 +131,20 @@ impl Api {
         let code = response.status();
         let label = response.headers().get(READ_HEADER).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let body: Value = match response.bytes().await {
-            // `/readyz` and the like say a word, not an object.
+            // Endpoints such as `/readyz` return plain text, not JSON.
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&bytes).into_owned())),
-            // An error that was cut off says what it is by its code.
+            // For an error response the status code is enough, even if the body is truncated.
             Err(error) if code.is_success() => return Answer::Unknown(describe(&error)),
             Err(_) => Value::Null,
         };
         classify(code, body, label)
     }
 
-    /// A delivery of a Git host, which proves itself by headers.
+    /// Sends a webhook as a Git provider would, authenticated only by `headers`.
     ///
     /// # Errors
-    /// When the hub does not take it.
+    /// Fails if the hub is unreachable or rejects the webhook.
     pub async fn deliver(&self, hub: usize, headers: &[(&'static str, &str)], body: &Value) -> Result<()> {
         let address = self.access.inner.hubs.get(hub).with_context(|| format!("there is no hub {hub}"))?;
         let mut request = self.client.post(format!("https://{address}/api/webhook")).body(body.to_string());
@@ -150,18 +155,18 @@ impl Api {
         Ok(())
     }
 
-    /// `GET` that must succeed.
+    /// Sends a `GET` request and returns the response body.
     ///
     /// # Errors
-    /// Whatever came instead of the object.
+    /// Fails unless the hub responds with success.
     pub async fn get(&self, hub: usize, path: &str) -> Result<Value> {
         self.send(hub, Method::GET, path, None).await.ok().with_context(|| format!("GET {path} at hub {}", hub + 1))
     }
 
-    /// Reads a list to its end, which may take longer than other answers; gives its bytes.
+    /// Downloads a large response, such as a long list, with the timeout `within` instead of the default.
     ///
     /// # Errors
-    /// When it does not come in time.
+    /// Fails if the request fails or times out.
     pub async fn download(&self, hub: usize, path: &str, within: Duration) -> Result<Vec<u8>> {
         let address = self.access.inner.hubs.get(hub).with_context(|| format!("there is no hub {hub}"))?;
         let request = self.client.get(format!("https://{address}{path}")).timeout(within);
@@ -169,25 +174,28 @@ impl Api {
         Ok(response.bytes().await?.into())
     }
 
-    /// What a hub says about the group.
+    /// Returns the status of the hub cluster as reported by one hub.
     pub async fn status(&self, hub: usize) -> Result<Value> {
         let answer = self.get(hub, "/hub/status").await?;
         Ok(answer.get("status").cloned().unwrap_or_default())
     }
 
-    /// Whether a hub serves and knows a leader.
+    /// Succeeds if the hub is serving requests and knows the leader.
     pub async fn ready(&self, hub: usize) -> Result<()> {
         self.get(hub, "/readyz").await.map(drop)
     }
 }
 
 impl Answer {
-    /// The body of an answer that must be good.
+    /// Returns the body of a successful response, or an error that describes the failure.
     pub fn ok(self) -> Result<Value> {
-        ensure!(matches!(self, Self::Ok { .. }), "{self:?}");
         match self {
             Self::Ok { body, .. } => Ok(body),
-            Self::Refused { .. } | Self::NotDone(_) | Self::Unknown(_) => Ok(Value::Null),
+            Self::Refused { code, reason, message, .. } => {
+                bail!("the hub rejected the request: {code} {reason}: {message}")
+            }
+            Self::NotDone(cause) => bail!("the request was not processed: {cause}"),
+            Self::Unknown(cause) => bail!("the outcome of the request is unknown: {cause}"),
         }
     }
 }
@@ -200,15 +208,15 @@ fn classify(code: StatusCode, body: Value, label: Option<String>) -> Answer {
     }
     let said = format!("{code} {reason}: {message}");
     match code {
-        // Refused at the door, before anything is proposed.
+        // Rate limiting rejects the request before anything is proposed to Raft.
         StatusCode::TOO_MANY_REQUESTS => Answer::NotDone(said),
-        // 503 also stands for a hub that stopped with the command under way.
+        // A hub also returns 503 if it shuts down while the command is in progress.
         _ if code.is_server_error() => Answer::Unknown(said),
         _ => Answer::Refused { code: code.as_u16(), reason, message, label },
     }
 }
 
-/// The causes of an error, outermost first.
+/// Formats an error and its causes, outermost first.
 fn describe(error: &reqwest::Error) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);

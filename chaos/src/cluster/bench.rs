@@ -1,4 +1,4 @@
-//! Measurements on real processes. Each says what starts and ends its clock.
+//! Failover and write throughput benchmarks against real hub processes.
 
 use std::{
     fmt::Write as _,
@@ -25,20 +25,20 @@ use super::{
     stage::Stage,
 };
 
-/// Numbers of clients that write at a time.
+/// The numbers of concurrent clients for which write throughput is measured.
 const CLIENTS: [usize; 3] = [1, 16, 128];
-/// One record of the raw disk: a page, as a small batch of the log.
+/// The record size in the raw disk benchmark: one page, about the size of a small Raft log batch.
 const RECORD_BYTES: usize = 4_096;
-/// How long the raw disk is measured.
+/// The duration of the raw disk benchmark.
 const DISK_TIME: Duration = Duration::from_secs(3);
-/// Clients warm up for this long, uncounted.
+/// The warm-up period, during which writes are not counted.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// Kills the leader again and again. The clock starts before SIGKILL is sent and ends with the first answer to a write that was
-/// sent later; clients write all the time and go to another hub when one fails.
+/// Kills the leader `runs` times and reports the failover times. Each time runs from just before SIGKILL until a write
+/// sent after that moment is acknowledged. Clients write continuously and switch hubs on failure.
 ///
 /// # Errors
-/// When the group does not come back.
+/// Fails if the hub cluster does not recover.
 pub async fn failover(options: &GroupOptions, runs: u64) -> Result<String> {
     let mut stage = Stage::start(options).await?;
     let mut times = Times::default();
@@ -54,21 +54,21 @@ pub async fn failover(options: &GroupOptions, runs: u64) -> Result<String> {
     Ok(format!("failover, from the kill of the leader to the next acknowledged write: {times}\n{end}"))
 }
 
-/// Durable writes a second: each client replaces a ConfigMap of its own as fast as answers come, at all hubs in turn. An answer
-/// means that the write is synced on a quorum. The disk is measured in the same run.
+/// Measures durable writes per second and compares them with the fsync rate of the disk. Clients are spread across the
+/// hubs, and each replaces its own ConfigMap in a loop. A write is acknowledged once a quorum has fsynced it.
 pub async fn writes(options: &GroupOptions, time: Duration) -> Result<String> {
     let group = Group::start(options.clone()).await?;
     let raw = {
         let folder = group.folder().to_owned();
-        tokio::task::spawn_blocking(move || disk(&folder)).await.context("the disk's measurement ended")??
+        tokio::task::spawn_blocking(move || disk(&folder)).await.context("the disk benchmark task failed")??
     };
-    let mut text = format!("{raw:.0} syncs a second of {RECORD_BYTES} bytes by one writer of the raw disk\n");
+    let mut text = format!("raw disk: {raw:.0} fsyncs per second of {RECORD_BYTES} bytes, one writer\n");
     for clients in CLIENTS {
         let (count, took, latency) = measure(&group, clients, time).await?;
         let rate = count as f64 / took.as_secs_f64();
         writeln!(
             text,
-            "{clients} clients at {} hubs: {rate:.0} writes a second, {:.2} of the disk's syncs; {latency}",
+            "{clients} clients, {} hubs: {rate:.0} writes per second ({:.2} times the disk's fsync rate); {latency}",
             group.size(),
             rate / raw
         )?;
@@ -76,7 +76,7 @@ pub async fn writes(options: &GroupOptions, time: Duration) -> Result<String> {
     Ok(text)
 }
 
-/// Writes in a time, the time, and how long each took.
+/// Runs `clients` writers for `time`. Returns the number of writes, the duration and the write latencies.
 async fn measure(group: &Group, clients: usize, time: Duration) -> Result<(u64, Duration, Times)> {
     let (start, counted) = (Instant::now() + WARM_UP, Arc::new(AtomicU64::new(0)));
     let mut set = JoinSet::new();
@@ -86,11 +86,11 @@ async fn measure(group: &Group, clients: usize, time: Duration) -> Result<(u64, 
     }
     let mut latency = Times::default();
     while let Some(ended) = set.join_next().await {
-        for one in ended.context("a client ended badly")?? {
+        for one in ended.context("a client task failed")?? {
             latency.push(one);
         }
     }
-    ensure!(latency.count() > 0, "no write was answered");
+    ensure!(latency.count() > 0, "no write was acknowledged during the benchmark");
     Ok((counted.load(Ordering::Relaxed), time, latency))
 }
 
@@ -127,17 +127,17 @@ async fn write(
     Ok(times)
 }
 
-/// Appends and syncs of one file, a second.
+/// Measures how many appends, each followed by an fsync, the disk completes per second.
 fn disk(folder: &Path) -> Result<f64> {
     let path = folder.join("raw");
-    let mut file = File::create(&path).context("a file for the raw disk")?;
+    let mut file = File::create(&path).context("failed to create the disk benchmark file")?;
     let (start, mut count, record) = (Instant::now(), 0_u64, [7; RECORD_BYTES]);
     while start.elapsed() < DISK_TIME {
-        file.write_all(&record).context("write the raw disk")?;
-        file.sync_data().context("sync the raw disk")?;
+        file.write_all(&record).context("failed to write the disk benchmark file")?;
+        file.sync_data().context("failed to fsync the disk benchmark file")?;
         count += 1;
     }
     let rate = count as f64 / start.elapsed().as_secs_f64();
-    std::fs::remove_file(&path).context("remove the file")?;
+    std::fs::remove_file(&path).context("failed to remove the disk benchmark file")?;
     Ok(rate)
 }

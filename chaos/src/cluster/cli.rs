@@ -1,4 +1,4 @@
-//! `windlass-chaos cluster ...`: arguments, what is run, what is printed.
+//! Arguments and output of `windlass-chaos cluster`.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -12,17 +12,17 @@ use super::{
     programs::Programs,
     scenarios::Scenario,
 };
-use crate::host::scenario;
+use crate::{cli::examples, host::scenario};
 
 #[derive(Args, Debug)]
 pub struct ClusterArguments {
-    /// Narrows what happens; real processes have a mind of their own.
+    /// Random seed for faults and clients; process timing still varies between runs
     #[arg(long, global = true, default_value_t = 1)]
     seed: u64,
-    /// Prints every scenario with its invariant.
+    /// List the scenarios and what each one checks
     #[arg(long)]
     list: bool,
-    /// How many hubs the group has.
+    /// Number of hubs to start
     #[arg(long, global = true, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     hubs: u8,
     #[command(subcommand)]
@@ -31,17 +31,21 @@ pub struct ClusterArguments {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Kills random hubs, also all at once, under writes: nothing acknowledged is lost, the history is linearizable.
+    /// Kill random hubs under write load and check that no acknowledged write is lost
+    ///
+    /// Some rounds kill all hubs at once. The history of client operations must also be linearizable.
+    #[command(after_help = examples(&[("Run 1,000 rounds with seed 7", "cluster kill --rounds 1000 --seed 7")]))]
     Kill {
-        /// How many times hubs are killed.
+        /// Number of rounds; each round kills at least one hub
         #[arg(long, default_value_t = 50)]
         rounds: u64,
-        /// Clients that write and read at the same time.
+        /// Number of concurrent clients
         #[arg(long, default_value_t = 6)]
         clients: usize,
     },
-    /// Measures how fast a group is.
+    /// Measure the failover time or write throughput of a hub cluster
     #[command(subcommand)]
+    #[command(after_help = examples(&[("Measure the failover time of three hubs", "cluster bench failover")]))]
     Bench(Bench),
     #[command(flatten)]
     Scenario(Scenario),
@@ -49,15 +53,21 @@ enum ClusterCommand {
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 enum Bench {
-    /// From the kill of the leader to the next acknowledged write.
+    /// Measure the time from killing the leader to the next acknowledged write
+    #[command(after_help = examples(&[("Kill the leader 10 times", "cluster bench failover --runs 10")]))]
     Failover {
-        /// How many leaders are killed, one after the other.
+        /// Number of times to kill the leader
         #[arg(long, default_value_t = 50)]
         runs: u64,
     },
-    /// Durable writes a second by 1, 16 and 128 clients, beside what the disk's sync allows.
+    /// Measure durable writes per second with 1, 16 and 128 clients
+    ///
+    /// The result is compared with the fsync rate of the disk.
+    #[command(after_help = examples(&[
+        ("Measure each number of clients for 10 seconds", "cluster bench writes --seconds 10"),
+    ]))]
     Writes {
-        /// Seconds for each number of clients.
+        /// Duration in seconds of the measurement for each number of clients
         #[arg(long, default_value_t = 5)]
         seconds: u64,
     },
@@ -75,7 +85,7 @@ impl ClusterArguments {
     }
 }
 
-/// Runs what was asked for; fails when an invariant does not hold.
+/// Runs the selected test and returns a failure exit code if it fails.
 #[must_use]
 pub(crate) fn run(arguments: &ClusterArguments) -> ExitCode {
     match scenario(perform(arguments)) {
@@ -90,7 +100,7 @@ pub(crate) fn run(arguments: &ClusterArguments) -> ExitCode {
 #[allow(clippy::print_stdout, reason = "the output of the program")]
 async fn perform(arguments: &ClusterArguments) -> Result<()> {
     let Some(command) = &arguments.command else {
-        ensure!(arguments.list, "nothing to do: name a scenario (--list shows them), kill or bench");
+        ensure!(arguments.list, "no command given: specify `kill`, `bench` or a scenario (--list shows the scenarios)");
         print!("{}", list());
         return Ok(());
     };
@@ -111,7 +121,7 @@ async fn perform(arguments: &ClusterArguments) -> Result<()> {
     Ok(())
 }
 
-/// Every scenario with its invariant, one a line.
+/// Returns the name and summary of each scenario, one per line.
 fn list() -> String {
     let command = Scenario::augment_subcommands(Command::new("scenarios"));
     let lines = command.get_subcommands().map(|scenario| {

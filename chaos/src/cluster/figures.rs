@@ -1,8 +1,8 @@
-//! Measured times, as median, 99th percentile and count.
+//! Latency statistics: median, 99th percentile, maximum and sample count.
 
 use std::{fmt, time::Duration};
 
-/// A set of measured times.
+/// A set of measured durations.
 #[derive(Clone, Debug, Default)]
 pub struct Times(Vec<Duration>);
 
@@ -16,7 +16,7 @@ impl Times {
         self.0.len()
     }
 
-    /// The time that so many of 100 do not exceed (nearest rank); nothing of nothing.
+    /// Returns the given percentile by the nearest-rank method, or `None` if there are no samples.
     #[must_use]
     pub fn percentile(&self, percent: usize) -> Option<Duration> {
         let mut sorted = self.0.clone();
@@ -31,7 +31,7 @@ impl fmt::Display for Times {
         match (self.percentile(50), self.percentile(99), self.percentile(100)) {
             (Some(median), Some(p99), Some(most)) => write!(
                 f,
-                "median {} ms, P99 {} ms, most {} ms, n {}",
+                "median {} ms, P99 {} ms, max {} ms, n {}",
                 median.as_millis(),
                 p99.as_millis(),
                 most.as_millis(),
@@ -53,7 +53,7 @@ mod tests {
         for millis in (1..=100).rev() {
             times.push(Duration::from_millis(millis));
         }
-        assert_eq!(times.to_string(), "median 50 ms, P99 99 ms, most 100 ms, n 100");
+        assert_eq!(times.to_string(), "median 50 ms, P99 99 ms, max 100 ms, n 100");
         assert_eq!(times.percentile(0), Some(Duration::from_millis(1)));
     }
 }

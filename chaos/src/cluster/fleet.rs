@@ -1,4 +1,4 @@
-//! Agents of a group: real agents in this process, each on a simulated cluster of its own, and something to deliver to them.
+//! Real agents that run in this process, each on its own simulated cluster, and a Git repository to deploy to them.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,10 +18,10 @@ use windlass_protocol::{application_status::ApplicationStatus, json, manifest::R
 use super::group::Group;
 use crate::host::{WAIT_DEADLINE, wait_until};
 
-/// How long an agent gets to end.
+/// The time an agent is given to shut down.
 const END_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// A cluster with its agent.
+/// A simulated Kubernetes cluster and its running agent.
 #[derive(Debug)]
 pub struct Site {
     name: String,
@@ -38,7 +38,9 @@ impl Site {
         });
         group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
         let token = group.must(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
-        let text = |pointer: &str| token.pointer(pointer).and_then(Value::as_str).context("a token without it");
+        let text = |pointer: &str| {
+            token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
+        };
         let (secret, pin) = (Token::new(text("/status/token")?), text("/status/rootPin")?.to_owned());
         let folder = group.folder().join(format!("agent-{name}"));
         let config = Config::embedded(folder, group.agents(), Some(secret), Some(pin));
@@ -49,22 +51,22 @@ impl Site {
         Ok(site)
     }
 
-    /// Waits until some hub serves the agent, but not the hub `other`; gives the hub, counted from 0.
+    /// Waits until the agent is connected to a hub other than `other`, and returns that hub's zero-based index.
     pub async fn connected(&self, group: &Group, other: Option<usize>) -> Result<usize> {
-        wait_until(WAIT_DEADLINE, format!("a session of {}", self.name), async || {
-            let hub = self.session(group, other).await?.context("no session")?;
-            ensure!(Some(hub) != other, "still at hub {}", hub + 1);
+        wait_until(WAIT_DEADLINE, format!("the agent of cluster {} to connect", self.name), async || {
+            let hub = self.session(group, other).await?.context("the agent is not connected")?;
+            ensure!(Some(hub) != other, "the agent is still connected to hub {}", hub + 1);
             Ok(Some(hub))
         })
         .await
     }
 
-    /// Whether the agent has a session now.
+    /// Returns the index of the hub that the agent is connected to, or an error if it is disconnected.
     pub async fn is_connected(&self, group: &Group) -> Result<usize> {
         self.session(group, None).await?.with_context(|| format!("{} is not connected", self.name))
     }
 
-    /// The hub that serves the agent, by the word of a hub other than `other`.
+    /// Returns the index of the hub that the agent is connected to, as reported by a hub other than `other`.
     async fn session(&self, group: &Group, other: Option<usize>) -> Result<Option<usize>> {
         let asked = (0..group.size()).find(|hub| Some(*hub) != other).unwrap_or_default();
         let cluster = group.api().get(asked, &format!("{CLUSTERS}/{}", self.name)).await?;
@@ -73,12 +75,12 @@ impl Site {
         Ok(hub.and_then(|hub| usize::try_from(hub).ok()).and_then(|hub| hub.checked_sub(1)))
     }
 
-    /// Removes the cluster from the hubs.
+    /// Deletes the Cluster object through the API of `hub`.
     pub async fn remove(&self, group: &Group, hub: usize) -> Result<()> {
         group.api().send(hub, Method::DELETE, &format!("{CLUSTERS}/{}", self.name), None).await.ok().map(drop)
     }
 
-    /// `data.color` and `metadata.resourceVersion` of the delivered ConfigMap, as the cluster has it.
+    /// Returns `data.color` and `metadata.resourceVersion` of the deployed ConfigMap, or `None` if it does not exist.
     #[must_use]
     pub fn settings(&self) -> Option<(String, String)> {
         let key = ResourceKey::of(&settings("any"));
@@ -89,14 +91,14 @@ impl Site {
         })
     }
 
-    /// Waits until the ConfigMap has a color.
+    /// Waits until `data.color` of the deployed ConfigMap equals `color`.
     ///
     /// # Errors
-    /// When it has not in time.
+    /// Fails on timeout.
     pub async fn has_color(&self, color: &str) -> Result<()> {
-        wait_until(WAIT_DEADLINE, format!("{}: color {color}", self.name), async || {
-            let settings = self.settings();
-            ensure!(settings.as_ref().is_some_and(|(seen, _)| seen == color), "{settings:?}");
+        wait_until(WAIT_DEADLINE, format!("the ConfigMap on cluster {} to have color {color}", self.name), async || {
+            let (actual, _) = self.settings().context("the ConfigMap does not exist")?;
+            ensure!(actual == color, "the color is {actual}");
             Ok(Some(()))
         })
         .await
@@ -107,53 +109,57 @@ impl Site {
         &self.cluster
     }
 
-    /// Edits the ConfigMap by hand, and waits until the agent has undone it; gives the time that it took.
+    /// Edits the live ConfigMap and returns how long the agent takes to revert the change.
     pub async fn heals(&self) -> Result<Duration> {
         let key = ResourceKey::of(&settings("any"));
-        let (color, _) = self.settings().context("nothing is delivered yet")?;
+        let (color, _) = self.settings().context("the ConfigMap has not been deployed yet")?;
         let edited = Instant::now();
         self.cluster.with(|cluster| cluster.patch(&key, &json!({"data": {"color": "drifted"}}), "kubectl"))?;
         self.has_color(&color).await?;
         Ok(edited.elapsed())
     }
 
-    /// Ends the agent.
+    /// Stops the agent.
     ///
     /// # Errors
-    /// When it does not end well.
+    /// Fails if the agent returns an error, panics or does not stop in time.
     pub async fn stop(self) -> Result<()> {
         drop(self.shutdown);
-        timeout(END_TIME_MAX, self.task).await.context("the agent does not stop")?.context("the agent ended badly")?
+        timeout(END_TIME_MAX, self.task)
+            .await
+            .context("the agent did not stop in time")?
+            .context("the agent task failed")?
     }
 }
 
-/// A Git repository with one ConfigMap, and the Applications that deliver it.
+/// A Git repository with one ConfigMap, which tests deploy through Applications.
 #[derive(Debug)]
 pub struct Delivery {
     repository: PathBuf,
 }
 
 impl Delivery {
-    /// Makes the repository in the group's folder.
+    /// Creates the repository in the hub cluster's work directory.
     ///
     /// # Errors
-    /// Without `git`.
+    /// Fails if `git` cannot be run.
     pub fn new(group: &Group, color: &str) -> Result<Self> {
         let delivery = Self { repository: group.folder().join("repository") };
-        std::fs::create_dir_all(&delivery.repository).context("make the repository")?;
+        std::fs::create_dir_all(&delivery.repository).context("failed to create the repository directory")?;
         git(&delivery.repository, &["init", "--quiet", "--initial-branch=main"])?;
         delivery.commit(color)?;
         Ok(delivery)
     }
 
-    /// Commits another color, which every site is then to have.
+    /// Commits the ConfigMap with a new `data.color`.
     pub fn commit(&self, color: &str) -> Result<()> {
-        std::fs::write(self.repository.join("settings.yaml"), settings(color).to_string()).context("write the file")?;
+        std::fs::write(self.repository.join("settings.yaml"), settings(color).to_string())
+            .context("failed to write settings.yaml")?;
         git(&self.repository, &["add", "."])?;
         git(&self.repository, &["commit", "--quiet", "--allow-empty", "-m", color])
     }
 
-    /// Delivers to a site, and waits until it is there and Healthy.
+    /// Creates an Application for `site` and waits until it is Synced and Healthy with the given color.
     pub async fn deliver(&self, group: &Group, site: &Site, color: &str) -> Result<()> {
         let application = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
@@ -171,7 +177,7 @@ impl Delivery {
         self.settled(group, site, color).await
     }
 
-    /// Waits until a site has a color, and its Application is Synced and Healthy.
+    /// Waits until the ConfigMap on `site` has the given color and its Application is Synced and Healthy.
     pub async fn settled(&self, group: &Group, site: &Site, color: &str) -> Result<()> {
         site.has_color(color).await?;
         let path = format!("{APPLICATIONS}/{}", site.name);
@@ -185,11 +191,11 @@ impl Delivery {
         .await
     }
 
-    /// The rendered manifests of a site's Application, from the blobs of one hub.
+    /// Returns the rendered manifests of the site's Application, as stored on one hub.
     pub async fn manifests(&self, group: &Group, site: &Site, hub: usize) -> Result<Value> {
         let list = group.api().get(hub, &format!("{APPLICATIONS}/{}/manifests", site.name)).await?;
         let items = list.get("items").cloned().unwrap_or_default();
-        ensure!(items.as_array().is_some_and(|items| !items.is_empty()), "hub {} has no manifest", hub + 1);
+        ensure!(items.as_array().is_some_and(|items| !items.is_empty()), "hub {} returned no manifests", hub + 1);
         Ok(items)
     }
 }
@@ -207,9 +213,10 @@ fn settings(color: &str) -> Value {
 fn git(folder: &Path, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new("git");
     command.arg("-C").arg(folder).args(["-c", "user.name=chaos", "-c", "user.email=chaos@localhost"]).args(arguments);
-    // What the user configured must not matter.
+    // Ignore the user's Git configuration.
     command.env("GIT_CONFIG_GLOBAL", "/dev/null").env("GIT_CONFIG_SYSTEM", "/dev/null");
-    let output = command.output().context("run git")?;
-    ensure!(output.status.success(), "git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let output = command.output().context("failed to run git")?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "`git {}` failed: {stderr}", arguments.join(" "));
     Ok(())
 }

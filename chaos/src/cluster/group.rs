@@ -1,7 +1,7 @@
-//! A group of real hub processes on loopback: founded, joined, killed, paused, restarted.
+//! A cluster of real hub processes on loopback, which tests can join, kill, pause and restart.
 //!
-//! Counted from 0 here; the hub's own number is one more. Every process ends with this value; data and logs stay in the work
-//! directory, which is kept with `WINDLASS_KEEP=1`.
+//! Hub indices start at 0; messages and file names use the index plus one. Dropping the value kills all processes. Data
+//! and logs are in a work directory, which `WINDLASS_KEEP=1` preserves.
 
 use std::{
     ffi::OsString,
@@ -22,32 +22,32 @@ use super::{
 };
 use crate::host::{Process, START_DEADLINE, Signal, WAIT_DEADLINE, Workdir, free_port, wait_until};
 
-/// What hubs log: enough to tell a story, little enough for a thousand rounds.
+/// The hubs' `RUST_LOG` filter: detailed enough to diagnose a failure, yet small enough for a thousand rounds.
 const LOG_FILTER: &str = "warn,windlass_hub=info";
 
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
-    /// Which build of the hub runs.
+    /// The location of the hub binary to run.
     pub programs: Programs,
     pub size: usize,
-    /// Decides what the links lose, delay and double.
+    /// The random seed that determines which datagrams the proxies drop, delay and duplicate.
     pub seed: u64,
-    /// Whether the hubs reach each other directly or through proxies.
+    /// Whether the hubs connect to each other directly or through proxies.
     pub network: Network,
-    /// Environment of every hub, beside what this process has.
+    /// Additional environment variables for every hub.
     pub environment: Vec<(String, OsString)>,
 }
 
-/// What is between the hubs.
+/// The way in which the hubs connect to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Network {
-    /// The hubs dial each other on loopback.
+    /// The hubs connect directly on loopback.
     Direct,
-    /// A [`Links`] proxy before each.
+    /// Each hub is behind a [`Links`] proxy that can inject network faults.
     Proxied,
 }
 
-/// The hubs of one group.
+/// A Raft cluster of hub processes.
 #[derive(Debug)]
 pub struct Group {
     hubs: Vec<Hub>,
@@ -59,30 +59,30 @@ pub struct Group {
     dir: Workdir,
 }
 
-/// One hub, running or not.
+/// The configuration of one hub, and its process once started.
 #[derive(Debug)]
 struct Hub {
     config: PathBuf,
     program: PathBuf,
     process: Option<Process>,
     agents: SocketAddr,
-    /// What only this hub has in its environment.
+    /// Additional environment variables for this hub only.
     environment: Vec<(String, OsString)>,
 }
 
-/// Addresses of a hub to be.
+/// The addresses on which a hub will listen.
 struct Place {
     api: SocketAddr,
     peers: SocketAddr,
 }
 
 impl Group {
-    /// Founds a group with its first hub and joins the others one by one; all are voters then.
+    /// Initializes the first hub and joins the others one at a time. Returns once all hubs are voters.
     ///
     /// # Errors
-    /// What did not work, with the log of who is at fault.
+    /// Fails if a hub does not start or join. If the hub exited, the error includes the end of its log.
     pub async fn start(options: GroupOptions) -> Result<Self> {
-        ensure!((1..=7).contains(&options.size), "a group has one to seven hubs");
+        ensure!((1..=7).contains(&options.size), "a hub cluster must have 1 to 7 hubs");
         let program = options.programs.path("windlass-hub")?;
         let dir = Workdir::new("cluster")?;
         let address = || Ok::<_, anyhow::Error>(SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?)));
@@ -107,9 +107,10 @@ impl Group {
                 environment: Vec::new(),
             });
         }
-        let first = hubs.first().context("a group has a first hub")?;
+        let first = hubs.first().context("the hub cluster has no hubs")?;
         run(&program, "init", &first.config)?;
-        let kubeconfig = std::fs::read_to_string(data(&dir, 0).join("admin.kubeconfig")).context("the kubeconfig")?;
+        let kubeconfig = std::fs::read_to_string(data(&dir, 0).join("admin.kubeconfig"))
+            .context("failed to read admin.kubeconfig")?;
         let access = Access::new(&kubeconfig, places.iter().map(|place| place.api.to_string()).collect())?;
         let api = access.connect()?;
         let mut group = Self { hubs, links, access, api, options, program, dir };
@@ -126,7 +127,7 @@ impl Group {
         self.hubs.len()
     }
 
-    /// The hubs' API, for clients with their own connections.
+    /// Returns the API addresses and credentials, for clients that need their own connections.
     #[must_use]
     pub const fn access(&self) -> &Access {
         &self.access
@@ -137,12 +138,12 @@ impl Group {
         &self.api
     }
 
-    /// The network between the hubs, when it is proxied.
+    /// Returns the proxies between the hubs, or an error if the hubs connect directly.
     pub fn links(&self) -> Result<&Links> {
-        self.links.as_ref().context("this group has no proxies")
+        self.links.as_ref().context("the hub cluster was started without proxies, so network faults cannot be injected")
     }
 
-    /// Where the group keeps everything; gone when the group is dropped.
+    /// Returns the work directory, which is deleted when this value is dropped.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.dir.path()
@@ -153,45 +154,45 @@ impl Group {
         &self.options.programs
     }
 
-    /// Everything that a hub keeps.
+    /// Returns the data directory of a hub.
     #[must_use]
     pub fn data(&self, hub: usize) -> PathBuf {
         data(&self.dir, hub)
     }
 
-    /// The configuration file of a hub.
+    /// Returns the path of a hub's configuration file.
     ///
     /// # Errors
-    /// When there is no such hub.
+    /// Fails if the hub does not exist.
     pub fn config(&self, hub: usize) -> Result<&Path> {
         Ok(&self.hubs.get(hub).with_context(|| format!("there is no hub {}", hub + 1))?.config)
     }
 
-    /// Where agents dial the hubs.
+    /// Returns the addresses on which the hubs accept agents.
     #[must_use]
     pub fn agents(&self) -> Vec<String> {
         self.hubs.iter().map(|hub| hub.agents.to_string()).collect()
     }
 
-    /// Environment of one hub from its next start on.
+    /// Sets additional environment variables for one hub, effective from its next start.
     ///
     /// # Errors
-    /// When there is no such hub.
+    /// Fails if the hub does not exist.
     pub fn set_environment(&mut self, hub: usize, environment: Vec<(String, OsString)>) -> Result<()> {
         self.hub(hub)?.environment = environment;
         Ok(())
     }
 
-    /// The program of one hub from its next start on.
+    /// Sets the binary that one hub runs, effective from its next start.
     ///
     /// # Errors
-    /// When there is no such hub.
+    /// Fails if the hub does not exist.
     pub fn set_program(&mut self, hub: usize, program: PathBuf) -> Result<()> {
         self.hub(hub)?.program = program;
         Ok(())
     }
 
-    /// Ends a hub at once, as a power cut would.
+    /// Kills a hub with SIGKILL.
     pub fn kill(&mut self, hub: usize) -> Result<()> {
         match self.hub(hub)?.process.as_mut() {
             Some(process) => process.kill(),
@@ -199,9 +200,9 @@ impl Group {
         }
     }
 
-    /// Process id of a running hub.
+    /// Returns the process ID of a running hub.
     pub fn pid(&mut self, hub: usize) -> Result<u32> {
-        self.process(hub)?.pid().with_context(|| format!("hub {} does not run", hub + 1))
+        self.process(hub)?.pid().with_context(|| format!("hub {} is not running", hub + 1))
     }
 
     /// Sends a signal to a running hub.
@@ -209,29 +210,29 @@ impl Group {
         self.process(hub)?.signal(signal)
     }
 
-    /// Asks a hub to end and waits until it has.
+    /// Sends SIGTERM to a hub and waits for it to exit.
     ///
     /// # Errors
-    /// When it does not in time.
+    /// Fails if the hub exits with an error or does not exit in time.
     pub async fn terminate(&mut self, hub: usize) -> Result<()> {
         let status = self.process(hub)?.terminate().await?;
-        ensure!(status.success(), "hub {} ended with {status}:\n{}", hub + 1, self.process(hub)?.tail());
+        ensure!(status.success(), "hub {} exited with {status}:\n{}", hub + 1, self.process(hub)?.tail());
         Ok(())
     }
 
-    /// Starts a hub again on its data; kills it first if it runs.
+    /// Restarts a hub with its existing data, killing it first if it is running.
     ///
     /// # Errors
-    /// When the program cannot be started.
+    /// Fails if the binary cannot be started.
     pub fn restart(&mut self, hub: usize) -> Result<()> {
         self.kill(hub)?;
         self.serve(hub, &[])
     }
 
-    /// Whether a hub's process runs.
+    /// Returns whether a hub's process is running.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// Fails if the process status cannot be read.
     pub fn is_running(&mut self, hub: usize) -> Result<bool> {
         match self.hub(hub)?.process.as_mut() {
             Some(process) => process.is_running(),
@@ -239,19 +240,19 @@ impl Group {
         }
     }
 
-    /// What a hub logged since its last start.
+    /// Returns a hub's log output since its last start.
     pub fn log(&mut self, hub: usize) -> Result<String> {
         self.process(hub)?.log()
     }
 
-    /// Waits until a hub serves and knows a leader; its end is an error at once.
+    /// Waits until a hub is serving requests and knows the leader.
     ///
     /// # Errors
-    /// When it ends, or takes too long.
+    /// Fails on timeout, or immediately if the hub exits.
     pub async fn ready(&mut self, hub: usize) -> Result<()> {
         let api = self.api.clone();
         let process = self.process(hub)?;
-        let answered = wait_until(START_DEADLINE, format!("hub {}", hub + 1), async || {
+        let answered = wait_until(START_DEADLINE, format!("hub {} to become ready", hub + 1), async || {
             if !process.is_running()? {
                 return Ok(Some(false));
             }
@@ -259,14 +260,14 @@ impl Group {
             Ok(Some(true))
         });
         let alive = answered.await?;
-        ensure!(alive, "hub {} ended:\n{}", hub + 1, self.process(hub)?.tail());
+        ensure!(alive, "hub {} exited:\n{}", hub + 1, self.process(hub)?.tail());
         Ok(())
     }
 
-    /// Waits until all hubs serve and know a leader.
+    /// Waits until all hubs are serving requests and know the leader.
     ///
     /// # Errors
-    /// When one ends, or takes too long.
+    /// Fails on timeout, or if a hub exits.
     pub async fn all_ready(&mut self) -> Result<()> {
         for hub in 0..self.size() {
             self.ready(hub).await?;
@@ -274,10 +275,11 @@ impl Group {
         Ok(())
     }
 
-    /// A request that must succeed, at whichever hub takes it; only for what is safe to repeat.
+    /// Sends a request to each hub in turn until one accepts it. The request must be safe to repeat; `AlreadyExists` is
+    /// treated as success.
     ///
     /// # Errors
-    /// When no hub takes it in time.
+    /// Fails if no hub accepts the request in time.
     pub async fn must(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
         let mut hub = 0;
         wait_until(WAIT_DEADLINE, format!("{method} {path}"), async || {
@@ -290,12 +292,12 @@ impl Group {
         .await
     }
 
-    /// The leader, by the word of the hub that leads in the highest term.
+    /// Returns the index of the leader. If several hubs claim to lead, the one with the highest Raft term wins.
     pub async fn leader(&self) -> Option<usize> {
         self.leader_and_term().await.map(|(leader, _)| leader)
     }
 
-    /// The leader and its term.
+    /// Returns the leader's index and its Raft term.
     pub async fn leader_and_term(&self) -> Option<(usize, u64)> {
         let asked = (0..self.size()).map(|hub| async move { (hub, self.api.status(hub).await.ok()) });
         let answers = futures::future::join_all(asked).await;
@@ -306,60 +308,68 @@ impl Group {
         leading.max_by_key(|(_, term)| *term)
     }
 
-    /// Waits for a leader that is not `other`.
+    /// Waits until a hub other than `other` is the leader, and returns its index.
     ///
     /// # Errors
-    /// When there is none in time.
+    /// Fails on timeout.
     pub async fn leader_other_than(&self, other: Option<usize>, deadline: Duration) -> Result<usize> {
         wait_until(deadline, "a leader", async || {
-            let leader = self.leader().await.context("nobody leads")?;
-            ensure!(Some(leader) != other, "hub {} still leads", leader + 1);
+            let leader = self.leader().await.context("no hub is the leader")?;
+            ensure!(Some(leader) != other, "hub {} is still the leader", leader + 1);
             Ok(Some(leader))
         })
         .await
     }
 
-    /// Joins the hub `number` through `member`, and waits until it votes. Its disk must be empty.
+    /// Joins hub `number` to the cluster through hub `member` and waits until it is a voter. Its data directory must be
+    /// empty.
     pub async fn join(&mut self, number: usize, member: usize) -> Result<()> {
         let config = self.hub(member)?.config.clone();
         let token = run(&self.program, "token", &config)?;
         let token = token.split_whitespace().last().context("windlass-hub token printed nothing")?.to_owned();
         let address = match &self.links {
-            Some(links) => links.front(member).context("a proxy for each hub")?.to_string(),
+            Some(links) => links.front(member).context("the hub has no proxy")?.to_string(),
             None => self.peer_address(member)?,
         };
         self.serve(number, &["--join", &address, "--token", &token])?;
         self.ready(number).await?;
         let api = self.api.clone();
-        wait_until(START_DEADLINE, format!("hub {} to vote", number + 1), async || {
+        wait_until(START_DEADLINE, format!("hub {} to become a voter", number + 1), async || {
             let status = api.status(number).await?;
             let node = status.get("node").and_then(Value::as_u64);
-            let voters = status.get("voters").and_then(Value::as_array).context("a status without voters")?;
+            let voters =
+                status.get("voters").and_then(Value::as_array).context("the hub status has no `voters` field")?;
             let votes = voters.iter().any(|voter| voter.get("node").and_then(Value::as_u64) == node);
-            ensure!(votes && node.is_some(), "node {node:?}, voters {voters:?}");
+            ensure!(votes && node.is_some(), "the hub is not among the voters: {status}");
             Ok(Some(()))
         })
         .await
     }
 
-    /// Replaces a hub that is lost for good: it is removed from the group, and a new one with an empty disk joins in its
-    /// place, through another member.
+    /// Simulates replacing a permanently lost hub: removes it from the cluster, deletes its data and joins it again
+    /// through hub `member`.
     ///
     /// # Errors
-    /// When the removal or the join is refused.
+    /// Fails if the removal or the join is rejected.
     pub async fn replace(&mut self, hub: usize, member: usize) -> Result<()> {
-        let node = self.api.status(hub).await?.get("node").and_then(Value::as_u64).context("a status without node")?;
+        let node = self
+            .api
+            .status(hub)
+            .await?
+            .get("node")
+            .and_then(Value::as_u64)
+            .context("the hub status has no `node` field")?;
         self.kill(hub)?;
         self.must(Method::POST, &format!("/apis/windlass.io/v1alpha1/hubs/{node}/remove"), None).await?;
-        std::fs::remove_dir_all(self.data(hub)).context("wipe the disk")?;
+        std::fs::remove_dir_all(self.data(hub)).context("failed to delete the hub's data directory")?;
         self.join(hub, member).await
     }
 
     fn peer_address(&self, hub: usize) -> Result<String> {
         let config = self.hubs.get(hub).context("no such hub")?;
-        let text = std::fs::read_to_string(&config.config).context("the configuration")?;
+        let text = std::fs::read_to_string(&config.config).context("failed to read the hub configuration")?;
         let line = text.lines().find_map(|line| line.strip_prefix("listen_peers = "));
-        Ok(line.context("no listen_peers")?.trim_matches('"').to_owned())
+        Ok(line.context("the hub configuration has no `listen_peers` key")?.trim_matches('"').to_owned())
     }
 
     fn serve(&mut self, hub: usize, arguments: &[&str]) -> Result<()> {
@@ -391,7 +401,7 @@ fn data(dir: &Workdir, hub: usize) -> PathBuf {
     dir.join(format!("data-{}", hub + 1))
 }
 
-/// The configuration of one hub.
+/// Returns the TOML configuration of one hub. `front` is the address that it advertises to its peers.
 fn configuration(dir: &Workdir, hub: usize, place: &Place, front: SocketAddr) -> String {
     let (data, key) = (data(dir, hub), dir.join("operator.key"));
     let Place { api, peers } = place;
@@ -403,11 +413,11 @@ fn configuration(dir: &Workdir, hub: usize, place: &Place, front: SocketAddr) ->
     )
 }
 
-/// Runs the hub's program to its end; gives what it printed.
+/// Runs a `windlass-hub` subcommand to completion and returns its standard output.
 fn run(program: &Path, verb: &str, config: &Path) -> Result<String> {
     let mut command = Command::new(program);
     command.args([verb, "--config"]).arg(config).stdin(Stdio::null());
-    let output = command.output().context("run the hub")?;
-    ensure!(output.status.success(), "windlass-hub {verb}: {}", String::from_utf8_lossy(&output.stderr));
+    let output = command.output().context("failed to run windlass-hub")?;
+    ensure!(output.status.success(), "`windlass-hub {verb}` failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

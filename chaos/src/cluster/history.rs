@@ -1,7 +1,7 @@
-//! What clients did and saw: one record per operation, with the time it was sent and the time its answer came.
+//! The history of client operations, with the time of each request and response.
 //!
-//! Each key is a register that is absent or holds one value. Every value is written by one operation only, so that a value
-//! stands for the version that the API calls `resourceVersion`, and a compare-and-swap names what it expects by value.
+//! Each key is a register that is either absent or contains one value. No two operations write the same value, so a
+//! value identifies a `resourceVersion`, and a compare-and-swap can name the expected version by its value.
 
 use std::{
     collections::BTreeMap,
@@ -9,57 +9,57 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What an operation asked for.
+/// The action that a client requested on a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A linearizable read.
     Read,
-    /// Makes the register, which must be absent.
+    /// Creates the register with this value. The register must not exist.
     Create(u64),
-    /// Replaces a value by another one.
+    /// Replaces the register's value (compare-and-swap).
     Swap {
-        /// The value that must be there for the swap to happen.
+        /// The value that the register must contain for the swap to succeed.
         expected: u64,
         value: u64,
     },
-    /// Removes the register, which must hold this value.
+    /// Deletes the register if it contains this value.
     Delete(u64),
 }
 
-/// What the client learnt of its operation.
+/// The outcome of an operation as observed by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The content at the time of a read.
+    /// A read returned this value, or `None` if the register did not exist.
     Saw(Option<u64>),
     /// A write took effect.
     Done,
-    /// A write was refused because the register did not hold what it needs; nothing changed.
+    /// A write was rejected because its precondition failed. Nothing changed.
     Refused,
-    /// No answer, or one that leaves it open: the write took effect, will, or never does.
+    /// The response was missing or inconclusive. The write may have taken effect, or may still do so.
     Unknown,
 }
 
 /// One operation on one key. Times are nanoseconds since the start of the recorder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Number of the client; each does one thing at a time.
+    /// The number of the client. Each client runs one operation at a time.
     pub client: usize,
     pub action: Action,
     pub outcome: Outcome,
-    /// When it was sent.
+    /// The time at which the request was sent.
     pub invoked: u64,
-    /// When the answer came; without meaning when the outcome is unknown.
+    /// The time at which the response arrived. Meaningless if the outcome is unknown.
     pub returned: u64,
 }
 
-/// An acknowledged write: when the attempt that succeeded was sent, and when its answer came.
+/// The request and response times of the successful attempt of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct Acknowledgement {
     pub sent: Instant,
     pub answered: Instant,
 }
 
-/// Everything that the clients of one run did. Shared by them.
+/// The shared record of all client operations in one run.
 #[derive(Debug)]
 pub struct Recorder {
     start: Instant,
@@ -73,20 +73,20 @@ struct Inner {
     counts: Counts,
 }
 
-/// How many operations ended how.
+/// The number of client operations by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub reads: u64,
     pub writes: u64,
-    /// Writes refused for the content that they met.
+    /// Writes that were rejected because their precondition failed.
     pub refused: u64,
     /// Writes whose outcome the client does not know.
     pub unknown: u64,
-    /// Reads that the hub labelled as possibly behind; no part of the history.
+    /// Reads that the hub marked as possibly stale. They are excluded from the history.
     pub labelled: u64,
-    /// Attempts that failed and were made again.
+    /// Failed attempts that were retried.
     pub retries: u64,
-    /// Operations given up: an error for the user.
+    /// Operations that failed after all retries. A user would have seen an error.
     pub abandoned: u64,
 }
 
@@ -97,7 +97,7 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// A moment in the unit of [`Operation`]: since the start of the history.
+    /// Converts `time` to nanoseconds since the recorder started, the unit that [`Operation`] uses.
     #[must_use]
     pub fn at(&self, time: Instant) -> u64 {
         u64::try_from(time.saturating_duration_since(self.start).as_nanos()).unwrap_or(u64::MAX)
@@ -115,22 +115,22 @@ impl Recorder {
         inner.operations.entry(key.to_owned()).or_default().push(operation);
     }
 
-    /// Keeps when a write was acknowledged.
+    /// Records the request and response times of an acknowledged write.
     pub fn acknowledge(&self, acknowledgement: Acknowledgement) {
         self.lock().acknowledgements.push(acknowledgement);
     }
 
-    /// A read that says of itself that it may be behind.
+    /// Counts a read that the hub marked as possibly stale.
     pub fn labelled(&self) {
         self.lock().counts.labelled += 1;
     }
 
-    /// An attempt is made again.
+    /// Counts a retried attempt.
     pub fn retry(&self) {
         self.lock().counts.retries += 1;
     }
 
-    /// An operation is given up.
+    /// Counts an operation that failed after all retries.
     pub fn abandon(&self) {
         self.lock().counts.abandoned += 1;
     }
@@ -140,13 +140,13 @@ impl Recorder {
         self.lock().counts
     }
 
-    /// Each key with what happened to it.
+    /// Returns the recorded operations, grouped by key.
     #[must_use]
     pub fn operations(&self) -> BTreeMap<String, Vec<Operation>> {
         self.lock().operations.clone()
     }
 
-    /// From a moment to the next acknowledgement of a write that was sent after it.
+    /// Returns the time from `moment` until the first acknowledgement of a write that was sent after `moment`.
     #[must_use]
     pub fn next_acknowledged(&self, moment: Instant) -> Option<Duration> {
         let inner = self.lock();
@@ -154,7 +154,7 @@ impl Recorder {
         later.filter(|one| one.sent >= moment).map(|one| one.answered.saturating_duration_since(moment)).min()
     }
 
-    /// The longest time without an acknowledgement between two moments.
+    /// Returns the longest interval between `from` and `to` in which no write was acknowledged.
     #[must_use]
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let inner = self.lock();

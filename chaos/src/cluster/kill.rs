@@ -1,7 +1,7 @@
-//! The kill test: clients write while hubs are killed at random points and started again; nothing acknowledged may be lost.
+//! The kill test: clients write while hubs are killed and restarted at random, and no acknowledged write may be lost.
 //!
-//! After each round the group must serve again. In the end every acknowledged entry is there, the history is linearizable,
-//! all replicas are equal, and all logs verify once more from a cold start.
+//! The hub cluster must recover after each round. At the end, every acknowledged entry must exist, the history must be
+//! linearizable, and all replicas must be equal, also after a restart of all hubs from disk.
 
 use std::{
     fmt,
@@ -18,19 +18,19 @@ use super::{
 };
 use crate::{host::WAIT_DEADLINE, sim::Random};
 
-/// Rounds after which other registers are used and the ledger is looked through.
+/// The number of rounds after which clients switch to new registers and acknowledged writes are checked.
 const CHECK_ROUNDS: u64 = 10;
 
 #[derive(Clone, Debug)]
 pub struct KillOptions {
     pub group: GroupOptions,
-    /// Rounds: each kills at least one hub.
+    /// The number of rounds. Each round kills at least one hub.
     pub rounds: u64,
-    /// Clients that write and read at the same time.
+    /// The number of concurrent clients.
     pub clients: usize,
 }
 
-/// What happened, and how fast.
+/// The counts and recovery times of a kill test that passed.
 #[derive(Clone, Debug, Default)]
 pub struct KillReport {
     rounds: u64,
@@ -46,10 +46,10 @@ pub struct KillReport {
     took: Duration,
 }
 
-/// Runs the test.
+/// Runs the kill test.
 ///
 /// # Errors
-/// The first thing that must not be, with the round in which it was found.
+/// Returns the first violation, with the round in which it was found.
 pub async fn kill(options: &KillOptions) -> Result<KillReport> {
     let mut group = Group::start(options.group.clone()).await?;
     let started = Instant::now();
@@ -70,7 +70,7 @@ pub async fn kill(options: &KillOptions) -> Result<KillReport> {
     workload.finish().await?;
     report.operations = workload.check_history()?;
     same_everywhere(&group).await?;
-    // Cold: everything must come from the disks.
+    // Restart all hubs, so that the state must be recovered from disk.
     for hub in 0..group.size() {
         group.kill(hub)?;
     }
@@ -87,7 +87,7 @@ pub async fn kill(options: &KillOptions) -> Result<KillReport> {
     Ok(report)
 }
 
-/// Kills some hubs at a random point, starts them again at another one, and waits until all serve and a write succeeds.
+/// Kills some hubs and restarts them, both after random delays. Then waits until all are ready and a write succeeds.
 async fn one_round(group: &mut Group, workload: &Workload, random: &mut Random, report: &mut KillReport) -> Result<()> {
     tokio::time::sleep(Duration::from_millis(random.between(20, 300))).await;
     let leader = group.leader_other_than(None, WAIT_DEADLINE).await?;
@@ -107,7 +107,7 @@ async fn one_round(group: &mut Group, workload: &Workload, random: &mut Random, 
     let started = Instant::now();
     for hub in &victims {
         group.restart(*hub)?;
-        // Sometimes a hub is cut down again while it recovers.
+        // Sometimes kill the hub again while it recovers.
         if random.chance(150) {
             tokio::time::sleep(Duration::from_millis(random.between(1, 200))).await;
             group.restart(*hub)?;
@@ -123,7 +123,8 @@ async fn one_round(group: &mut Group, workload: &Workload, random: &mut Random, 
     Ok(())
 }
 
-/// Half of the rounds hit the leader alone; the others anyone, several, or all at once.
+/// Chooses the hubs to kill: only the leader in half of the rounds, otherwise a random hub, the leader and a follower,
+/// or all hubs.
 fn victims(size: usize, leader: usize, random: &mut Random) -> Vec<usize> {
     let any = |random: &mut Random| usize::try_from(random.below(size as u64)).unwrap_or_default();
     match random.below(10) {
@@ -142,7 +143,7 @@ impl fmt::Display for KillReport {
         let Counts { reads, writes, refused, unknown, labelled, retries, abandoned } = self.counts;
         writeln!(
             f,
-            "{} rounds in {:.1} s: {} kills, {} of the leader, {} times all at once",
+            "{} rounds in {:.1} s: {} kills, {} leader failovers, {} rounds that killed all hubs",
             self.rounds,
             self.took.as_secs_f64(),
             self.kills,
@@ -151,11 +152,16 @@ impl fmt::Display for KillReport {
         )?;
         writeln!(
             f,
-            "history of {} operations is linearizable: {writes} writes, {reads} reads, {refused} refused, {unknown} of unknown \
-             outcome; {labelled} reads labelled, {retries} attempts repeated, {abandoned} operations given up",
+            "history of {} operations is linearizable: {writes} writes, {reads} reads, {refused} rejected, \
+             {unknown} of unknown outcome; {labelled} reads marked as possibly stale, {retries} retries, \
+             {abandoned} operations failed after retries",
             self.operations
         )?;
-        writeln!(f, "{} acknowledged entries are all there; {} objects equal on all hubs", self.entries, self.objects)?;
+        writeln!(
+            f,
+            "all {} acknowledged entries are present; {} objects are equal on all hubs",
+            self.entries, self.objects
+        )?;
         writeln!(f, "failover, from the kill of the leader to the next acknowledged write: {}", self.failover)?;
         write!(f, "cold start of all hubs, to the next acknowledged write: {}", self.cold)
     }

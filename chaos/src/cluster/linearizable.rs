@@ -1,59 +1,63 @@
-//! Whether a history of one register is linearizable: each operation took effect at one moment between being sent and being
-//! answered, and what clients saw fits the order of these moments.
+//! Checks that the history of a register is linearizable: each operation must appear to take effect at one instant
+//! between its request and its response.
 //!
-//! The search is that of Wing and Gong ("Testing and verifying concurrent objects", JPDC 1993) with the memory of Lowe
-//! ("Testing for linearizability", CCPE 2017): operations that are under way are tried one by one, going back where no order
-//! fits, and a set of done operations with its register is never looked into twice. Operations of unknown outcome may take
-//! effect at any time after they were sent, or never. Never looks at more than one key: registers are independent (Herlihy
-//! and Wing, TOPLAS 1990), so a history is linearizable exactly when that of each key is.
+//! The search is that of Wing and Gong ("Testing and verifying concurrent objects", JPDC 1993), with the memoization of
+//! Lowe ("Testing for linearizability", CCPE 2017). It tries concurrent operations one at a time, backtracks when no
+//! order fits, and never revisits a pair of (completed operations, register value). An operation of unknown outcome may
+//! take effect at any time after it was sent, or never. Keys are checked separately, because a history is linearizable
+//! exactly when the history of each key is (Herlihy and Wing, TOPLAS 1990).
 
 use std::collections::{BTreeMap, HashSet};
 
 use super::history::{Action, Operation, Outcome};
 use crate::sim::Random;
 
-/// Steps of the search for one key before it is given up as undecided. A history of thousands of operations takes about as
-/// many steps; a limit a thousand times above that is only met when something is wrong.
+/// The maximum number of search steps for one key. A valid history needs about one step per operation, so only a faulty
+/// one reaches this limit.
 const STEPS_MAX: u64 = 20_000_000;
 
-/// Why a history is not linearizable, or not shown to be.
+/// The reason why a history failed the linearizability check.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// No order of the operations explains what was seen.
-    #[error("{key}: no order explains the history; it fits up to operation {longest} of {total}, around:\n{around}")]
+    /// No order of the operations is consistent with the observed results.
+    #[error(
+        "register {key}: no order of operations matches the observed results; the best order fits {longest} of \
+         {total} operations and fails near:\n{around}"
+    )]
     NotLinearizable {
-        /// The register.
+        /// The name of the register.
         key: String,
-        /// Operations that the best attempt explained.
+        /// The number of operations in the longest valid order found.
         longest: usize,
-        /// Operations with a known outcome.
+        /// The number of operations with a known outcome.
         total: usize,
-        /// The operations where it got stuck, one a line.
+        /// The operations around the point where the search failed, one per line.
         around: String,
     },
     /// The search took too many steps.
-    #[error("{key}: undecided after {STEPS_MAX} steps")]
+    #[error("register {key}: the linearizability check reached its limit of {STEPS_MAX} steps without a result")]
     Undecided {
-        /// The register.
+        /// The name of the register.
         key: String,
     },
 }
 
-/// Checks every key; gives all violations.
+/// Checks the history of every key and returns all violations.
 #[must_use]
 pub fn check(history: &BTreeMap<String, Vec<Operation>>) -> Vec<Violation> {
     history.iter().filter_map(|(key, operations)| check_key(key, operations).err()).collect()
 }
 
-/// Checks the operations on one key.
+/// Checks that the operations on one key are linearizable.
 ///
 /// # Errors
-/// [`Violation`].
+/// Returns a [`Violation`] if they are not, or if the search reaches its step limit.
 pub fn check_key(key: &str, operations: &[Operation]) -> Result<(), Violation> {
     Search::new(operations).run(key)
 }
 
-/// What an operation does to a register that holds `content`; `None` where its outcome does not fit.
+/// Applies `operation` to a register that contains `content` and returns the new content. Returns `None` if the
+/// observed outcome is impossible for that content.
 fn step(operation: &Operation, content: Option<u64>) -> Option<Option<u64>> {
     let (fits, after) = match operation.action {
         Action::Read => (true, content),
@@ -68,20 +72,20 @@ fn step(operation: &Operation, content: Option<u64>) -> Option<Option<u64>> {
     }
 }
 
-/// A depth-first search over the orders of operations.
+/// A depth-first search over the possible orders of operations.
 ///
-/// An operation is known by its place: those with a known outcome come first, then the others.
+/// Operations are identified by index: first those with a known outcome, then those with an unknown one.
 struct Search {
-    /// With a known outcome, by the time they were sent.
+    /// The operations with a known outcome, sorted by request time.
     known: Vec<Operation>,
     /// Writes of unknown outcome: each may take effect at any time after it was sent, or never.
     open: Vec<Operation>,
-    /// Places of the open ones by the content that they need.
+    /// The indices of the writes of unknown outcome, keyed by the register content that they require.
     by_need: BTreeMap<Option<u64>, Vec<usize>>,
-    /// A random number for each: a set of operations is known by the exclusive or of theirs (Zobrist 1970).
+    /// A random number per operation. A set of operations is identified by the XOR of its numbers (Zobrist 1970).
     marks: Vec<u128>,
     done: Vec<bool>,
-    /// All known operations before this one are done.
+    /// The index of the first operation with a known outcome that has not been placed in the order yet.
     first: usize,
     known_done: usize,
     path: Vec<Taken>,
@@ -90,7 +94,7 @@ struct Search {
     seen: HashSet<(u128, Option<u64>)>,
 }
 
-/// An operation that was placed, and how things stood before.
+/// An operation that the search has placed, with the previous register content for backtracking.
 struct Taken {
     place: usize,
     content: Option<u64>,
@@ -162,7 +166,8 @@ impl Search {
         Ok(())
     }
 
-    /// The first operation from a place on that may come next: nothing that was answered before it was sent is left out.
+    /// Returns the first operation at or after index `from` that can be placed next, and the resulting content. All
+    /// operations that completed before it was sent must already be placed.
     fn candidate(&self, from: usize) -> Option<(usize, Option<u64>)> {
         let mut answered = u64::MAX;
         for (place, operation) in self.known.iter().enumerate().skip(self.first) {
@@ -228,7 +233,7 @@ impl Search {
         }
     }
 
-    /// What had been placed last, and what could not follow.
+    /// Describes the most recently placed operations and those that could not be placed after them.
     fn around(&self) -> Vec<String> {
         let last = self.path.iter().rev().take(5).rev();
         let placed = last.filter_map(|taken| self.operation(taken.place)).map(|one| format!("  placed {one:?}"));

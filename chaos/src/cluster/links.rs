@@ -1,13 +1,14 @@
-//! The network between the hubs: a UDP proxy before each hub's peer port, which loses, delays, doubles, reorders and blocks
-//! datagrams by (sender, receiver).
+//! Network faults between hubs: a UDP proxy in front of each hub's peer port drops, delays, duplicates, reorders and
+//! blocks datagrams per (sender, receiver).
 //!
 //! ```text
 //! hub 1 ──► front of hub 2 ──► back (one per flow) ──► peer port of hub 2
 //!       ◄──                ◄──                     ◄──
 //! ```
-//! Hubs know each other only by the fronts. A datagram's sender is found by its source port: the peer port itself, or a socket
-//! that a process of the group holds. What cannot be told is dropped, so that no partition leaks; QUIC sends again.
-//! Never looks into a datagram. Queues and flows are bounded: what does not fit is lost, as on a real link.
+//! Hubs know only each other's proxy addresses (fronts). The sender of a datagram is identified by its source port,
+//! which is either a peer port or a socket of a hub process. Datagrams from unknown senders are dropped, so that
+//! nothing leaks through a partition; QUIC retransmits them. The proxy never inspects payloads. Its queues and flows
+//! are bounded, and it drops the excess as a real link does.
 
 mod delay;
 mod owner;
@@ -35,24 +36,24 @@ use self::{
 };
 use crate::sim::Random;
 
-/// Flows of one front: each restart of a peer makes a few; the oldest goes first.
+/// The maximum number of flows per proxy. Each peer restart adds a few, and the least recently used is evicted.
 const FLOWS_MAX: usize = 64;
-/// Largest datagram: UDP's own limit.
+/// The receive buffer size, which fits the largest UDP datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_536;
 
-/// What a link does to datagrams in one direction. The default lets everything through at once.
+/// The faults applied to datagrams in one direction of a link. The default forwards everything immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weather {
     pub blocked: bool,
-    /// Of 1,000 datagrams so many are lost.
+    /// The share of datagrams to drop, per 1,000.
     pub lost: u64,
-    /// Of 1,000 datagrams so many arrive twice.
+    /// The share of datagrams to duplicate, per 1,000.
     pub doubled: u64,
-    /// Of 1,000 datagrams so many are held back so that later ones overtake them.
+    /// The share of datagrams to delay so that later ones overtake them, per 1,000.
     pub reordered: u64,
-    /// Every datagram takes at least so long.
+    /// The minimum delay of a datagram.
     pub delay_min: Duration,
-    /// Most delay; different delays reorder too.
+    /// The maximum delay of a datagram. Varying delays also reorder datagrams.
     pub delay_max: Duration,
 }
 
@@ -61,19 +62,19 @@ impl Weather {
         Self { blocked: true, lost: 0, doubled: 0, reordered: 0, delay_min: Duration::ZERO, delay_max: Duration::ZERO };
 }
 
-/// What the proxies did so far, in datagrams.
+/// Datagram counters, summed over all proxies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub received: u64,
-    /// Forwarded, doubles included.
+    /// The number of forwarded datagrams, including duplicates.
     pub forwarded: u64,
-    /// Lost on purpose or blocked.
+    /// The number of datagrams that were dropped or blocked.
     pub dropped: u64,
-    /// Of a sender that could not be told.
+    /// The number of datagrams that were dropped because the sending hub could not be identified.
     pub strangers: u64,
 }
 
-/// All proxies of a group. Dropping it ends them.
+/// The proxies in front of all hubs. Dropping this value stops them.
 #[derive(Debug)]
 pub struct Links {
     shared: Arc<Shared>,
@@ -83,7 +84,7 @@ pub struct Links {
 
 #[derive(Debug)]
 struct Shared {
-    /// By (sender, receiver), counted from 0.
+    /// The faults of each link, keyed by the zero-based (sender, receiver) hub indices.
     weather: Mutex<BTreeMap<(usize, usize), Weather>>,
     random: Mutex<Random>,
     owners: Mutex<Owners>,
@@ -97,10 +98,10 @@ struct Shared {
 }
 
 impl Links {
-    /// A front for each of the given peer ports.
+    /// Starts one proxy for each of the given peer ports.
     ///
     /// # Errors
-    /// When a socket cannot be had.
+    /// Fails if a socket cannot be bound.
     pub async fn start(peer_ports: &[u16], seed: u64) -> Result<Self> {
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
@@ -120,27 +121,27 @@ impl Links {
         });
         let mut fronts = Vec::new();
         for (number, port) in peer_ports.iter().enumerate() {
-            let front = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.context("a socket for a proxy")?;
-            front.writable().await.context("a proxy that can send")?;
-            fronts.push(front.local_addr().context("the address of a proxy")?);
+            let front = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.context("failed to bind a proxy socket")?;
+            front.writable().await.context("the proxy socket did not become writable")?;
+            fronts.push(front.local_addr().context("failed to read the address of a proxy socket")?);
             let target = SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
             tracker.spawn(Front::new(Arc::clone(&shared), number, target, front).run());
         }
         Ok(Self { shared, fronts, _tasks: guard })
     }
 
-    /// Where the peers of a hub dial it.
+    /// Returns the proxy address through which peers reach `hub`.
     #[must_use]
     pub fn front(&self, hub: usize) -> Option<SocketAddr> {
         self.fronts.get(hub).copied()
     }
 
-    /// A process of a hub started: its sockets are that hub's.
+    /// Records a hub's new process ID, so that datagrams from that process are attributed to the hub.
     pub fn started(&self, hub: usize, process: u32) {
         lock(&self.shared.owners).started(hub, process);
     }
 
-    /// Sets what happens to datagrams from one hub to another.
+    /// Sets the faults for datagrams from one hub to another.
     pub fn set(&self, from: usize, to: usize, weather: Weather) {
         lock(&self.shared.weather).insert((from, to), weather);
     }
@@ -153,7 +154,7 @@ impl Links {
         }
     }
 
-    /// Cuts a hub off from all others, both ways.
+    /// Blocks all traffic between `hub` and the other hubs, in both directions.
     pub fn isolate(&self, hub: usize) {
         for other in (0..self.fronts.len()).filter(|other| *other != hub) {
             self.set(hub, other, Weather::BLOCKED);
@@ -161,7 +162,7 @@ impl Links {
         }
     }
 
-    /// Ends every fault of the network.
+    /// Removes all network faults.
     pub fn heal(&self) {
         lock(&self.shared.weather).clear();
     }
@@ -179,21 +180,21 @@ impl Links {
     }
 }
 
-/// The proxy before one hub.
+/// The proxy in front of one hub.
 struct Front {
     shared: Arc<Shared>,
     hub: usize,
     target: SocketAddr,
     socket: Arc<UdpSocket>,
     flows: BTreeMap<SocketAddr, Flow>,
-    /// Counts datagrams: says which flow was used last.
+    /// A datagram counter that serves as a logical clock, to find the least recently used flow.
     clock: u64,
 }
 
-/// The datagrams of one socket of a peer, both ways.
+/// The two-way traffic between one peer socket and the proxied hub.
 struct Flow {
     sender: usize,
-    /// Which process it was; another one may get the same port.
+    /// The start count of the sending hub. It detects a restarted process that reuses the port.
     generation: u64,
     back: Arc<UdpSocket>,
     used: u64,
@@ -213,7 +214,7 @@ impl Front {
                 () = stop.cancelled() => return,
                 received = self.socket.recv_from(&mut buffer) => received,
             };
-            // An error belongs to an earlier datagram whose receiver was gone.
+            // A receive error refers to an earlier datagram whose receiver had exited.
             let Ok((length, source)) = received else { continue };
             let Some(datagram) = buffer.get(..length) else { continue };
             self.clock += 1;
@@ -225,7 +226,8 @@ impl Front {
         }
     }
 
-    /// The flow of a source, made when it is new; `None` when nobody of the group sends from there.
+    /// Returns the sending hub and the forwarding socket for `source`, creating the flow if needed. Returns `None` if
+    /// `source` belongs to no hub.
     async fn flow(&mut self, source: SocketAddr) -> Option<(usize, Arc<UdpSocket>)> {
         let clock = self.clock;
         if let Some(flow) = self.flows.get_mut(&source) {
@@ -238,7 +240,7 @@ impl Front {
         let (sender, generation) = lock(&self.shared.owners).of(source.port())?;
         let back = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.ok()?;
         back.connect(self.target).await.ok()?;
-        // Before the first look the runtime takes a socket for full.
+        // Tokio treats a new socket as not writable until it has been polled once.
         back.writable().await.ok()?;
         let back = Arc::new(back);
         if self.flows.len() >= FLOWS_MAX {
@@ -261,7 +263,7 @@ impl Front {
     }
 }
 
-/// The way back of one flow.
+/// The task that forwards the hub's responses back to the sender of one flow.
 struct Answers {
     shared: Arc<Shared>,
     pair: (usize, usize),
@@ -279,7 +281,7 @@ impl Answers {
                 () = self.end.cancelled() => return,
                 received = self.back.recv(&mut buffer) => received,
             };
-            // The hub does not run at the moment: the system says so for each datagram sent to it.
+            // While the hub is down, the kernel reports an error for each datagram sent to it.
             let Ok(length) = received else { continue };
             let Some(datagram) = buffer.get(..length) else { continue };
             self.shared.forward(self.pair, &self.front, Some(self.source), datagram);
@@ -289,7 +291,7 @@ impl Answers {
 }
 
 impl Shared {
-    /// Sends a datagram on, as the weather between the two allows.
+    /// Forwards a datagram, applying the faults that are configured for this pair of hubs.
     fn forward(&self, pair: (usize, usize), socket: &Arc<UdpSocket>, to: Option<SocketAddr>, datagram: &[u8]) {
         let weather = lock(&self.weather).get(&pair).copied().unwrap_or_default();
         let (lost, copies, delays) = {
@@ -326,7 +328,8 @@ fn delay(weather: &Weather, random: &mut Random) -> Duration {
     Duration::from_micros(random.between(micros(weather.delay_min), micros(most))) + held
 }
 
-/// How long a datagram is held back so that others overtake it: long beside the distance of datagrams in a burst.
+/// The extra delay of a reordered datagram. It is much longer than the gap between datagrams in a burst, so later ones
+/// overtake it.
 const HELD_BACK: Duration = Duration::from_millis(20);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

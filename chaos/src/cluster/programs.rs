@@ -1,36 +1,36 @@
-//! Where the programs under test are.
+//! Locates the binaries under test.
 
 use std::{env, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-/// A folder with `windlass-hub` and `windlass-agent`.
+/// A directory that contains the `windlass-hub` and `windlass-agent` binaries.
 #[derive(Clone, Debug)]
 pub struct Programs {
     folder: PathBuf,
 }
 
 impl Programs {
-    /// The programs in a folder, `target/debug` for instance.
+    /// Uses the binaries in `folder`, for example `target/debug`.
     #[must_use]
     pub const fn within(folder: PathBuf) -> Self {
         Self { folder }
     }
 
-    /// In the folder that `WINDLASS_BIN_DIR` names, else beside this executable.
+    /// Uses the directory in `WINDLASS_BIN_DIR`, or else the directory of the current executable.
     ///
     /// # Errors
-    /// When the system does not say where this executable is.
+    /// Fails if the path of the current executable is unavailable.
     pub fn locate() -> Result<Self> {
         if let Some(folder) = env::var_os("WINDLASS_BIN_DIR") {
             return Ok(Self::within(folder.into()));
         }
-        let executable = env::current_exe().context("find this executable")?;
-        let folder = executable.parent().context("this executable is in no folder")?;
+        let executable = env::current_exe().context("failed to find the path of the current executable")?;
+        let folder = executable.parent().context("the current executable has no parent directory")?;
         Ok(Self::within(folder.to_path_buf()))
     }
 
-    /// The path of a program.
+    /// Returns the path of the binary `name`, or an error if it does not exist.
     pub fn path(&self, name: &str) -> Result<PathBuf> {
         let path = self.folder.join(name);
         ensure!(path.is_file(), "{name} is not in {}: build it, or set WINDLASS_BIN_DIR", self.folder.display());

@@ -1,8 +1,8 @@
-//! Registers in the hub's API: a ConfigMap each, replaced under its `resourceVersion`, made and deleted.
+//! Compare-and-swap registers on top of the hub API. Each register is a ConfigMap, and its `resourceVersion` is the
+//! precondition for writes.
 //!
-//! A client does here what a careful real one does: it goes to another hub when one does not answer, repeats only what is
-//! safe to repeat (a replacement or deletion that names the version it is about), and says so when it does not know whether
-//! a write took effect.
+//! The client behaves like a careful real one. It switches hubs when one does not respond, retries only safe requests
+//! (replacements and deletions that specify a version), and records when the outcome of a write is unknown.
 
 use std::{
     sync::Arc,
@@ -18,23 +18,24 @@ use super::{
 };
 use crate::sim::Random;
 
-/// Attempts of one operation before its client gives up: with the longest pause below they outlast an election many times.
+/// The maximum number of attempts per operation. Together with the pauses, they last much longer than a leader
+/// election.
 const ATTEMPTS_MAX: u32 = 40;
-/// Pause before another hub is asked, growing to the second value.
+/// The initial upper bound of the pause before a retry. It grows with each attempt, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Set on every register, by which they are listed.
+/// The label that every register's ConfigMap carries, so that registers can be listed.
 pub const LABEL: &str = "chaos.windlass.io/register";
 
-/// A register's content with the version that names it.
+/// A register's value together with its resource version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub value: u64,
-    /// `metadata.resourceVersion`, to which the next write is bound.
+    /// The `metadata.resourceVersion`, which the next write uses as its precondition.
     pub version: String,
 }
 
-/// A client of registers: records everything that it does.
+/// A client that reads and writes registers and records every operation in the history.
 #[derive(Debug)]
 pub struct RegisterClient {
     number: usize,
@@ -45,27 +46,27 @@ pub struct RegisterClient {
     values: u64,
 }
 
-/// How an operation ended, for its own client.
+/// The client's knowledge of a register after an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It took effect, or was read; this is there now.
+    /// The operation succeeded, and this is the register's current value (`None` if it does not exist).
     Known(Option<Seen>),
-    /// What is there is not what the client thought, or nobody knows: read again.
+    /// The register's value is unknown after a conflict or failure, so the client must read it again.
     Lost,
 }
 
-/// What a read at one hub is worth.
+/// The consistency guarantee of a read from one hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// The hub vouches for it.
+    /// The hub returned the read as linearizable.
     Linearizable,
-    /// The hub says that it may be behind.
+    /// The hub marked the read as possibly stale.
     Labelled,
     Nothing,
 }
 
 impl RegisterClient {
-    /// The client `number`, which starts at a hub of its own.
+    /// Creates a client. Its `number` selects the first hub, which spreads clients across the hubs.
     #[must_use]
     pub fn new(number: usize, api: Api, recorder: Arc<Recorder>, seed: u64) -> Self {
         let hub = number % api.hubs().max(1);
@@ -76,12 +77,13 @@ impl RegisterClient {
         &mut self.random
     }
 
-    /// One `POST` to the hub that this client is at.
+    /// Sends one ConfigMap `POST` request to the client's current hub.
     pub(super) async fn post(&self, body: &Value) -> Answer {
         self.api.send(self.hub, Method::POST, COLLECTION, Some(body)).await
     }
 
-    /// Reads a register; nothing is said when no hub gives a linearizable answer.
+    /// Reads a register, retrying until a hub returns a linearizable result. If none does, the read is left out of the
+    /// history.
     pub async fn read(&mut self, key: &str) -> Ended {
         let path = path(key);
         for attempt in 0..ATTEMPTS_MAX {
@@ -107,7 +109,8 @@ impl RegisterClient {
         Ended::Lost
     }
 
-    /// Makes a register. Not repeated when the outcome is unknown: it could be made, deleted by another, and made again.
+    /// Creates a register. An attempt of unknown outcome is not retried, because another client could delete the
+    /// register in between and it would be created twice.
     pub async fn create(&mut self, key: &str) -> Ended {
         let value = self.fresh();
         let body = object(key, value, None);
@@ -131,7 +134,7 @@ impl RegisterClient {
         Ended::Lost
     }
 
-    /// Replaces the content of a register that was seen.
+    /// Writes a new value if the register is still at the `expected` version.
     pub async fn swap(&mut self, key: &str, expected: &Seen) -> Ended {
         let value = self.fresh();
         let body = object(key, value, Some(&expected.version));
@@ -139,7 +142,7 @@ impl RegisterClient {
         self.change(key, action, Method::PUT, &body).await
     }
 
-    /// Deletes a register that was seen.
+    /// Deletes the register if it is still at the `expected` version.
     pub async fn delete(&mut self, key: &str, expected: &Seen) -> Ended {
         let body = json!({
             "apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"resourceVersion": expected.version},
@@ -147,7 +150,7 @@ impl RegisterClient {
         self.change(key, Action::Delete(expected.value), Method::DELETE, &body).await
     }
 
-    /// A change that names a version: repeating it is safe, since the version never comes back.
+    /// Sends a write with a version precondition, with retries. Retrying is safe because versions are never reused.
     async fn change(&mut self, key: &str, action: Action, method: Method, body: &Value) -> Ended {
         let (path, invoked) = (path(key), Instant::now());
         let mut open = false;
@@ -159,7 +162,7 @@ impl RegisterClient {
                     return self.done(key, action, invoked, sent, now);
                 }
                 Answer::Refused { code: 404 | 409, .. } => {
-                    // After an attempt without an answer the refusal may be about our own success.
+                    // If an earlier attempt got no response, the conflict may be caused by that attempt's success.
                     let outcome = if open { Outcome::Unknown } else { Outcome::Refused };
                     self.record(key, action, outcome, invoked);
                     return Ended::Lost;
@@ -176,7 +179,8 @@ impl RegisterClient {
         Ended::Lost
     }
 
-    /// One read at one hub only; says whether it was linearizable. What it saw is part of the history then.
+    /// Reads once from `hub` and returns the consistency of the result. Only a linearizable read is added to the
+    /// history.
     pub async fn read_at(&mut self, hub: usize, key: &str) -> Trust {
         let sent = Instant::now();
         let seen = match self.api.send(hub, Method::GET, &path(key), None).await {
@@ -192,7 +196,7 @@ impl RegisterClient {
         Trust::Linearizable
     }
 
-    /// One replacement sent to one hub only; recorded with its outcome.
+    /// Sends one compare-and-swap to `hub` without retries and records its outcome.
     pub async fn swap_at(&mut self, hub: usize, key: &str, expected: &Seen) -> Outcome {
         let (sent, value) = (Instant::now(), self.fresh());
         let body = object(key, value, Some(&expected.version));
@@ -217,7 +221,7 @@ impl RegisterClient {
         self.recorder.record(key, Operation { client: self.number, action, outcome, invoked, returned });
     }
 
-    /// The next hub, after a pause that grows and is never the same for two clients.
+    /// Switches to the next hub and pauses for a random time that grows with `attempt`.
     pub(super) async fn elsewhere(&mut self, attempt: u32) {
         self.recorder.retry();
         self.hub = (self.hub + 1) % self.api.hubs().max(1);
@@ -226,7 +230,7 @@ impl RegisterClient {
         tokio::time::sleep(Duration::from_millis(self.random.between(1, millis))).await;
     }
 
-    /// A value that no other operation writes.
+    /// Returns a value that no other operation writes.
     fn fresh(&mut self) -> u64 {
         self.values += 1;
         (self.number as u64 + 1) << 32 | self.values
@@ -247,13 +251,13 @@ fn object(key: &str, value: u64, version: Option<&str>) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"value": value.to_string()}})
 }
 
-/// A register that is written once: its value and the object.
+/// Returns a unique value and the ConfigMap for a write-once register.
 pub(super) fn ledger_entry(client: &mut RegisterClient, name: &str) -> (u64, Value) {
     let value = client.fresh();
     (value, object(name, value, None))
 }
 
-/// A register as an answer shows it.
+/// Extracts the value and version from a register's ConfigMap.
 #[must_use]
 pub fn seen(object: &Value) -> Option<Seen> {
     let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);

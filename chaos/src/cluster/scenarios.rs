@@ -1,7 +1,8 @@
-//! Named faults, one invariant each: the hub's rows of the failure model.
+//! Named fault scenarios for a hub cluster, each of which checks one invariant.
 //!
-//! Each starts a group of its own under load and ends with the same examination: everything acknowledged is there, the history
-//! is linearizable, replicas are equal. What a scenario asks beyond that is the sentence at its name.
+//! Each scenario starts its own hub cluster under load and ends with the same checks: all acknowledged writes are
+//! present, the history is linearizable, and the replicas are equal. The help text of each scenario describes its
+//! additional checks.
 
 mod disks;
 mod fleet;
@@ -15,46 +16,63 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use super::group::{GroupOptions, Network};
+use crate::cli::examples;
 
-/// What to do to a group.
+/// A fault scenario to run against a hub cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Subcommand)]
 pub enum Scenario {
-    /// The leader is killed: another one leads, and writes go on.
+    /// Kill the leader and check that another hub takes over and writes continue
+    #[command(after_help = examples(&[("Run with three hubs", "cluster leader-killed")]))]
     LeaderKilled,
-    /// The leader is paused for 5 s and goes on: it serves no stale read as current and acknowledges no write of its own.
+    /// Pause the leader for 5 s and check that reads and writes stay linearizable when it resumes
+    #[command(after_help = examples(&[("Run with three hubs", "cluster leader-paused")]))]
     LeaderPaused,
-    /// The leader is cut off from its peers: another one leads; the old one vouches for no read and acknowledges no write.
+    /// Isolate the leader and check that it is replaced and serves no linearizable reads or writes
+    #[command(after_help = examples(&[("Run with three hubs", "cluster leader-partitioned")]))]
     LeaderPartitioned,
-    /// Datagrams go only one way between the leader and its peers, either way in turn: writes go on.
+    /// Block traffic from the leader, then to the leader, and check that writes continue
+    #[command(after_help = examples(&[("Run with three hubs", "cluster one-way-partition")]))]
     OneWayPartition,
-    /// A sync takes 1 s on the leader: no acknowledged write is lost, writes go on.
+    /// Delay each fsync on the leader by 1 s and check that writes continue and none is lost
+    #[command(after_help = examples(&[("Run with three hubs", "cluster slow-disk-leader")]))]
     SlowDiskLeader,
-    /// A sync takes 1 s on a follower: the others make a quorum, writes go on as before.
+    /// Delay each fsync on a follower by 3 s and check that writes do not wait for it
+    #[command(after_help = examples(&[("Run with three hubs", "cluster slow-disk-follower")]))]
     SlowDiskFollower,
-    /// The disk of the leader is full: writes go on without it, and it is back once there is room.
+    /// Fill the leader's disk and check that writes continue and the hub recovers once space is freed
+    #[command(after_help = examples(&[("Run with three hubs", "cluster full-disk")]))]
     FullDisk,
-    /// A hub is cut off from its peers but not from agents: it says GoAway, and the agent is at another hub within seconds.
+    /// Isolate an agent's hub from its peers and check that the agent moves to another hub within 15 s
+    #[command(after_help = examples(&[("Run with three hubs", "cluster agent-moves")]))]
     AgentMoves,
-    /// The hub of an agent is killed: another one serves it within 16 s.
+    /// Kill an agent's hub and check that another hub serves the agent within 16 s
+    #[command(after_help = examples(&[("Run with three hubs", "cluster agent-hub-killed")]))]
     AgentHubKilled,
-    /// A cluster is removed while its agent's hub is cut off from its peers: the agent has no session 5 s later.
+    /// Remove a cluster while its agent's hub is isolated and check that the session closes within 8 s
+    #[command(after_help = examples(&[("Run with three hubs", "cluster revocation")]))]
     Revocation,
-    /// Two of three hubs are killed: reads are labelled, nothing is written, and agents heal drift all the same.
+    /// Kill all hubs but one and check that writes fail, reads are marked stale and agents still self-heal
+    #[command(after_help = examples(&[("Run with three hubs", "cluster quorum-lost")]))]
     QuorumLost,
-    /// All hubs are killed at once with agents connected: the same state afterwards, and nothing is applied again.
+    /// Kill all hubs at once and check that the state survives and agents reapply nothing
+    #[command(after_help = examples(&[("Run with three hubs", "cluster all-killed")]))]
     AllKilled,
-    /// A hub is replaced by a new one, then another is lost: every rendered manifest is still at every hub.
+    /// Replace one hub, kill another, and check that the remaining hubs have all rendered manifests
+    #[command(after_help = examples(&[("Run with three hubs", "cluster node-replaced")]))]
     NodeReplaced,
-    /// Links lose 30 %, delay, double and reorder: writes go on.
+    /// Drop 30 % of datagrams, delay, duplicate and reorder others, and check that writes continue
+    #[command(after_help = examples(&[("Run with three hubs", "cluster rough-links")]))]
     RoughLinks,
-    /// The leader's clock jumps by an hour, both ways: it leads on, writes go on, the agent stays connected.
+    /// Shift the leader's clock by an hour each way and check that the leader, writes and agent are unaffected
+    #[command(after_help = examples(&[("Run with three hubs", "cluster clock-jump")]))]
     ClockJump,
-    /// All hubs are restarted one by one under load: no client that retries sees an error.
+    /// Restart the hubs one at a time under load and check that clients with retries see no error
+    #[command(after_help = examples(&[("Run with three hubs", "cluster rolling-restart")]))]
     RollingRestart,
 }
 
 impl Scenario {
-    /// What lies between the hubs.
+    /// Returns whether the scenario needs proxies between the hubs or direct connections.
     #[must_use]
     pub const fn network(self) -> Network {
         match self {
@@ -77,7 +95,7 @@ impl Scenario {
         }
     }
 
-    /// Runs it; says what was seen and measured.
+    /// Runs the scenario and returns a summary of its measurements.
     pub async fn run(self, options: &GroupOptions) -> Result<String> {
         match self {
             Self::LeaderKilled => leader::killed(options).await,
@@ -100,5 +118,5 @@ impl Scenario {
     }
 }
 
-/// How long a fault lasts when it is not said otherwise: several elections.
+/// The default duration of a fault, long enough for several leader elections.
 const FAULT: Duration = Duration::from_secs(3);

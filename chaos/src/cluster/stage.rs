@@ -1,4 +1,4 @@
-//! What every scenario has: a group, clients at work, and the same examination in the end.
+//! The setup that all scenarios share: a hub cluster, client load and the final consistency checks.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::host::{WAIT_DEADLINE, wait_until};
 
-/// Clients of a scenario: enough to meet, few enough for two cores.
+/// The number of clients in a scenario: enough to cause write conflicts, few enough for two cores.
 const CLIENTS: usize = 4;
 
 #[derive(Debug)]
@@ -25,46 +25,46 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Starts both; the first write is acknowledged then.
+    /// Starts a hub cluster and its clients. Returns once a write has been acknowledged.
     pub async fn start(options: &GroupOptions) -> Result<Self> {
         let group = Group::start(options.clone()).await?;
         Self::over(group, options.seed).await
     }
 
-    /// Puts load on a group.
+    /// Starts clients against an existing hub cluster. Returns once a write has been acknowledged.
     pub async fn over(group: Group, seed: u64) -> Result<Self> {
         let workload = Workload::start(group.access(), CLIENTS, seed)?;
         workload.acknowledged_after(Instant::now()).await?;
         Ok(Self { group, workload })
     }
 
-    /// Which hub leads, counted from 0.
+    /// Waits for a leader and returns its zero-based index.
     ///
     /// # Errors
-    /// When there is none in time.
+    /// Fails on timeout.
     pub async fn leader(&self) -> Result<usize> {
         self.group.leader_other_than(None, WAIT_DEADLINE).await
     }
 
-    /// Lets clients work for a while; at least one write must be acknowledged in it.
+    /// Lets the clients run for `time`, then waits until a write sent since the start of that period is acknowledged.
     pub async fn work_for(&self, time: Duration) -> Result<()> {
         let start = Instant::now();
         tokio::time::sleep(time).await;
         self.workload.acknowledged_after(start).await.map(drop)
     }
 
-    /// A client beside the others, for questions to one hub.
+    /// Creates an additional client for sending requests to a specific hub.
     ///
     /// # Errors
-    /// When TLS cannot be set up.
+    /// Fails if TLS cannot be set up.
     pub fn prober(&self) -> Result<Prober> {
-        // Each has values of its own.
+        // A unique client number keeps the written values unique.
         let number = PROBERS.fetch_add(1, Ordering::Relaxed);
         Ok(Prober { client: self.workload.client(self.group.access(), number)?, seen: None })
     }
 
-    /// The end of each scenario: all hubs serve, a write is acknowledged, everything acknowledged is there, the history is
-    /// linearizable, all replicas are equal.
+    /// Stops the clients and runs the final checks: all hubs are ready, a write succeeds, all acknowledged writes are
+    /// present, the history is linearizable, and the replicas are equal.
     pub async fn examine(&mut self) -> Result<String> {
         self.group.all_ready().await?;
         self.workload.acknowledged_after(Instant::now()).await?;
@@ -77,13 +77,14 @@ impl Stage {
         same_everywhere(&self.group).await?;
         let Counts { writes, unknown, labelled, .. } = self.workload.recorder().counts();
         Ok(format!(
-            "history of {operations} operations is linearizable ({writes} writes, {unknown} of unknown outcome, {labelled} \
-             reads labelled); {entries} acknowledged entries are all there; replicas are equal"
+            "history of {operations} operations is linearizable ({writes} writes, {unknown} of unknown outcome, \
+             {labelled} reads marked as possibly stale); all {entries} acknowledged entries are present; replicas \
+             are equal"
         ))
     }
 }
 
-/// Asks one hub directly; what it answers is part of the history.
+/// A client that sends requests to a specific hub. Its operations are part of the checked history.
 #[derive(Debug)]
 pub struct Prober {
     client: RegisterClient,
@@ -91,10 +92,10 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Learns what its register holds while the group still answers; makes it when it is not there.
+    /// Reads the prober's register, creating it if needed. Call this before injecting the fault.
     ///
     /// # Errors
-    /// When the group does not answer in time.
+    /// Fails if the hub cluster does not respond in time.
     pub async fn prepare(&mut self) -> Result<()> {
         let Self { client, seen } = self;
         wait_until(WAIT_DEADLINE, "the prober's register", async || {
@@ -111,27 +112,27 @@ impl Prober {
         .await
     }
 
-    /// Tries a write at one hub, over what [`Self::prepare`] saw.
+    /// Sends a compare-and-swap to `hub`, using the version that [`Self::prepare`] read.
     pub async fn write_at(&mut self, hub: usize) -> Result<Outcome> {
-        let seen = self.seen.clone().context("the prober is not prepared")?;
+        let seen = self.seen.clone().context("Prober::prepare must be called before writing")?;
         Ok(self.client.swap_at(hub, REGISTER, &seen).await)
     }
 
-    /// Reads at one hub.
+    /// Reads the prober's register from `hub` and returns the consistency of the result.
     pub async fn read_at(&mut self, hub: usize) -> Trust {
         self.client.read_at(hub, REGISTER).await
     }
 
-    /// Reads and writes at a hub that is cut off for so long: it may vouch for nothing, and acknowledge nothing. Gives the
-    /// number of reads that it labelled.
+    /// Sends reads and writes for `time` to a hub that has no quorum. Returns the number of reads that it marked as
+    /// possibly stale.
     ///
     /// # Errors
-    /// What it did all the same.
+    /// Fails if the hub serves a linearizable read or acknowledges a write.
     pub async fn must_be_silent(&mut self, hub: usize, time: Duration) -> Result<u32> {
         let (end, mut labelled) = (Instant::now() + time, 0);
         while Instant::now() < end {
             match self.read_at(hub).await {
-                Trust::Linearizable => bail!("hub {} vouches for a read without a quorum", hub + 1),
+                Trust::Linearizable => bail!("hub {} served a read as linearizable without a quorum", hub + 1),
                 Trust::Labelled => labelled += 1,
                 Trust::Nothing => {}
             }
@@ -142,6 +143,6 @@ impl Prober {
     }
 }
 
-/// Numbers of probers, far above those of the workload's clients.
+/// The client number of the next prober. It starts far above the numbers of the workload's clients.
 static PROBERS: AtomicUsize = AtomicUsize::new(1_000);
 const REGISTER: &str = "probed";

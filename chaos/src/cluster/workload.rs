@@ -1,7 +1,7 @@
-//! Clients that read and write without a pause while faults happen, and what must be true of all that they did.
+//! Clients that read and write continuously during faults, and the checks on their results.
 //!
-//! Two kinds of keys: a few registers that all clients fight over, whose history is checked for linearizability; and a ledger
-//! of entries that are written once and must be there for ever once acknowledged.
+//! The clients use two kinds of keys. A few shared registers produce the history for the linearizability check. Ledger
+//! entries are written once and must never be lost after they are acknowledged.
 
 use std::{
     collections::BTreeMap,
@@ -27,16 +27,16 @@ use super::{
 };
 use crate::host::{WAIT_DEADLINE, wait_until};
 
-/// Registers that are fought over at a time: few enough that clients meet.
+/// The number of shared registers in use at a time. It is small so that clients conflict.
 const REGISTERS: u64 = 4;
-/// Of 1,000 steps so many write an entry of the ledger.
+/// The share of client operations that write a ledger entry, per 1,000.
 const LEDGER_PER_MILLE: u64 = 100;
-/// Of 1,000 steps on a register so many read it although its content is known.
+/// The share of register operations that read although the client already knows the value, per 1,000.
 const READ_PER_MILLE: u64 = 450;
-/// Of 1,000 changes so many delete.
+/// The share of register writes that are deletions, per 1,000.
 const DELETE_PER_MILLE: u64 = 80;
 
-/// Running clients. Dropping it ends them.
+/// A set of running clients. Dropping it stops them.
 #[derive(Debug)]
 pub struct Workload {
     shared: Arc<Shared>,
@@ -47,17 +47,18 @@ pub struct Workload {
 #[derive(Debug)]
 struct Shared {
     recorder: Arc<Recorder>,
-    /// Registers are new in each: a history of bounded length is checked fast.
+    /// A counter that is part of the register names. Raising it starts new registers, which keeps each history short
+    /// and fast to check.
     generation: AtomicU64,
-    /// Acknowledged entries of the ledger with their value.
+    /// The acknowledged ledger entries and their values.
     ledger: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Workload {
-    /// Starts so many clients.
+    /// Starts `clients` concurrent clients.
     ///
     /// # Errors
-    /// When TLS cannot be set up.
+    /// Fails if TLS cannot be set up.
     pub fn start(access: &Access, clients: usize, seed: u64) -> Result<Self> {
         let shared = Arc::new(Shared {
             recorder: Arc::new(Recorder::default()),
@@ -72,46 +73,47 @@ impl Workload {
         Ok(Self { shared, clients: set, stop })
     }
 
-    /// What the clients did so far.
+    /// Returns the record of all client operations so far.
     #[must_use]
     pub fn recorder(&self) -> &Recorder {
         &self.shared.recorder
     }
 
-    /// Another client of the same history, for what the running ones do not do.
+    /// Creates an additional client whose operations are recorded in the same history.
     ///
     /// # Errors
-    /// When TLS cannot be set up.
+    /// Fails if TLS cannot be set up.
     pub fn client(&self, access: &Access, number: usize) -> Result<RegisterClient> {
         Ok(RegisterClient::new(number, access.connect()?, Arc::clone(&self.shared.recorder), number as u64))
     }
 
-    /// From now on other registers are fought over.
+    /// Switches the clients to a new set of registers.
     pub fn next_generation(&self) {
         self.shared.generation.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Waits for an acknowledged write that was sent after a moment; gives the time from then to its answer.
+    /// Waits until a write sent after `moment` is acknowledged, and returns the time from `moment` to the
+    /// acknowledgement.
     pub async fn acknowledged_after(&self, moment: Instant) -> Result<Duration> {
         wait_until(WAIT_DEADLINE, "an acknowledged write", async || Ok(self.recorder().next_acknowledged(moment))).await
     }
 
-    /// Lets the clients finish what they are at.
+    /// Stops the clients after their current operations.
     ///
     /// # Errors
-    /// When a client ended badly.
+    /// Fails if a client failed or panicked.
     pub async fn finish(&mut self) -> Result<()> {
         self.stop.cancel();
         while let Some(ended) = self.clients.join_next().await {
-            ended.context("a client ended badly")??;
+            ended.context("a client task failed")??;
         }
         Ok(())
     }
 
-    /// Every linearity violation, as one error.
+    /// Checks that the history is linearizable and returns the number of operations.
     ///
     /// # Errors
-    /// When the history is not linearizable.
+    /// Returns one error that lists all violations.
     pub fn check_history(&self) -> Result<usize> {
         let history = self.recorder().operations();
         let violations = linearizable::check(&history);
@@ -120,17 +122,23 @@ impl Workload {
         Ok(history.values().map(Vec::len).sum())
     }
 
-    /// Every acknowledged entry of the ledger is there, by a linearizable list of one hub.
+    /// Checks that a linearizable list from `hub` contains every acknowledged ledger entry, and returns their number.
     pub async fn check_ledger(&self, api: &Api, hub: usize) -> Result<usize> {
-        // Taken before the list: what is acknowledged later may be missing in it.
+        // Copy the ledger first, because entries that are acknowledged later may be missing from the list.
         let wanted = self.shared.ledger.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let there = wait_until(WAIT_DEADLINE, "a linearizable list", async || list(api, hub).await.map(Some)).await?;
-        let lost: Vec<&String> = wanted
+        let lost: Vec<&str> = wanted
             .iter()
             .filter(|(name, value)| there.get(*name).is_none_or(|seen| seen.value != **value))
-            .map(|(name, _)| name)
+            .map(|(name, _)| name.as_str())
             .collect();
-        ensure!(lost.is_empty(), "{} of {} acknowledged entries are lost: {lost:?}", lost.len(), wanted.len());
+        ensure!(
+            lost.is_empty(),
+            "{} of {} acknowledged entries were lost: {}",
+            lost.len(),
+            wanted.len(),
+            lost.join(", ")
+        );
         Ok(wanted.len())
     }
 }
@@ -141,17 +149,18 @@ impl Drop for Workload {
     }
 }
 
-/// All replicas of a group hold the same objects at the same revision, each by its own word. For a quiet group.
+/// Waits until every hub's local replica has the same registers at the same versions, and returns their number. Clients
+/// must have stopped writing.
 pub async fn same_everywhere(group: &Group) -> Result<usize> {
     wait_until(WAIT_DEADLINE, "equal replicas", async || {
         let mut all = Vec::new();
         for hub in 0..group.size() {
-            // Version 0: whatever this hub has.
+            // `resourceVersion=0` reads the hub's local replica.
             let path = format!("{COLLECTION}?labelSelector={LABEL}&resourceVersion=0");
             let items = group.api().get(hub, &path).await?.get("items").cloned().unwrap_or_default();
             all.push(items);
         }
-        let first = all.first().context("no hub")?;
+        let first = all.first().context("the hub cluster has no hubs")?;
         for (hub, items) in all.iter().enumerate() {
             ensure!(items == first, "hub {} differs from hub 1: {}", hub + 1, difference(first, items));
         }
@@ -161,7 +170,7 @@ pub async fn same_everywhere(group: &Group) -> Result<usize> {
     .await
 }
 
-/// The hubs' own hashes of their states, as far as two are of the same entry.
+/// Checks that hubs that report a state hash for the same log index report the same hash.
 async fn state_hashes(group: &Group) -> Result<()> {
     let status = group.api().status(0).await?;
     let mut hashes: BTreeMap<u64, (u64, String)> = BTreeMap::new();
@@ -171,7 +180,7 @@ async fn state_hashes(group: &Group) -> Result<()> {
         let node = hub.get("node").and_then(Value::as_u64).unwrap_or_default();
         if let (Some(hash), Some(index)) = (hash, index) {
             let (other, first) = hashes.entry(index).or_insert_with(|| (node, hash.to_owned()));
-            ensure!(first == hash, "nodes {other} and {node} hash entry {index} differently");
+            ensure!(first == hash, "nodes {other} and {node} have different state hashes at log index {index}");
         }
     }
     Ok(())
@@ -185,20 +194,28 @@ fn difference(first: &Value, other: &Value) -> String {
     let (first, other) = (named(first), named(other));
     let names = first.keys().chain(other.keys());
     let differing = names.filter(|name| first.get(*name) != other.get(*name)).take(5);
-    let lines: Vec<String> =
-        differing.map(|name| format!("{name}: {:?} and {:?}", first.get(name), other.get(name))).collect();
+    let describe = |register: Option<&Option<Seen>>| match register {
+        Some(Some(Seen { value, version })) => format!("value {value} at version {version}"),
+        Some(None) => "unreadable".to_owned(),
+        None => "missing".to_owned(),
+    };
+    let lines: Vec<String> = differing
+        .map(|name| format!("{name}: {} versus {}", describe(first.get(name)), describe(other.get(name))))
+        .collect();
     lines.join("; ")
 }
 
 async fn list(api: &Api, hub: usize) -> Result<BTreeMap<String, Seen>> {
     let path = format!("{COLLECTION}?labelSelector={LABEL}");
     match api.send(hub, Method::GET, &path, None).await {
-        Answer::Ok { label: Some(label), .. } => bail!("the list is labelled {label}"),
+        Answer::Ok { label: Some(label), .. } => bail!("the hub marked the list as possibly stale ({label})"),
         Answer::Ok { body, label: None } => {
-            let items = body.get("items").and_then(Value::as_array).context("a list without items")?;
+            let items =
+                body.get("items").and_then(Value::as_array).context("the list response has no `items` field")?;
             Ok(items.iter().filter_map(|item| Some((name(item).to_owned(), seen(item)?))).collect())
         }
-        other => bail!("{other:?}"),
+        Answer::Refused { code, reason, message, .. } => bail!("{code} {reason}: {message}"),
+        Answer::NotDone(cause) | Answer::Unknown(cause) => bail!("{cause}"),
     }
 }
 
@@ -237,7 +254,7 @@ async fn run(mut client: RegisterClient, number: usize, shared: Arc<Shared>, sto
     Ok(())
 }
 
-/// Writes an entry once; whoever gets no answer writes the next one.
+/// Writes a ledger entry without retries, and records it only if the write is acknowledged.
 async fn write_entry(client: &mut RegisterClient, shared: &Shared, name: String) -> Result<()> {
     let (value, body) = ledger_entry(client, &name);
     let sent = Instant::now();
@@ -246,7 +263,9 @@ async fn write_entry(client: &mut RegisterClient, shared: &Shared, name: String)
             shared.recorder.acknowledge(Acknowledgement { sent, answered: Instant::now() });
             shared.ledger.lock().unwrap_or_else(PoisonError::into_inner).insert(name, value);
         }
-        Answer::Refused { code, reason, message, .. } => bail!("{name} refused with {code} {reason}: {message}"),
+        Answer::Refused { code, reason, message, .. } => {
+            bail!("the hub rejected ledger entry {name}: {code} {reason}: {message}")
+        }
         Answer::NotDone(_) | Answer::Unknown(_) => client.elsewhere(0).await,
     }
     Ok(())

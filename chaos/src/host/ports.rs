@@ -1,7 +1,7 @@
-//! Free loopback ports for programs that cannot report a port they chose themselves.
+//! Free loopback ports for binaries that cannot report a port that they chose themselves.
 //!
-//! The ports lie below the range from which the system takes the local ports of outgoing
-//! connections, so that none is lost between the look and the bind of the program.
+//! The ports are below the kernel's ephemeral range, so an outgoing connection cannot take one before the binary binds
+//! it.
 
 use std::{
     net::{Ipv4Addr, TcpListener, UdpSocket},
@@ -14,10 +14,10 @@ use anyhow::{Context as _, Result};
 const FIRST: u16 = 20_000;
 const COUNT: u16 = 12_000;
 
-/// A port on which nobody listens, neither TCP nor UDP; never the same twice in a process.
+/// Returns a loopback port that is free for both TCP and UDP. Successive calls in a process return different ports.
 pub fn free_port() -> Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test processes that run side by side start at different places.
+    // Concurrent test processes start at different offsets.
     let start = process::id().wrapping_mul(97) % u32::from(COUNT);
     for _ in 0..COUNT {
         let step = u32::from(NEXT.fetch_add(1, Ordering::Relaxed));

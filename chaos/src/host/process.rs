@@ -1,8 +1,7 @@
-//! A program that runs beside the test: its log in a file, its end by handle.
+//! A child process of a test, with its output in a log file.
 //!
-//! Output goes straight into a file, so that no pipe can fill and nothing is lost when
-//! the program is killed. A program never outlives the test: it is killed when its value
-//! is dropped, and by a watchdog when the test process itself is killed.
+//! Output goes directly to the file, so no pipe can fill up and nothing is lost when the process is killed. The process
+//! never outlives the test: it is killed on drop, or by a watchdog if the test process itself is killed.
 
 use std::{
     fmt::{self, Display},
@@ -19,13 +18,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{scenario::leave_ending, wait::wait_until};
 
-/// How many lines of a log are worth printing after a failure.
+/// The number of log lines to print after a failure.
 const TAIL_LINES: usize = 40;
 
-/// As many of a peer, which is seldom the one at fault and writes long lines.
+/// The number of log lines to print for a supporting process, which is rarely the cause and writes long lines.
 const PEER_TAIL_LINES: usize = 8;
 
-/// How long a program has to end after a signal that asks for it.
+/// The time a process is given to exit after SIGTERM.
 const END_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A child process with a log. Dropping it kills it.
@@ -35,46 +34,45 @@ pub struct Process {
     command: Command,
     child: Option<Child>,
     log: PathBuf,
-    /// Length of the log when the program was last started, in bytes.
+    /// The length of the log in bytes when the process was last started.
     started_at: usize,
     input: Input,
     tail_lines: usize,
 }
 
-/// What a program gets as its standard input.
+/// The standard input of a child process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Input {
     Nothing,
-    /// A pipe that stays open and empty: a program that ends with it is on a leash.
+    /// A pipe that stays open and empty, for a process that exits when its standard input closes.
     Leash,
 }
 
-/// What can be sent to a [`Process`].
+/// A signal that can be sent to a [`Process`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// Asks it to end (SIGTERM).
+    /// Requests a graceful shutdown (SIGTERM).
     Terminate,
-    /// Ends it at once, as a power cut would (SIGKILL).
+    /// Kills the process immediately (SIGKILL).
     Kill,
-    /// Stops it where it is, as a stalled machine would (SIGSTOP).
+    /// Suspends the process, which simulates a stalled machine (SIGSTOP).
     Pause,
-    /// Lets a paused one go on (SIGCONT).
+    /// Resumes a suspended process (SIGCONT).
     Resume,
 }
 
 impl Process {
-    /// Starts `command` with `name.log` in `directory` for what it prints, with an empty
-    /// standard input, and the rest as the command says.
+    /// Starts `command` with empty standard input and appends its output to `<name>.log` in `directory`.
     pub fn start(name: &str, directory: &Path, command: Command) -> Result<Self> {
         Self::start_with(name, directory, command, Input::Nothing)
     }
 
-    /// As [`Self::start`], for a program that ends when its standard input is closed.
+    /// Like [`Self::start`], but keeps standard input open, for a process that exits when it closes.
     pub fn start_leashed(name: &str, directory: &Path, command: Command) -> Result<Self> {
         Self::start_with(name, directory, command, Input::Leash)
     }
 
-    /// Marks a process that is a peer of the programs under test.
+    /// Marks this as a supporting process that is not under test, so that less of its log is printed on failure.
     #[must_use]
     pub fn into_peer(mut self) -> Self {
         self.tail_lines = PEER_TAIL_LINES;
@@ -101,50 +99,52 @@ impl Process {
         self.spawn()
     }
 
-    /// The name, as given at the start.
+    /// Returns the name that the process was started with.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The process id while it runs.
+    /// Returns the process ID, or `None` after the process was killed or terminated through this handle.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// What it printed since it was last started.
+    /// Returns the output of the process since its last start.
     pub fn log(&self) -> Result<String> {
-        let bytes = fs::read(&self.log).with_context(|| format!("read {}", self.log.display()))?;
+        let bytes = fs::read(&self.log).with_context(|| format!("failed to read {}", self.log.display()))?;
         let recent = bytes.get(self.started_at..).unwrap_or_default();
         Ok(String::from_utf8_lossy(recent).into_owned())
     }
 
-    /// Waits until a line that holds `text` was printed since the last start; gives the
-    /// line. An early end of the program is an error at once.
+    /// Waits for a log line since the last start that contains `text`, and returns it. Fails immediately if the process
+    /// exits without printing one.
     pub async fn wait_for_line(&mut self, text: &str, deadline: Duration) -> Result<String> {
-        let what = format!("{}: a line with {text:?}", self.name);
+        let what = format!("{} to log a line containing {text:?}", self.name);
         let found = wait_until(deadline, what, async || {
             let ended = self.exit_status()?;
-            // Looked at after the state: an ended program prints no more.
+            // Read the log after the exit status, so that it is complete if the process has exited.
             let log = self.log()?;
             let line = log.lines().find(|line| line.contains(text)).map(str::to_owned);
             if let (None, Some(status)) = (&line, ended) {
                 return Ok(Some(Err(status)));
             }
-            let last = log.lines().last().unwrap_or("no line at all").to_owned();
+            let last = log.lines().last().unwrap_or("the log is empty").to_owned();
             ensure!(line.is_some(), "{last}");
             Ok(line.map(Ok))
         });
         match found.await? {
             Ok(line) => Ok(line),
-            Err(status) => bail!("{} ended ({status}) without a line with {text:?}:\n{}", self.name, self.tail()),
+            Err(status) => {
+                bail!("{} exited ({status}) without logging a line containing {text:?}:\n{}", self.name, self.tail())
+            }
         }
     }
 
-    /// Waits until it ended by itself.
+    /// Waits until the process exits and returns its exit status.
     pub async fn wait_for_exit(&mut self, deadline: Duration) -> Result<ExitStatus> {
-        let what = format!("{}: its end", self.name);
+        let what = format!("{} to exit", self.name);
         wait_until(deadline, what, async || self.exit_status()).await
     }
 
@@ -152,22 +152,25 @@ impl Process {
         Ok(self.child.is_some() && self.exit_status()?.is_none())
     }
 
-    /// An error with the end of its log if it no longer runs.
+    /// Returns an error with the last log lines if the process has exited.
     pub fn ensure_running(&mut self) -> Result<()> {
-        ensure!(self.is_running()?, "{} ended:\n{}", self.name, self.tail());
+        ensure!(self.is_running()?, "{} exited:\n{}", self.name, self.tail());
         Ok(())
     }
 
-    /// Sends a signal; does not wait for what it does.
+    /// Sends a signal without waiting for its effect.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
-        let pid = self.pid().with_context(|| format!("{} does not run", self.name))?;
-        ensure!(self.is_running()?, "{} has ended", self.name);
-        let status = Command::new("kill").args(["-s", signal.name(), &pid.to_string()]).status().context("run kill")?;
-        ensure!(status.success(), "{signal} to {} failed", self.name);
+        let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
+        ensure!(self.is_running()?, "{} has exited", self.name);
+        let status = Command::new("kill")
+            .args(["-s", signal.name(), &pid.to_string()])
+            .status()
+            .context("failed to run `kill`")?;
+        ensure!(status.success(), "failed to send {signal} to {}", self.name);
         Ok(())
     }
 
-    /// Asks it to end and waits until it has.
+    /// Sends SIGTERM and waits for the process to exit.
     pub async fn terminate(&mut self) -> Result<ExitStatus> {
         self.signal(Signal::Terminate)?;
         let status = self.wait_for_exit(END_DEADLINE).await?;
@@ -175,40 +178,41 @@ impl Process {
         Ok(status)
     }
 
-    /// Ends it at once and waits until the system has taken it away. Nothing if it ended.
+    /// Kills the process and reaps it. Does nothing if it has already been reaped.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(child) = self.child.as_mut() {
-            child.kill().with_context(|| format!("kill {}", self.name))?;
-            child.wait().with_context(|| format!("wait for {}", self.name))?;
+            child.kill().with_context(|| format!("failed to kill {}", self.name))?;
+            child.wait().with_context(|| format!("failed to wait for {}", self.name))?;
             self.forget();
         }
         Ok(())
     }
 
-    /// Memory that it holds now and held at most, in KiB (`VmRSS` and `VmHWM`).
+    /// Returns the current and peak resident memory in KiB (`VmRSS` and `VmHWM`).
     pub fn memory_kib(&self) -> Result<(u64, u64)> {
-        let pid = self.pid().with_context(|| format!("{} does not run", self.name))?;
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).context("read the process status")?;
+        let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
+        let status = fs::read_to_string(format!("/proc/{pid}/status"))
+            .context("failed to read the process status from /proc")?;
         let field = |name: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(name))?;
             line.split_whitespace().next()?.parse().ok()
         };
-        field("VmRSS:").zip(field("VmHWM:")).context("the process status names no memory")
+        field("VmRSS:").zip(field("VmHWM:")).context("the process status in /proc lacks VmRSS or VmHWM")
     }
 
-    /// Processor time that it has used, with the children that have ended.
+    /// Returns the CPU time used by the process and its exited children.
     pub fn processor_time(&self) -> Result<Duration> {
-        /// `USER_HZ`: the same on every Linux.
+        /// Clock ticks per second (`USER_HZ`), which is the same on every Linux system.
         const TICKS: u64 = 100;
-        let pid = self.pid().with_context(|| format!("{} does not run", self.name))?;
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("read the process's times")?;
-        // The name, in parentheses, may hold blanks; utime to cstime are the fields 14 to 17.
+        let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("failed to read the CPU time from /proc")?;
+        // The process name in parentheses may contain spaces. Fields 14 to 17 are utime to cstime.
         let fields = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default().split_whitespace();
         let ticks: u64 = fields.skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
         Ok(Duration::from_millis(ticks * 1_000 / TICKS))
     }
 
-    /// The last lines of its log.
+    /// Returns the last lines of the log.
     #[must_use]
     pub fn tail(&self) -> String {
         let text = fs::read(&self.log).unwrap_or_default();
@@ -220,7 +224,9 @@ impl Process {
 
     fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         match self.child.as_mut() {
-            Some(child) => child.try_wait().with_context(|| format!("look at {}", self.name)),
+            Some(child) => {
+                child.try_wait().with_context(|| format!("failed to check whether {} has exited", self.name))
+            }
             None => Ok(None),
         }
     }
@@ -230,19 +236,19 @@ impl Process {
             .create(true)
             .append(true)
             .open(&self.log)
-            .with_context(|| format!("open {}", self.log.display()))?;
+            .with_context(|| format!("failed to open {}", self.log.display()))?;
         self.started_at = length(&log)?;
         let input = match self.input {
             Input::Nothing => Stdio::null(),
-            Input::Leash => Stdio::piped(), // held open by the child's handle
+            Input::Leash => Stdio::piped(), // the child handle keeps the pipe open
         };
         let child = self
             .command
             .stdin(input)
-            .stdout(log.try_clone().context("share the log")?)
+            .stdout(log.try_clone().context("failed to duplicate the log file handle")?)
             .stderr(log)
             .spawn()
-            .with_context(|| format!("start {}", self.command.get_program().display()))?;
+            .with_context(|| format!("failed to start {}", self.command.get_program().display()))?;
         watch("add", child.id());
         self.child = Some(child);
         Ok(())
@@ -257,7 +263,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The log is worth keeping even when the kill fails.
+        // Keep the log even if the kill fails.
         let _ = self.kill();
         leave_ending(&self.name, self.tail());
     }
@@ -281,20 +287,20 @@ impl Display for Signal {
 }
 
 fn length(file: &File) -> Result<usize> {
-    let length = file.metadata().context("look at the log")?.len();
+    let length = file.metadata().context("failed to read the size of the log file")?.len();
     usize::try_from(length).context("the log is too long")
 }
 
-/// Tells the watchdog about a process that started or was taken away.
+/// Adds a process ID to the watchdog's list (`add`) or removes it (`del`).
 ///
-/// The watchdog is a shell that reads these lines, and kills what is left when its input
-/// ends, which the system brings about however the test process ends.
+/// The watchdog is a shell that kills all listed processes when its input closes. The kernel closes that input however
+/// the test process exits.
 fn watch(verb: &str, pid: u32) {
     static WATCHDOG: OnceLock<Mutex<Option<ChildStdin>>> = OnceLock::new();
     let watchdog = WATCHDOG.get_or_init(|| Mutex::new(start_watchdog()));
     let mut input = watchdog.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(input) = input.as_mut() {
-        // Without a watchdog, dropping still ends the process: nothing else to do.
+        // If the watchdog is gone, dropping the handle still kills the process.
         let _ = writeln!(input, "{verb} {pid}");
     }
 }
@@ -302,7 +308,7 @@ fn watch(verb: &str, pid: u32) {
 fn start_watchdog() -> Option<ChildStdin> {
     Command::new("sh")
         .args(["-c", WATCHDOG])
-        .process_group(0) // an interrupt from the terminal must not end it first
+        .process_group(0) // Ctrl-C in the terminal must not kill the watchdog first
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -352,7 +358,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_early_end_is_told_with_the_log() {
+    async fn an_early_exit_is_reported_with_the_log() {
         let dir = Workdir::new("process").unwrap();
         let mut process = Process::start("fails", dir.path(), shell("echo no such disk; exit 3")).unwrap();
         let error = process.wait_for_line("ready", DEADLINE).await.unwrap_err().to_string();
@@ -369,20 +375,20 @@ mod tests {
         drop(input);
         watchdog.wait().unwrap();
         assert!(!left.wait().unwrap().success());
-        assert!(kept.try_wait().unwrap().is_none(), "the one taken away must live");
+        assert!(kept.try_wait().unwrap().is_none(), "a process that was removed from the list must not be killed");
         kept.kill().unwrap();
         kept.wait().unwrap();
     }
 
     #[test]
-    fn dropping_ends_it() {
+    fn dropping_kills_the_process() {
         let dir = Workdir::new("process").unwrap();
         let process = Process::start("sleep", dir.path(), shell("exec sleep 60")).unwrap();
         let pid = process.pid().unwrap();
         drop(process);
         let end = Instant::now() + DEADLINE;
         while Path::new(&format!("/proc/{pid}")).exists() {
-            assert!(Instant::now() < end, "still there");
+            assert!(Instant::now() < end, "the process still exists");
             thread::yield_now();
         }
     }

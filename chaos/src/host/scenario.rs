@@ -1,8 +1,7 @@
-//! The frame of one end-to-end test: a runtime, and the logs of every process that
-//! took part when the test fails.
+//! The harness of an end-to-end test: it provides a runtime and prints the logs of all child processes if the test
+//! fails.
 //!
-//! By the time that a failed test returns its error, its processes are already dropped;
-//! each therefore leaves the end of its log here.
+//! A test's processes are already dropped when it returns its error, so each saves its last log lines here on drop.
 
 use std::{cell::RefCell, future::Future};
 
@@ -13,20 +12,24 @@ task_local! {
     static ENDINGS: RefCell<Vec<Ending>>;
 }
 
-/// The last lines that a process wrote.
+/// The last log lines of a process.
 #[derive(Debug)]
 struct Ending {
     name: String,
     tail: String,
 }
 
-/// Runs `test` on a runtime of its own. When it fails or panics, the end of the log of
-/// each [`Process`](super::Process) that it started is printed.
+/// Runs `test` on a new runtime. If it fails or panics, prints the last log lines of each [`Process`](super::Process)
+/// that it started.
 pub fn scenario<F>(test: F) -> Result<()>
 where
     F: Future<Output = Result<()>>,
 {
-    let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().context("start a runtime")?;
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .context("failed to start the Tokio runtime")?;
     runtime.block_on(ENDINGS.scope(RefCell::default(), async {
         let result = test.await;
         if result.is_err() {
@@ -36,14 +39,14 @@ where
     }))
 }
 
-/// Keeps the end of the log of a process that is dropped; prints it at once when the
-/// thread is panicking, as nobody will ask for it later.
+/// Saves the last log lines of a dropped process. During a panic they are printed immediately, because the harness will
+/// not get to print them.
 pub(super) fn leave_ending(name: &str, tail: String) {
     let ending = Ending { name: name.to_owned(), tail };
     if std::thread::panicking() {
         print(&ending);
     } else {
-        // Outside of a scenario there is nobody to read it: then it is let go.
+        // Outside `scenario` nothing reads the lines, so they are discarded.
         let _ = ENDINGS.try_with(|endings| endings.borrow_mut().push(ending));
     }
 }

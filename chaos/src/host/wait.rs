@@ -1,28 +1,27 @@
-//! Waiting for a state that can only be polled: an object in an API server, a file.
+//! Polls for a condition that sends no notification, such as the state of a file or an API object.
 //!
-//! The wait is bounded, and its error carries the last thing that was seen, because
-//! "timed out" alone is of no use in a log. Where something can notify, wait for that.
+//! The timeout error includes the last observation, because "timed out" alone does not help to diagnose a failure.
+//! Prefer a notification where one exists.
 
 use std::{fmt::Display, time::Duration};
 
 use anyhow::{Result, bail};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long a peer or a program may take to start on a busy machine with two cores.
+/// The time allowed for a child process to start, sized for a busy machine with two cores.
 pub const START_DEADLINE: Duration = Duration::from_secs(120);
 
-/// How long a test waits for a state before it fails. Far above what any state needs:
-/// a deadline tells broken from slow, it is no measurement.
+/// The default timeout for a test condition. It is generous because it detects failures and does not measure speed.
 pub const WAIT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The pause between two looks: short beside what is waited for, and cheap.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Calls `probe` until it gives `Ok(Some(value))`, at most for `deadline`.
+/// Calls `probe` until it returns `Ok(Some(value))` or `deadline` has elapsed.
 ///
-/// `Ok(None)` means not yet. So does an error, since a server that is starting refuses
-/// connections; `anyhow::ensure!(ready == 3, "{ready} of 3 ready")` is thus the way to say
-/// what was seen instead. The error after the deadline names `what` and the last one seen.
+/// Both `Ok(None)` and an error mean "not yet", because a server that is starting refuses connections. Use an error to
+/// describe the current state, as in `anyhow::ensure!(ready == 3, "{ready} of 3 ready")`. The timeout error contains
+/// `what` and the last such error.
 pub async fn wait_until<T>(
     deadline: Duration,
     what: impl Display,
@@ -35,14 +34,14 @@ pub async fn wait_until<T>(
             Ok(Ok(Some(value))) => return Ok(value),
             Ok(Ok(None)) => {}
             Ok(Err(error)) => seen = Some(format!("{error:#}")),
-            // Cut off by the deadline: what was seen before says more, if anything was.
+            // The deadline interrupted the probe. An earlier observation is more useful, if there is one.
             Err(_) => {
                 seen.get_or_insert_with(|| "the probe itself did not return".to_owned());
             }
         }
         if Instant::now() >= end {
             let seen = seen.unwrap_or_else(|| "nothing".to_owned());
-            bail!("{what}: not within {deadline:?}; last seen: {seen}");
+            bail!("timed out after {} s waiting for {what}; last seen: {seen}", deadline.as_secs_f64());
         }
         sleep(PAUSE).await;
     }
@@ -57,7 +56,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(120);
 
     #[tokio::test]
-    async fn gives_the_value_once_there() {
+    async fn returns_the_value_once_it_is_available() {
         let mut looks = 0;
         let value = wait_until(WAIT_DEADLINE, "the third look", async || {
             looks += 1;
@@ -67,14 +66,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn says_what_it_saw_last() {
+    async fn a_timeout_reports_the_last_observation() {
         let result: Result<()> = wait_until(SHORT, "the deployment", async || {
             ensure!(false, "1 of 3 ready");
             Ok(None)
         })
         .await;
         let message = result.unwrap_err().to_string();
-        assert!(message.contains("the deployment: not within 120ms"), "{message}");
+        assert!(message.contains("the deployment") && message.contains("0.12 s"), "{message}");
         assert!(message.contains("1 of 3 ready"), "{message}");
     }
 

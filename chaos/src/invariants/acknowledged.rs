@@ -1,4 +1,4 @@
-//! A write that was acknowledged is in every replica that has applied its place in the log.
+//! Invariant: an acknowledged write is present in every replica that has applied its log index.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use windlass_protocol::ids::RequestId;
 
 use super::Finding;
 
-/// Remembers acknowledged requests and where each stands in the log.
+/// The log index of each acknowledged request.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledged {
     places: BTreeMap<RequestId, usize>,
 }
 
 impl Acknowledged {
-    /// Somebody was told that this request, applied at this index, is done.
+    /// Records that the request at log index `index` was acknowledged to a client.
     pub(crate) fn acknowledge(&mut self, request: RequestId, index: usize) {
         self.places.entry(request).or_insert(index);
     }
@@ -23,7 +23,7 @@ impl Acknowledged {
         self.places.len()
     }
 
-    /// A replica has applied an entry.
+    /// Checks that a replica did not reject a request that was already acknowledged.
     pub(crate) fn applied(
         &self,
         hub: u64,
@@ -32,23 +32,23 @@ impl Acknowledged {
         result: &Result<Reply, Rejection>,
     ) -> Result<(), Finding> {
         match (self.places.get(&request), result) {
-            (Some(place), Err(rejection)) if index >= *place => {
-                Err(finding(format!("hub {hub} rejects the acknowledged {request:?} at {index}: {rejection}")))
-            }
+            (Some(place), Err(rejection)) if index >= *place => Err(finding(format!(
+                "hub {hub} rejected acknowledged request {request:?} at log index {index}: {rejection}"
+            ))),
             _ => Ok(()),
         }
     }
 
-    /// The whole log, at the end: every acknowledged request is where it was.
+    /// Checks that every acknowledged request is still at its index in the final log.
     pub(crate) fn in_log(&self, log: &[RequestId]) -> Result<(), Finding> {
         let lost = self.places.iter().find(|(request, place)| log.get(**place) != Some(request));
         lost.map_or(Ok(()), |(request, place)| {
-            Err(finding(format!("the acknowledged {request:?} is not at {place} of the log")))
+            Err(finding(format!("acknowledged request {request:?} is missing from log index {place}")))
         })
     }
 }
 
 const fn finding(message: String) -> Finding {
-    let rule = "what a client was told is done survives every fault";
-    Finding { invariant: "acknowledged writes stay", rule, message }
+    let rule = "a write that was acknowledged to a client must survive every fault";
+    Finding { invariant: "acknowledged writes are durable", rule, message }
 }

@@ -1,4 +1,4 @@
-//! What an agent says changes its own cluster alone.
+//! Invariant: an agent's status reports affect only its own cluster.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use windlass_protocol::{
 
 use super::Finding;
 
-/// Looks at what became of everybody else.
+/// The checker for the invariant that a misbehaving agent cannot affect other clusters.
 #[derive(Debug)]
 pub(crate) struct Apart;
 
 impl Apart {
-    /// An entry with words of the agent of a cluster (its uid, and numbers of what it made up) leaves the others as the same entry does
-    /// without them.
+    /// Checks that a log entry affects other clusters in the same way with and without the misbehaving agent's status
+    /// reports. `cluster` is that agent's cluster UID, and `made_up` lists the sequence numbers of its forged reports.
     pub(crate) fn applied(
         (cluster, made_up): (&str, &BTreeSet<ReceiptSeq>),
         envelope: &Envelope,
@@ -37,14 +37,14 @@ impl Apart {
             .or_else(|| clusters(cluster, after, &without));
         let Some(what) = found else { return Ok(()) };
         Err(Finding {
-            invariant: "agents speak for themselves",
-            rule: "whatever one agent sends, nothing of another cluster changes",
-            message: format!("what the agent of {cluster} sent changes {what}"),
+            invariant: "agents are isolated",
+            rule: "messages from one agent must not change the state of another cluster",
+            message: format!("status reports from the agent of cluster {cluster} changed {what}"),
         })
     }
 }
 
-/// An Application elsewhere that is not the same in both.
+/// Returns the name of an Application outside `cluster` that differs between the two states.
 fn assignments(cluster: &str, one: &State, other: &State) -> Option<String> {
     let body = |state: &State, name: &NamespacedName| {
         state.object(&ObjectKey::application(name)).map(|object| object.body.clone())
@@ -60,5 +60,5 @@ fn clusters(cluster: &str, one: &State, other: &State) -> Option<String> {
     let differ = one.clusters().find(|(uid, record)| *uid != cluster && other.cluster(uid) != Some(*record));
     let count = |state: &State| state.objects(Kind::Application, None).count();
     let name = differ.map(|(_, record)| format!("the cluster {}", record.name));
-    name.or_else(|| (count(one) != count(other)).then(|| "how many Applications there are".to_owned()))
+    name.or_else(|| (count(one) != count(other)).then(|| "the number of Applications".to_owned()))
 }

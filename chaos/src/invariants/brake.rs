@@ -1,5 +1,8 @@
-//! An ApplicationSet takes no more away than its budget unless a person has approved exactly that. What it does is told by the
-//! Applications that begin to end while their set lives; nobody else deletes them in the simulation.
+//! Invariant: an ApplicationSet deletes no more Applications than its deletion budget, unless a user approved exactly
+//! those deletions.
+//!
+//! Any deletion of an Application whose ApplicationSet still exists is attributed to that ApplicationSet, because
+//! nothing else deletes generated Applications in the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +19,21 @@ use windlass_protocol::{
 
 use super::Finding;
 
-/// What sets took away in this run, which is shorter than the time over which a budget counts.
+/// The deletions by each ApplicationSet. They never expire, because a run is shorter than the budget's time window.
 #[derive(Debug, Default)]
 pub(crate) struct Brake {
-    /// The approvals that people wrote on sets; each covers exactly the parts that it was made from.
+    /// The approval values that users set on ApplicationSets. Each covers exactly the deletions that it was computed
+    /// from.
     approved: BTreeSet<String>,
-    /// uids of Applications that ran something before the entry.
+    /// The UIDs of the Applications that were assigned to a cluster before the current log entry.
     running: BTreeSet<String>,
-    /// By uid of the set: the most Applications that it had, and those that it took away without an approval, in that order.
+    /// For each ApplicationSet UID, its peak number of Applications and the Applications that it deleted without
+    /// approval, in order.
     sets: BTreeMap<String, (usize, Vec<String>)>,
 }
 
 impl Brake {
-    /// An entry was applied for the first time.
+    /// Checks the deletion budgets after a log entry is applied for the first time.
     pub(crate) fn applied(&mut self, envelope: &Envelope, effects: &[Effect], state: &State) -> Result<(), Finding> {
         self.note_approvals(envelope);
         let approved = match &envelope.command {
@@ -43,7 +48,8 @@ impl Brake {
                 let was = change.previous.as_ref().is_some_and(|previous| previous.deleting);
                 let is = change.object.deleting || change.change == ChangeType::Deleted;
                 let name = &change.key.name.name;
-                // Within the hold it is the same one again, later another one of its name.
+                // During the undelete hold the same object is restored. After it, a new object with the same name is
+                // created.
                 let made_again = matches!(envelope.command, Command::Undelete { .. }) && change.previous.is_none();
                 if was && !is || made_again {
                     taken.iter().rposition(|it| it == name).map(|at| taken.remove(at));
@@ -54,9 +60,10 @@ impl Brake {
             let budget = (*size / 10).max(1);
             if taken.len() > budget {
                 return Err(Finding {
-                    invariant: "sets stay within their budget",
-                    rule: "an ApplicationSet deletes at most a tenth of its Applications, or one, until a person approves more",
-                    message: format!("{} of {size} Applications are taken away, the budget is {budget}", taken.len()),
+                    invariant: "ApplicationSets stay within their deletion budget",
+                    rule: "without approval, an ApplicationSet may delete at most 10 % of its Applications, or one \
+                         if that is more",
+                    message: format!("{} of {size} Applications were deleted, but the budget is {budget}", taken.len()),
                 });
             }
         }

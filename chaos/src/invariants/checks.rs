@@ -1,4 +1,5 @@
-//! A step with checks ends on good answers alone, and three bad ones in a row fail a member.
+//! Invariant: a rollout step completes only when its checks pass, and three consecutive failed results fail an
+//! Application.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +18,19 @@ use windlass_protocol::{
 use super::Finding;
 use crate::sim::is_good;
 
-/// Answers in a row that fail a member.
+/// The number of consecutive failed check results that fail a rollout member.
 const BAD_MAX: u32 = 3;
 
-/// A check of one release of an Application.
+/// Identifies a check by Application, release ordinal and check name.
 type Subject = (NamespacedName, Ordinal, String);
 
-/// What the log says of each check, counted apart from the state.
+/// The check results in the log, tracked independently of the hub state.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     heard: BTreeMap<Subject, Heard>,
 }
 
-/// What an agent has answered.
+/// The latest result of one check and its number of consecutive failures.
 #[derive(Clone, Copy, Debug, Default)]
 struct Heard {
     is_good: bool,
@@ -47,7 +48,7 @@ impl Checks {
                 self.hear(&batch.cluster, receipt, before, state)?;
             }
         }
-        // Whoever writes may have said that a step need not wait.
+        // A write may be a user's decision to promote the step without waiting.
         match &envelope.command {
             Command::Write { .. } => Ok(()),
             _ => self.judge_steps(before, state),
@@ -72,7 +73,9 @@ impl Checks {
                 }
                 if heard.bad >= BAD_MAX && is_proven_now(application, state) {
                     let bad = heard.bad;
-                    return Err(finding(format!("{application} counts after {bad} bad answers of {check} in a row")));
+                    return Err(finding(format!(
+                        "{application} is treated as verified after {bad} consecutive failures of check {check}"
+                    )));
                 }
             }
             Receipt::Ended { .. } | Receipt::Orphaned { .. } | Receipt::EndFailed { .. } => {}
@@ -80,7 +83,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Who is not healthy any more is asked anew once it is; what it says of its health may begin that.
+    /// Resets an Application's failure counts when it reports its health, and discards passing results if it is
+    /// unhealthy. The hub may restart the checks after such a report.
     fn hear_health(&mut self, receipt: &AssignmentReceipt, health: HealthStatus, before: &State) {
         let record = before.assignment(&receipt.application).filter(|record| record.ordinal == receipt.ordinal);
         if record.is_none_or(|record| record.rollout.is_none()) {
@@ -116,20 +120,23 @@ impl Checks {
             };
             if let Some(member) = members.iter().find(lacks) {
                 let (step, application) = (&rules.name, &member.application);
-                return Err(finding(format!("{name}: step {step} ends without a good answer from {application}")));
+                return Err(finding(format!(
+                    "rollout {name}: step {step} completed although {application} has not passed all checks"
+                )));
             }
         }
         Ok(())
     }
 }
 
-/// Whether a batch was news: others are sent again, or come from a process that is gone.
+/// Returns whether the hub accepted a batch of status reports. It ignores duplicates and batches from an earlier agent
+/// process.
 fn is_taken(batch: &ReceiptBatch, before: &State, state: &State) -> bool {
     let known = |state: &State| state.cluster(&batch.cluster).map(|record| (record.incarnation, record.receipts));
     known(state) == Some((batch.incarnation, batch.up_to)) && known(before) != known(state)
 }
 
-/// Whether an Application counts as proven in the step that is being released.
+/// Returns whether an Application is marked as verified in the rollout step that is in progress.
 fn is_proven_now(application: &NamespacedName, state: &State) -> bool {
     let name = state.assignment(application).and_then(|record| record.rollout.as_ref());
     name.and_then(|name| state.gates(name).zip(state.rollout(name))).is_some_and(|(gates, rollout)| {
@@ -140,6 +147,7 @@ fn is_proven_now(application: &NamespacedName, state: &State) -> bool {
 }
 
 const fn finding(message: String) -> Finding {
-    let rule = "a step ends when each member has a good answer to every check, and three bad ones in a row fail one";
-    Finding { invariant: "checks are heard", rule, message }
+    let rule = "a step completes only when every Application passes every check, and three consecutive failures fail an \
+         Application";
+    Finding { invariant: "rollout checks are enforced", rule, message }
 }

@@ -1,5 +1,5 @@
-//! Nothing is deleted from a cluster without a tombstone that says so, or a prune under a policy or an operation that allows it.
-//! Deletions by the simulation itself (drift) do not come here.
+//! Invariant: an agent deletes a resource only for a tombstone, or for a prune that the sync policy or an operation
+//! allows. Deletions that the simulation injects as drift are not checked.
 
 use serde_json::Value;
 use windlass_protocol::{ids::Digest, manifest::ResourceKey};
@@ -7,12 +7,13 @@ use windlass_protocol::{ids::Digest, manifest::ResourceKey};
 use super::Finding;
 use crate::sim::{History, Key, tracked_by};
 
-/// Judges each deletion by an agent, with what the log says about the assignment.
+/// The checker that compares each deletion by an agent with the assignment's history in the log.
 #[derive(Debug)]
 pub(crate) struct Deletions;
 
 impl Deletions {
-    /// An agent deletes a live object for an assignment. `names` says whether a bundle names an object.
+    /// Checks that an agent may delete `object` for the assignment `key`. `names` returns whether a bundle contains a
+    /// resource.
     pub(crate) fn deleted(
         history: &History,
         key: &Key,
@@ -22,12 +23,13 @@ impl Deletions {
     ) -> Result<(), Finding> {
         let (application, uid) = key;
         let finding = |why: &str| {
-            let message = format!("{application} ({uid}) deletes {object}: {why}");
-            let rule = "an agent deletes only what a tombstone or a permitted prune names; absence is never deletion";
-            Err(Finding { invariant: "deletions are asked for", rule, message })
+            let message = format!("Application {application} ({uid}) deleted {object}: {why}");
+            let rule = "an agent deletes resources only for a tombstone or a permitted prune, never because an \
+                 assignment is missing";
+            Err(Finding { invariant: "deletions are authorized", rule, message })
         };
         if tracked_by(live) != application.name {
-            return finding("the object belongs to somebody else");
+            return finding("the resource is not tracked by this Application");
         }
         if history.may_cascade(uid) {
             return Ok(());
@@ -35,6 +37,6 @@ impl Deletions {
         if history.prunable_bundles(uid).any(|bundle| !names(bundle, object)) {
             return Ok(());
         }
-        finding("no tombstone ends the assignment, and no released bundle without it may prune")
+        finding("there is no cascading tombstone, and no bundle that allows pruning omits the resource")
     }
 }

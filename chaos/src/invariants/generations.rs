@@ -1,4 +1,4 @@
-//! (epoch, generation) of a cluster never goes back: neither in the state nor on the agent's disk.
+//! Invariant: a cluster's (epoch, generation) never decreases, either in the hub state or on the agent's disk.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use windlass_protocol::ids::{Epoch, Generation};
 
 use super::Finding;
 
-/// The newest generation seen of each cluster, by uid.
+/// The highest (epoch, generation) seen for each cluster UID.
 #[derive(Debug, Default)]
 pub(crate) struct Generations {
     disks: BTreeMap<String, (Epoch, Generation)>,
@@ -15,22 +15,22 @@ pub(crate) struct Generations {
 }
 
 impl Generations {
-    /// The agent of this cluster uid has this on its disk.
+    /// Checks that the position on an agent's disk has not decreased.
     pub(crate) fn on_disk(&mut self, cluster: &str, position: (Epoch, Generation)) -> Result<(), Finding> {
         advance(&mut self.disks, cluster, position, "the agent's disk")
     }
 
-    /// The disk is lost: the agent begins anew.
+    /// Forgets the position on an agent's disk after the disk is lost.
     pub(crate) fn disk_lost(&mut self, cluster: &str) {
         self.disks.remove(cluster);
     }
 
-    /// An entry was applied for the first time.
+    /// Checks that no cluster's position in the hub state has decreased.
     pub(crate) fn in_state(&mut self, state: &State) -> Result<(), Finding> {
         let epoch = state.meta().epoch;
         state
             .clusters()
-            .try_for_each(|(uid, record)| advance(&mut self.state, uid, (epoch, record.generation), "the state"))
+            .try_for_each(|(uid, record)| advance(&mut self.state, uid, (epoch, record.generation), "the hub state"))
     }
 }
 
@@ -44,9 +44,13 @@ fn advance(
     if position < *newest {
         let ((old_epoch, old), (epoch, new)) = (*newest, position);
         return Err(Finding {
-            invariant: "generations never go back",
-            rule: "desired state of a cluster is ordered by (epoch, generation), and nobody accepts an older one",
-            message: format!("{place} of {cluster} goes from ({old_epoch}, {old}) to ({epoch}, {new})"),
+            invariant: "generations never decrease",
+            rule: "a cluster's desired state is ordered by (epoch, generation), and an older one must never be \
+                 accepted",
+            message: format!(
+                "cluster {cluster}: (epoch, generation) in {place} decreased from ({old_epoch}, {old}) to \
+                 ({epoch}, {new})"
+            ),
         });
     }
     *newest = position;

@@ -1,4 +1,4 @@
-//! An operation runs at most once per assignment: its number is bound to one run, also over restarts.
+//! Invariant: a requested operation runs at most once per assignment, even across agent restarts.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use windlass_protocol::ids::OperationId;
 use super::Finding;
 use crate::sim::Key;
 
-/// The run that each operation has had, by cluster, assignment and number.
+/// The sequence number under which each operation ran, keyed by cluster, assignment and operation ID.
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
     runs: BTreeMap<(String, Key, OperationId), u64>,
@@ -16,7 +16,7 @@ pub(crate) struct Operations {
 }
 
 impl Operations {
-    /// An agent writes what it is doing to its disk.
+    /// Checks that the resume point that an agent persists does not start an operation a second time.
     pub(crate) fn persisted(&mut self, cluster: &str, key: &Key, point: &ResumePoint) -> Result<(), Finding> {
         let Some(running) = &point.running else { return Ok(()) };
         let Cause::Asked(operation) = &running.cause else { return Ok(()) };
@@ -32,8 +32,11 @@ impl Operations {
         }
         Err(Finding {
             invariant: "operations run once",
-            rule: "no operation is repeated, whichever process dies while it runs",
-            message: format!("{}: operation {id} ran as {first} and runs again as {}", key.0, running.sequence),
+            rule: "an operation must not run twice, even if a process crashes while it runs",
+            message: format!(
+                "Application {}: operation {id} ran with sequence number {first} and is running again with {}",
+                key.0, running.sequence
+            ),
         })
     }
 
@@ -41,12 +44,12 @@ impl Operations {
         self.count
     }
 
-    /// The assignment ended on the cluster: should its Application come back, its operations are numbered anew.
+    /// Forgets the operations of a deleted assignment. Operation IDs restart if the Application returns to the cluster.
     pub(crate) fn ended(&mut self, cluster: &str, key: &Key) {
         self.runs.retain(|(on, other, _), _| on != cluster || other != key);
     }
 
-    /// The disk is lost: what ran before cannot be known.
+    /// Forgets a cluster's operations after its agent loses its disk, because the agent cannot know which ones ran.
     pub(crate) fn disk_lost(&mut self, cluster: &str) {
         self.runs.retain(|(on, _, _), _| on != cluster);
     }

@@ -1,5 +1,7 @@
-//! What a planner proposes takes effect only while what it saw still holds: policy and place of an assignment follow the spec that
-//! stands in the state at that index, and what was planned for another spec changes nothing.
+//! Invariant: a plan takes effect only if the objects that it was computed from are unchanged.
+//!
+//! An assignment's sync policy and namespace must match the Application spec at that log index, and a plan for an
+//! outdated spec must change nothing.
 
 use std::sync::Arc;
 
@@ -8,19 +10,19 @@ use windlass_protocol::resource::{ApplicationSpec, parse};
 
 use super::Finding;
 
-/// Compares each plan with the objects at the moment in which it is applied.
+/// The checker that compares each plan with the Applications at the time it is applied.
 #[derive(Debug)]
 pub(crate) struct Plans;
 
 impl Plans {
-    /// A command was applied with success.
+    /// Checks the planned changes in a command that was applied successfully.
     pub(crate) fn applied(envelope: &Envelope, before: &State, state: &State) -> Result<(), Finding> {
         let changes = match &envelope.command {
             Command::Activate { changes, .. } => changes.as_slice(),
             Command::Proceed { plan, part } => before.staged(plan, *part).unwrap_or_default(),
             _ => return Ok(()),
         };
-        // What does not resolve changes nothing but conditions.
+        // A change whose destination does not resolve only updates conditions.
         let placed = changes.iter().filter(|planned| planned.change.cluster.is_some());
         placed.into_iter().try_for_each(|planned| Self::fits(planned, before, state))
     }
@@ -29,8 +31,9 @@ impl Plans {
         let name = &planned.change.application;
         let key = ObjectKey::application(name);
         let found = |message: String| {
-            let rule = "a plan takes effect only on the objects that it was made for: a planner that is behind can only be refused";
-            Err(Finding { invariant: "plans fit what they are applied to", rule, message })
+            let rule = "a plan takes effect only on the object versions that it was computed from; an outdated plan must \
+                 be ignored";
+            Err(Finding { invariant: "outdated plans have no effect", rule, message })
         };
         let target = before.assignment(name).and_then(|record| record.target.as_ref()).map(|bundle| bundle.digest);
         let object = before.object(&key).filter(|object| object.uid == planned.change.uid && !object.deleting);
@@ -40,7 +43,9 @@ impl Plans {
             if policy(before) == policy(state) {
                 return Ok(());
             }
-            return found(format!("{name}: planned for another spec or another target, and changed by that plan"));
+            return found(format!(
+                "Application {name} was changed by a plan that was computed for a different spec or target"
+            ));
         };
         let Some(record) = state.assignment(name) else { return Ok(()) };
         let spec = object.value().get("spec").cloned().unwrap_or_default();

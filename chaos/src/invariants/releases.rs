@@ -1,4 +1,5 @@
-//! The ordinal of an assignment never goes back, in the state and on disks. What is released was a target before, or is proven by others.
+//! Invariant: an assignment's release ordinal never decreases, in the hub state or on an agent's disk. A released
+//! bundle must have been the assignment's target, or have been verified by another Application.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +9,17 @@ use windlass_protocol::ids::{Digest, Ordinal};
 use super::Finding;
 use crate::sim::History;
 
-/// The newest ordinal of each assignment, by uids of Application and cluster.
+/// The highest release ordinal of each assignment, keyed by Application UID and cluster UID.
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
     state: BTreeMap<(String, String), Ordinal>,
     disks: BTreeMap<(String, String), Ordinal>,
-    /// What Applications were given when they were new, by their uids.
+    /// The bundles that new Applications received because other Applications had verified them, by Application UID.
     joined: BTreeSet<(String, Digest)>,
 }
 
 impl Releases {
-    /// An entry was applied for the first time.
+    /// Checks the ordinals and released bundles after a log entry is applied for the first time.
     pub(crate) fn in_state(
         &mut self,
         state: &State,
@@ -29,7 +30,10 @@ impl Releases {
         for (name, record) in state.assignments() {
             let key = (record.uid.clone(), record.cluster.clone());
             if let Some(newest) = self.state.get(&key).filter(|newest| record.ordinal < **newest) {
-                return Err(finding(format!("{name}: the state goes from ordinal {newest} to {}", record.ordinal)));
+                return Err(finding(format!(
+                    "Application {name}: the ordinal in the hub state decreased from {newest} to {}",
+                    record.ordinal
+                )));
             }
             now.insert(key, record.ordinal);
             let Some(released) = &record.released else { continue };
@@ -43,31 +47,37 @@ impl Releases {
                     continue;
                 }
                 let digest = released.digest.short();
-                return Err(finding(format!("{name}: {digest} is released and was never a target")));
+                return Err(finding(format!(
+                    "Application {name}: bundle {digest} was released but was never its target"
+                )));
             }
         }
-        // An assignment that ended begins anew when its Application comes back to the cluster.
+        // Drop deleted assignments, because the ordinal restarts if the Application returns to the cluster.
         self.state = now;
         Ok(())
     }
 
-    /// The agent of a cluster has this ordinal of an Application uid on its disk.
+    /// Checks that an Application's ordinal on an agent's disk has not decreased.
     pub(crate) fn on_disk(&mut self, cluster: &str, application: &str, ordinal: Ordinal) -> Result<(), Finding> {
         let newest = self.disks.entry((application.to_owned(), cluster.to_owned())).or_default();
         if ordinal < *newest {
-            return Err(finding(format!("{application} on {cluster}: the disk goes from {newest} to {ordinal}")));
+            return Err(finding(format!(
+                "Application {application} on cluster {cluster}: the ordinal on the agent's disk decreased from \
+                 {newest} to {ordinal}"
+            )));
         }
         *newest = ordinal;
         Ok(())
     }
 
-    /// The assignment ended on the cluster, or its disk is lost.
+    /// Forgets the on-disk ordinal of a deleted assignment, or all ordinals of the cluster if `application` is `None`.
     pub(crate) fn forget(&mut self, cluster: &str, application: Option<&str>) {
         self.disks.retain(|(uid, on), _| on != cluster || application.is_some_and(|application| uid != application));
     }
 }
 
 const fn finding(message: String) -> Finding {
-    let rule = "the ordinal rises with each change of the released digest, which was a target before, or is what others have proven";
-    Finding { invariant: "releases only advance, to targets", rule, message }
+    let rule = "the ordinal increases whenever the released bundle changes, and that bundle was a target or was verified \
+         by another Application";
+    Finding { invariant: "releases are ordered and valid", rule, message }
 }

@@ -1,4 +1,4 @@
-//! Replicas at the same applied index have equal answers and equal states.
+//! Invariant: replicas at the same log index return the same results and have the same state.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,11 @@ use windlass_protocol::ids::Digest;
 
 use super::Finding;
 
-/// Every state is hashed at multiples of this, a large one more seldom; answers are compared at each entry.
+/// The number of log entries between state hash comparisons, raised for large fleets. Command results are compared at
+/// every entry.
 const HASH_EVERY: usize = 8;
 
-/// The first answer and hash seen at each index.
+/// The first command result and state hash seen at each log index, with the hub that produced them.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     answers: BTreeMap<usize, (u64, Result<Reply, Rejection>)>,
@@ -18,7 +19,8 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    /// A replica has applied the entry at `index`.
+    /// Compares a replica's result for the entry at `index` with that of the other replicas, and periodically its state
+    /// too.
     pub(crate) fn applied(
         &mut self,
         hub: u64,
@@ -28,7 +30,9 @@ impl Replicas {
     ) -> Result<(), Finding> {
         let (first, answer) = self.answers.entry(index).or_insert_with(|| (hub, result.clone()));
         if answer != result {
-            return Err(finding(format!("entry {index}: hub {first} answers {answer:?}, hub {hub} {result:?}")));
+            return Err(finding(format!(
+                "log entry {index}: hub {first} returned {answer:?}, but hub {hub} returned {result:?}"
+            )));
         }
         if index.is_multiple_of(HASH_EVERY.max(state.clusters().count())) {
             self.equal(hub, index, state)
@@ -37,18 +41,22 @@ impl Replicas {
         }
     }
 
-    /// Compares the state of a replica that has applied everything up to `index`.
+    /// Checks that a replica's state hash at `index` matches that of the other replicas.
     pub(crate) fn equal(&mut self, hub: u64, index: usize, state: &State) -> Result<(), Finding> {
         let hash = snapshot::hash(state);
         let (first, known) = self.hashes.entry(index).or_insert((hub, hash));
         if *known == hash {
             return Ok(());
         }
-        Err(finding(format!("after entry {index}: hub {first} has {}, hub {hub} {}", known.short(), hash.short())))
+        Err(finding(format!(
+            "after log entry {index}, hub {first} has state hash {}, but hub {hub} has {}",
+            known.short(),
+            hash.short()
+        )))
     }
 }
 
 const fn finding(message: String) -> Finding {
-    let rule = "the same log gives every replica the same answers and the same state, byte for byte";
+    let rule = "the same log must produce the same results and byte-identical state on every replica";
     Finding { invariant: "replicas are equal", rule, message }
 }

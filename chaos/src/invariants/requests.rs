@@ -1,4 +1,4 @@
-//! A request id is applied once: a repetition gets the first answer, changes nothing, and has no effects.
+//! Invariant: a request ID is applied once. A duplicate returns the first result, changes nothing and has no effects.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use windlass_protocol::ids::{RequestId, StateRevision};
 
 use super::Finding;
 
-/// The first answer to each request, without objects.
+/// The log index and first result of each request, without object bodies.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     answers: BTreeMap<RequestId, (usize, Result<Reply, Rejection>)>,
 }
 
 impl Requests {
-    /// A replica has applied an entry; `before` and `after` are its revisions around it.
+    /// Checks that a duplicate request changed nothing. `before` and `after` are the state revisions around the entry.
     pub(crate) fn applied(
         &mut self,
         index: usize,
@@ -22,7 +22,7 @@ impl Requests {
         applied: &Applied,
         (before, after): (StateRevision, StateRevision),
     ) -> Result<(), Finding> {
-        // Objects are shown as they are now, so that they are kept once.
+        // Ignore object bodies: the hub does not store them per request, so a duplicate returns the current ones.
         let result = applied.result.clone().map(|reply| Reply { bodies: Vec::new(), ..reply });
         let (first, answer) = self.answers.entry(request).or_insert_with(|| (index, result.clone()));
         if *first == index {
@@ -34,8 +34,11 @@ impl Requests {
         }
         Err(Finding {
             invariant: "requests are applied once",
-            rule: "a request that arrives twice gets its first answer again and changes nothing",
-            message: format!("{request:?} of entry {first} is applied again at {index}: revision {before} to {after}"),
+            rule: "a duplicate request must return the first result and change nothing",
+            message: format!(
+                "request {request:?} from log entry {first} was applied again at entry {index} (state revision \
+                 {before} to {after})"
+            ),
         })
     }
 }

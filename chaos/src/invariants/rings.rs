@@ -1,4 +1,5 @@
-//! What crashes everywhere stays in the first step of a policy, and nobody is proven by it.
+//! Invariant: a bundle that crashes on every cluster never gets past the first rollout step and is never marked as
+//! verified.
 
 use std::collections::BTreeSet;
 
@@ -7,19 +8,20 @@ use windlass_protocol::{ids::Digest, resource::RolloutMember, status::HealthStat
 
 use super::Finding;
 
-/// Looks at what an entry releases.
+/// The checker for the bundles that each log entry rolls out.
 #[derive(Debug)]
 pub(crate) struct Rings;
 
 impl Rings {
-    /// `crashing` are the bundles that never become healthy.
+    /// Checks that a log entry neither verifies a crashing bundle nor rolls it out past the first step. `crashing`
+    /// lists the bundles that never become healthy.
     pub(crate) fn applied(crashing: &BTreeSet<Digest>, before: &State, state: &State) -> Result<(), Finding> {
         if before.meta().revision == state.meta().revision {
             return Ok(());
         }
         for (name, gates, rollout) in state.gated() {
             let members = rollout.spec.steps.iter().flat_map(|step| &step.members);
-            // Who went back has proven what ran before.
+            // An Application that was rolled back is verified at its previous bundle, not at the crashing one.
             let has_it = |member: &RolloutMember| {
                 let record = state.assignment(&member.application);
                 record.and_then(|it| it.released.as_ref()).is_some_and(|released| released.digest == member.digest)
@@ -28,7 +30,10 @@ impl Rings {
             let mut proven = members
                 .filter(|member| crashing.contains(&member.digest) && is_proven(&member.application) && has_it(member));
             if let Some(member) = proven.find(|member| !gates.excused.contains_key(&member.application)) {
-                return Err(finding(format!("{} is proven by what crashes in {name}", member.application)));
+                return Err(finding(format!(
+                    "Application {} is marked as verified with a crashing bundle in rollout {name}",
+                    member.application
+                )));
             }
             let Some(earlier) = before.rollout(name).filter(|_| rollout.step > 0) else { continue };
             let mut released = rollout.spec.steps.iter().skip(1).flat_map(|step| &step.members).filter(|member| {
@@ -44,14 +49,16 @@ impl Rings {
             });
             if let Some(member) = released.next() {
                 let (step, application) = (earlier.step, &member.application);
-                return Err(finding(format!("{name} brings what crashes to {application}, after step {step}")));
+                return Err(finding(format!(
+                    "rollout {name} rolled out a crashing bundle to {application} after step {step}"
+                )));
             }
         }
         Self::in_flight(before, state)
     }
 
-    /// Whoever is released counts until its agent says that it is healthy. Who was healthy and is not any more, as after a restart of its
-    /// agent, counts as well: that releases nobody, but nobody may be released beside it.
+    /// Checks that a step updates no further Application while `maxUpdate` Applications are in progress. An updated
+    /// Application is in progress whenever it is not reported healthy, for example again after an agent restart.
     fn in_flight(before: &State, state: &State) -> Result<(), Finding> {
         for (name, gates, rollout) in state.gated() {
             let most = gates.rule(rollout.step).and_then(|rules| rules.max_update);
@@ -70,7 +77,9 @@ impl Rings {
             let now = on_its_way.count();
             let releases = step.members.iter().any(|member| has_it(state, member) && !has_it(before, member));
             if releases && now > most {
-                return Err(finding(format!("{name}: {now} members are on their way, {most} may be")));
+                return Err(finding(format!(
+                    "rollout {name}: {now} Applications are updating, but maxUpdate is {most}"
+                )));
             }
         }
         Ok(())
@@ -79,6 +88,6 @@ impl Rings {
 
 const fn finding(message: String) -> Finding {
     let rule =
-        "a step begins on the evidence of the one before, with as many members on their way as the policy allows";
-    Finding { invariant: "a bad commit stays in its ring", rule, message }
+        "a step starts only after the previous step is verified, and updates at most maxUpdate Applications at a time";
+    Finding { invariant: "a bad commit stays in the first rollout step", rule, message }
 }

@@ -1,11 +1,12 @@
-//! A Rollout never succeeds on zero proven members, unless all of its members are manual, superseded or gone.
+//! Invariant: a Rollout needs at least one verified member to succeed, unless all members are manual, superseded or
+//! deleted.
 
 use windlass_hub_core::{State, state::MemberState};
 use windlass_protocol::resource::RolloutPhase;
 
 use super::Finding;
 
-/// Looks at all Rollouts of a state.
+/// The checker that requires a verified member in each successful Rollout.
 #[derive(Debug)]
 pub(crate) struct Rollouts;
 
@@ -19,9 +20,14 @@ impl Rollouts {
             let all_excused = members > 0 && excused >= members;
             if !proven && !all_excused {
                 return Err(Finding {
-                    invariant: "rollouts succeed on receipts",
-                    rule: "a step of a Rollout completes on receipts of its members, never on none at all",
-                    message: format!("{name} succeeded with {:?} of {members} members", rollout.done),
+                    invariant: "successful rollouts are verified",
+                    rule: "a Rollout may succeed only after at least one Application has reported that it is synced \
+                         and healthy",
+                    message: format!(
+                        "rollout {name} succeeded with none of its {members} members verified and only {excused} \
+                         manual, superseded or deleted",
+                        rollout.done
+                    ),
                 });
             }
         }

@@ -1,4 +1,5 @@
-//! One agent without a cluster: enrols, dials, keeps a session with the protocol's own machine.
+//! A lightweight agent without a cluster. It enrols, connects and keeps a session using the real protocol state
+//! machine.
 
 use std::time::Duration;
 
@@ -19,15 +20,15 @@ use windlass_transport::{
 
 use super::crowd::Seen;
 
-/// What hubs show as the agent's version.
+/// The software version that the agent reports to hubs.
 const SOFTWARE: &str = "windlass-chaos/load";
-/// A handshake with the first hubs that are tried, while there are others.
+/// The handshake timeout in the first round of attempts, while there are other hubs to try.
 const PATIENCE: Duration = Duration::from_secs(3);
 const PATIENCE_MAX: Duration = Duration::from_secs(40);
-/// From the handshake to the hub's hello.
+/// The timeout for the hub's hello or enrolment response after the handshake.
 const HELLO: Duration = Duration::from_secs(15);
 
-/// An agent with a certificate, ready to dial.
+/// An enrolled agent that is ready to connect.
 #[derive(Debug)]
 pub struct Agent {
     key: KeyMaterial,
@@ -36,9 +37,9 @@ pub struct Agent {
     epoch: Epoch,
     generation: Generation,
     incarnation: Incarnation,
-    /// The commit of what it has.
+    /// The revision of the last bundle that the agent received.
     commit: String,
-    /// Its place in the crowd, in which it counts its sessions.
+    /// The agent's index, under which its sessions are recorded.
     index: u64,
     random: u64,
 }
@@ -50,10 +51,10 @@ struct Streams {
 }
 
 impl Agent {
-    /// Redeems a token.
+    /// Enrols a new agent with a join token.
     ///
     /// # Errors
-    /// When the hub does not take it.
+    /// Fails if the hub is unreachable or rejects the token.
     pub async fn enrol(dialer: &Dialer, hubs: Vec<String>, token: &str, pin: RootPin, number: u64) -> Result<Self> {
         let key = KeyMaterial::generate()?;
         let request = EnrolRequest::V1 {
@@ -61,12 +62,15 @@ impl Agent {
             signing_request: key.signing_request()?,
             software: SOFTWARE.to_owned(),
         };
-        let hub = hubs.first().context("no hub")?;
+        let hub = hubs.first().context("no hub address was given")?;
         let connection = dialer.dial(hub, &ClientTls::pinned(pin)).await?;
         let (mut send, mut receive) = connection.open_bi().await?;
         send.send(&StreamOpen::Enrol).await?;
         send.send(&request).await?;
-        let reply = receive.recv_within::<EnrolReply>(HELLO).await?.context("the hub ended the stream")?;
+        let reply = receive
+            .recv_within::<EnrolReply>(HELLO)
+            .await?
+            .context("the hub closed the enrolment stream without a response")?;
         connection.close(CloseCode::DONE, "enrolled");
         let EnrolReply::Accepted(enrolled) = reply else { bail!("{reply:?}") };
         let random = number.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
@@ -83,7 +87,7 @@ impl Agent {
         })
     }
 
-    /// Dials until it is dropped.
+    /// Keeps a session with one of the hubs, reconnecting with backoff, until the future is dropped.
     pub async fn run(mut self, dialer: Dialer, seen: Seen) {
         let mut backoff = Backoff::new(BackoffLimits::default());
         loop {
@@ -105,25 +109,26 @@ impl Agent {
         }
     }
 
-    /// One session; ends well when the hub sends the agent away.
+    /// Runs one session. Returns `Ok` when the hub sends GoAway.
     async fn session(&mut self, dialer: &Dialer, hub: &str, seen: &Seen, backoff: &mut Backoff) -> Result<()> {
         let identity = Identity::new(&self.enrolled.chain, self.key.clone())?;
         let tls = ClientTls::enrolled(TrustBundle::from_pem(&self.enrolled.roots)?, identity);
         let patience = if backoff.failures() == 0 && self.hubs.len() > 1 { PATIENCE } else { PATIENCE_MAX };
-        let connection = timeout(patience, dialer.dial(hub, &tls)).await.context("no answer")??;
+        let connection =
+            timeout(patience, dialer.dial(hub, &tls)).await.context("timed out connecting to the hub")??;
         let mut streams = open(&connection).await?;
         let mut hello = handshake::hello(SOFTWARE);
         hello.capabilities.push(trust_capability(&self.enrolled.roots, &self.enrolled.hubs));
         let mut machine = AgentSession::new(hello, self.incarnation, self.epoch, self.generation);
         let present = timeout(HELLO, self.greet(&mut machine, &mut streams, seen, &connection)).await;
-        let _present = present.context("no hello")??;
+        let _present = present.context("timed out waiting for the hub's hello")??;
         backoff.reset();
         let ended = self.stay(&mut machine, &mut streams, seen).await;
         connection.close(CloseCode::DONE, "session ended");
         ended
     }
 
-    /// Until the hub has admitted the agent and knows what it has.
+    /// Drives the session until the hub has admitted the agent and has been sent the agent's current generation.
     async fn greet(
         &mut self,
         machine: &mut AgentSession,
@@ -135,7 +140,7 @@ impl Agent {
             if self.perform(machine, streams).await? {
                 return Ok(seen.connected(self.index, connection));
             }
-            let frame = streams.control.1.recv::<HubControl>().await?.context("the hub ended the control stream")?;
+            let frame = streams.control.1.recv::<HubControl>().await?.context("the hub closed the control stream")?;
             machine.handle_control(frame)?;
         }
     }
@@ -145,24 +150,24 @@ impl Agent {
             seen.has(self.index, &self.commit);
             tokio::select! {
                 frame = streams.control.1.recv::<HubControl>() => {
-                    let frame = frame?.context("the hub ended the control stream")?;
+                    let frame = frame?.context("the hub closed the control stream")?;
                     if matches!(frame, HubControl::GoAway { .. }) {
                         return Ok(());
                     }
                     machine.handle_control(frame)?;
                 }
                 frame = streams.blobs.1.recv::<BlobReply>() => {
-                    machine.handle_blob(frame?.context("the hub ended the blobs stream")?)?;
+                    machine.handle_blob(frame?.context("the hub closed the blob stream")?)?;
                 }
                 frame = streams.receipts.1.recv::<ReceiptReply>() => {
-                    machine.handle_receipt_reply(&frame?.context("the hub ended the receipts stream")?);
+                    machine.handle_receipt_reply(&frame?.context("the hub closed the status report stream")?);
                 }
             }
             self.perform(machine, streams).await?;
         }
     }
 
-    /// Performs what the machine wants; whether the hub has just said hello.
+    /// Performs the session's pending actions. Returns whether the session has just been established.
     async fn perform(&mut self, machine: &mut AgentSession, streams: &mut Streams) -> Result<bool> {
         let mut connected = false;
         while let Some(action) = machine.poll() {
@@ -183,7 +188,7 @@ impl Agent {
                     (self.enrolled.roots, self.enrolled.hubs) = (roots, hubs);
                 }
                 AgentAction::Dismissed(dismissal) => bail!("dismissed: {dismissal:?}"),
-                AgentAction::Refused { reason, .. } => bail!("refused: {reason}"),
+                AgentAction::Refused { reason, .. } => bail!("the hub refused the session: {reason}"),
                 AgentAction::Store { .. }
                 | AgentAction::Refresh { .. }
                 | AgentAction::Certificate(_)

@@ -1,4 +1,4 @@
-//! `windlass-chaos load ...`: arguments, what is run, what is printed.
+//! Arguments and output of `windlass-chaos load`.
 
 use std::process::ExitCode;
 
@@ -11,6 +11,7 @@ use super::{
     rollout,
 };
 use crate::{
+    cli::examples,
     cluster::{
         group::{GroupOptions, Network},
         programs::Programs,
@@ -20,10 +21,10 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub struct LoadArguments {
-    /// How many agents connect.
+    /// Number of agents to connect
     #[arg(long, global = true, default_value_t = 1_000)]
     agents: usize,
-    /// How many hubs they connect to.
+    /// Number of hubs to start
     #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     hubs: u8,
     #[command(subcommand)]
@@ -32,27 +33,32 @@ pub struct LoadArguments {
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 enum LoadCommand {
-    /// Memory of the hubs per idle session.
+    /// Measure hub memory per idle agent session
+    #[command(after_help = examples(&[("Measure with 5,000 agents", "load --agents 5000 sessions")]))]
     Sessions,
-    /// Time and bytes until everybody is back after a restart of all hubs.
+    /// Measure the time and traffic for all agents to reconnect after all hubs restart
+    #[command(after_help = examples(&[("Kill three hubs and restart them", "load --hubs 3 reconnect --how kill")]))]
     Reconnect {
-        /// Whether the hubs end in order or are killed.
+        /// How to stop the hubs
         #[arg(long, value_enum, default_value_t = Restart::Ask)]
         how: Restart,
     },
-    /// Time from a commit to the last agent, and what the hubs hold then.
+    /// Measure the time for a commit to reach every agent, and the hubs' memory use
+    #[command(after_help = examples(&[("Measure with 1,000 agents", "load --agents 1000 commit")]))]
     Commit,
-    /// Time of a commit through the steps of a policy, on simulated clusters, and back from a bad one.
+    /// Measure a three-step rollout and a rollback on simulated clusters
+    #[command(after_help = examples(&[("Roll out to 100 clusters", "load --agents 100 rollout")]))]
     Rollout,
-    /// Time until the API shows what happened to the Applications of one cluster at once.
+    /// Measure the time for the API to show drift in all Applications of one cluster
+    #[command(after_help = examples(&[("Measure with 500 Applications", "load reports --applications 500")]))]
     Reports {
-        /// How many Applications it has.
+        /// Number of Applications on the cluster
         #[arg(long, default_value_t = 1_000)]
         applications: usize,
     },
 }
 
-/// Runs what was asked for.
+/// Runs the selected load test and returns a failure exit code if it fails.
 #[must_use]
 pub(crate) fn run(arguments: &LoadArguments) -> ExitCode {
     match scenario(perform(arguments)) {

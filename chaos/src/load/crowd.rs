@@ -1,4 +1,4 @@
-//! Many agents, and what they have seen together.
+//! A large set of lightweight agents and their shared statistics.
 
 use std::{
     collections::BTreeMap,
@@ -19,25 +19,25 @@ use windlass_transport::endpoint::{Connection, Dialer, Tuning};
 use super::agent::Agent;
 use crate::cluster::group::Group;
 
-/// Requests and enrolments at a time: a hub admits 256 strangers.
+/// The number of concurrent enrolments. It stays below a hub's limit of 256 unauthenticated connections.
 const AT_A_TIME: usize = 48;
-/// Agents behind one socket: its buffers hold a storm of so many.
+/// The number of agents that share a UDP socket. Its buffers can absorb a burst from this many.
 const AGENTS_PER_SOCKET: usize = 250;
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
-/// What all agents of a crowd have seen. Clones share it.
+/// Statistics of all load-test agents. Clones share the same data.
 #[derive(Clone, Debug)]
 pub struct Seen {
     connected: Arc<watch::Sender<usize>>,
-    /// Since [`Seen::begin`], by agent: a later session replaces an earlier one.
+    /// Each agent's latest connection since [`Seen::begin`].
     connections: Arc<Mutex<BTreeMap<u64, Connection>>>,
     failures: Arc<AtomicU64>,
     last_failure: Arc<Mutex<String>>,
-    /// The commit that each agent has.
+    /// The last commit that each agent received.
     commits: Arc<watch::Sender<BTreeMap<u64, String>>>,
 }
 
-/// A session; over when it is dropped.
+/// A guard that counts a session as connected until it is dropped.
 #[derive(Debug)]
 pub struct Present {
     connected: Arc<watch::Sender<usize>>,
@@ -62,7 +62,7 @@ impl Default for Seen {
 }
 
 impl Seen {
-    /// The hub has said hello to an agent on this connection.
+    /// Records that `agent` has established a session on `connection`.
     #[must_use]
     pub fn connected(&self, agent: u64, connection: &Connection) -> Present {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).insert(agent, connection.clone());
@@ -70,23 +70,23 @@ impl Seen {
         Present { connected: Arc::clone(&self.connected) }
     }
 
-    /// An attempt or a session failed.
+    /// Records a failed connection attempt or session.
     pub fn failed(&self, error: &anyhow::Error) {
         self.failures.fetch_add(1, Ordering::Relaxed);
         *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) = format!("{error:#}");
     }
 
-    /// Attempts and sessions that failed, and the last reason.
+    /// Returns the number of failed attempts and sessions, and the last error message.
     #[must_use]
     pub fn failures(&self) -> (u64, String) {
         let last = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
         (self.failures.load(Ordering::Relaxed), last)
     }
 
-    /// Waits until so many agents have had a session since [`Self::begin`], and so many sessions are up.
+    /// Waits until `count` sessions are open and `count` agents have connected since [`Self::begin`].
     ///
     /// # Errors
-    /// When they are not in time.
+    /// Fails on timeout.
     pub async fn wait(&self, count: usize, within: Duration) -> Result<()> {
         let mut connected = self.connected.subscribe();
         let agents = || self.connections.lock().unwrap_or_else(PoisonError::into_inner).len();
@@ -97,21 +97,21 @@ impl Seen {
         }
         let (failures, last) = self.failures();
         bail!(
-            "{} of {count} sessions, {} agents; {failures} failures, the last: {last}",
+            "timed out with {} of {count} sessions open and {} agents seen; {failures} failures, last error: {last}",
             *self.connected.borrow(),
             agents()
         )
     }
 
-    /// An agent has what a commit says.
+    /// Records that `agent` has received `commit`.
     pub fn has(&self, agent: u64, commit: &str) {
         self.commits.send_if_modified(|commits| commits.insert(agent, commit.to_owned()).as_deref() != Some(commit));
     }
 
-    /// Waits until so many agents have what a commit says.
+    /// Waits until `count` agents have received `commit`.
     ///
     /// # Errors
-    /// When they do not get it in time.
+    /// Fails on timeout.
     pub async fn delivered(&self, count: usize, commit: &str, within: Duration) -> Result<()> {
         let having = |commits: &BTreeMap<u64, String>| commits.values().filter(|known| *known == commit).count();
         let mut commits = self.commits.subscribe();
@@ -120,17 +120,17 @@ impl Seen {
         if waited == Ok(true) {
             Ok(())
         } else {
-            bail!("{} of {count} agents have {commit}", having(&self.commits.borrow()))
+            bail!("timed out: only {} of {count} agents received commit {commit}", having(&self.commits.borrow()))
         }
     }
 
-    /// Forgets connections; what follows is counted anew.
+    /// Starts a new measurement by clearing the recorded connections and the failure count.
     pub fn begin(&self) {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.failures.store(0, Ordering::Relaxed);
     }
 
-    /// Bytes that agents sent and received on the connections since [`Self::begin`], UDP payload.
+    /// Returns the UDP payload bytes that agents sent and received on the connections opened since [`Self::begin`].
     #[must_use]
     pub fn traffic(&self) -> (u64, u64) {
         let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
@@ -138,7 +138,7 @@ impl Seen {
     }
 }
 
-/// Enrolled agents; run by [`Crowd::start`].
+/// A set of enrolled agents, which [`Crowd::start`] runs.
 #[derive(Debug)]
 pub struct Crowd {
     agents: Vec<Agent>,
@@ -146,17 +146,17 @@ pub struct Crowd {
 }
 
 impl Crowd {
-    /// Registers clusters and enrols an agent for each.
+    /// Registers `count` clusters and enrols an agent for each.
     ///
     /// # Errors
-    /// When the hubs do not take one.
+    /// Fails if a registration or enrolment fails.
     pub async fn enrol(group: &Group, count: usize) -> Result<Self> {
         let sockets = count.div_ceil(AGENTS_PER_SOCKET).max(1);
         let dialers = (0..sockets).map(|_| Ok(Dialer::bind(Tuning::default())?)).collect::<Result<Vec<_>>>()?;
         let agents = stream::iter(0..count)
             .map(|number| {
                 let dialer = dialers.get(number / AGENTS_PER_SOCKET).cloned();
-                async move { enrol(group, dialer.context("a socket for each agent")?, number).await }
+                async move { enrol(group, dialer.context("no socket was allocated for the agent")?, number).await }
             })
             .buffered(AT_A_TIME)
             .try_collect()
@@ -182,7 +182,9 @@ async fn enrol(group: &Group, dialer: Dialer, number: usize) -> Result<Agent> {
     let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}});
     group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
     let token = group.must(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
-    let text = |pointer: &str| token.pointer(pointer).and_then(Value::as_str).context("a token without it");
+    let text = |pointer: &str| {
+        token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
+    };
     let pin = text("/status/rootPin")?.parse()?;
     let number = u64::try_from(number).unwrap_or(u64::MAX);
     Agent::enrol(&dialer, group.agents(), text("/status/token")?, pin, number).await

@@ -1,4 +1,4 @@
-//! How long what is new takes through a hub: a commit to the last agent, and what happens in a cluster to the API.
+//! Measures latency through a hub: from a commit to the last agent, and from a change in a cluster to the API.
 
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,11 @@ use super::{
 };
 use crate::{cluster::group::GroupOptions, host::wait_until};
 
-/// Longer than anything here should take.
+/// The timeout for each phase of a measurement.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Between two looks at all Applications.
+/// The pause between two requests that list all Applications.
 const BETWEEN_LISTS: Duration = Duration::from_millis(200);
-/// Commits after the first.
+/// The number of commits to measure after the initial deployment.
 const COMMITS: usize = 4;
 const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 
@@ -27,18 +27,18 @@ fn map(value: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "load"}, "data": {"value": value}})
 }
 
-/// How many Applications have this sync status.
+/// Returns the number of Applications with the given sync status.
 async fn applications(stage: &Stage, status: &str) -> Result<usize> {
     let list = stage.group.must(Method::GET, APPLICATIONS, None).await?;
-    let items = list.get("items").and_then(Value::as_array).context("a list")?;
+    let items = list.get("items").and_then(Value::as_array).context("the list response has no `items` field")?;
     let is = |item: &&Value| ApplicationStatus::of(item).sync().status_text() == status;
     Ok(items.iter().filter(is).count())
 }
 
-/// One Application for each agent, and commits to what all of them deploy: from the webhook until the last agent has it.
+/// Creates one Application per agent and measures the time from a commit's webhook until the last agent has the commit.
 ///
 /// # Errors
-/// When an agent does not get it.
+/// Fails if an agent does not receive a commit in time.
 pub async fn commit(options: GroupOptions, count: usize) -> Result<String> {
     let mut stage = Stage::start(options).await?;
     let crowd = Crowd::enrol(&stage.group, count).await?;
@@ -60,18 +60,20 @@ pub async fn commit(options: GroupOptions, count: usize) -> Result<String> {
         times.push(begun.elapsed().as_millis());
     }
     let full = resident(&mut stage.group)?;
+    let times = times.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     Ok(format!(
-        "{count} agents at {} hubs: a new set with the last agent after {} ms, {COMMITS} commits after {times:?} ms; hubs held {idle} KiB \
-         before, {full} KiB after",
+        "{count} agents, {} hubs: a new ApplicationSet reached all agents in {} ms, {COMMITS} commits in {times} ms; \
+         hub memory {idle} KiB before, {full} KiB after",
         stage.group.size(),
         set.as_millis(),
     ))
 }
 
-/// One agent with so many Applications, all of which change in one moment: until the API shows the last.
+/// Causes drift in `count` Applications of one cluster at once, and measures the time until the API shows all as
+/// OutOfSync.
 ///
 /// # Errors
-/// When the hub does not hear of it.
+/// Fails if the hub does not show the change in time.
 pub async fn reports(options: GroupOptions, count: usize) -> Result<String> {
     let stage = Stage::start(options).await?;
     stage.commit(&map("0"))?;
@@ -93,19 +95,19 @@ pub async fn reports(options: GroupOptions, count: usize) -> Result<String> {
     cluster.with(|cluster| keys.iter().try_for_each(|key| cluster.patch(key, &patch, "load").map(drop)))?;
     until(&stage, count, "OutOfSync").await?;
     Ok(format!(
-        "{count} Applications of one cluster changed: the API shows the last after {} ms",
+        "{count} Applications of one cluster drifted: the API showed all as OutOfSync after {} ms",
         begun.elapsed().as_millis()
     ))
 }
 
 async fn until(stage: &Stage, count: usize, status: &str) -> Result<()> {
-    wait_until(PATIENCE, format!("{count} Applications {status}"), async || {
+    wait_until(PATIENCE, format!("{count} Applications to be {status}"), async || {
         let found = applications(stage, status).await?;
         if found != count {
-            // Whole lists without a break would be most of the work of the hub.
+            // Listing without a pause would dominate the hub's load.
             sleep(BETWEEN_LISTS).await;
         }
-        ensure!(found == count, "{found} are");
+        ensure!(found == count, "{found} Applications are {status}");
         Ok(Some(()))
     })
     .await

@@ -1,4 +1,4 @@
-//! What is measured with a crowd of agents.
+//! Measures hub memory per session and the time that agents need to reconnect.
 
 use std::time::{Duration, Instant};
 
@@ -11,28 +11,29 @@ use crate::{
     host::{Signal, wait_until},
 };
 
-/// Everybody has to be connected, or gone, by then.
+/// The timeout for all agents to connect, or for all hubs to exit.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Before memory is read: what a start or a storm needs for a moment is given back.
+/// The pause before memory is measured, so that temporary allocations from start-up or a connection burst are released.
 const SETTLE: Duration = Duration::from_secs(15);
 
-/// How all hubs are restarted.
+/// The way in which the hubs are stopped for a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Restart {
-    /// Asked to end: agents are sent away first.
+    /// Send SIGTERM, so that the hubs disconnect their agents first
     Ask,
-    /// Killed at once: nobody says goodbye.
+    /// Send SIGKILL, so that agents get no notice
     Kill,
 }
 
-/// Memory of the hubs per idle session: the difference of resident memory with and without, on hubs that were just started.
+/// Measures hub memory per idle session, as the difference in resident memory of freshly started hubs with and without
+/// agents.
 ///
 /// # Errors
-/// When hubs or agents do not come up.
+/// Fails if the hubs do not start or the agents do not connect.
 pub async fn sessions(options: GroupOptions, count: usize) -> Result<String> {
     let mut group = Group::start(options).await?;
     let crowd = Crowd::enrol(&group, count).await?;
-    // What enrolment left behind in memory would hide what sessions need.
+    // Restart the hubs, because memory left over from enrolment would hide the cost of sessions.
     for hub in 0..group.size() {
         group.terminate(hub).await?;
         group.restart(hub)?;
@@ -54,7 +55,7 @@ pub async fn sessions(options: GroupOptions, count: usize) -> Result<String> {
     Ok(format!(
         "{count} idle sessions at {} hubs: {:.1} KiB each (resident {} -> {} KiB), connected in {} ms, {} bytes each on the wire",
         group.size(),
-        // KiB of tenths.
+        // Computed in tenths of a KiB, to keep one decimal place.
         f64::from(u32::try_from(per((after.saturating_sub(before)) * 10)).unwrap_or(u32::MAX)) / 10.0,
         before,
         after,
@@ -63,11 +64,11 @@ pub async fn sessions(options: GroupOptions, count: usize) -> Result<String> {
     ))
 }
 
-/// All hubs are restarted with everybody connected: the clock runs from the first signal until the last agent has heard a hub's
-/// hello again, and said what it has.
+/// Restarts all hubs while agents are connected, and measures the time from the first signal until the last agent has a
+/// new session.
 ///
 /// # Errors
-/// When somebody does not come back.
+/// Fails if an agent does not reconnect in time.
 pub async fn reconnect(options: GroupOptions, count: usize, how: Restart) -> Result<String> {
     let mut group = Group::start(options).await?;
     let crowd = Crowd::enrol(&group, count).await?;
@@ -83,9 +84,9 @@ pub async fn reconnect(options: GroupOptions, count: usize, how: Restart) -> Res
             Restart::Kill => group.kill(hub)?,
         }
     }
-    wait_until(PATIENCE, "the end of all hubs", async || {
+    wait_until(PATIENCE, "all hubs to exit", async || {
         for hub in 0..group.size() {
-            ensure!(!group.is_running(hub)?, "hub {} runs", hub + 1);
+            ensure!(!group.is_running(hub)?, "hub {} is still running", hub + 1);
         }
         Ok(Some(()))
     })
@@ -103,7 +104,8 @@ pub async fn reconnect(options: GroupOptions, count: usize, how: Restart) -> Res
     drop(running);
     let agents = u64::try_from(count).unwrap_or(u64::MAX).max(1);
     Ok(format!(
-        "{count} agents back at {} hubs {} ms after the first signal (down {} ms, ready {} ms; {} ms after that); {} bytes each up, {} down; {failures} failed attempts{}",
+        "{count} agents reconnected to {} hubs {} ms after the first signal (hubs stopped at {} ms, ready at {} \
+         ms, agents {} ms later); per agent {} bytes sent, {} received; {failures} failed attempts{}",
         group.size(),
         back.as_millis(),
         down.as_millis(),
@@ -111,18 +113,22 @@ pub async fn reconnect(options: GroupOptions, count: usize, how: Restart) -> Res
         back.saturating_sub(ready).as_millis(),
         sent / agents,
         received / agents,
-        if failures == 0 { String::new() } else { format!(", the last: {last}") },
+        if failures == 0 { String::new() } else { format!(", last error: {last}") },
     ))
 }
 
-/// Resident memory of all hubs, in KiB.
+/// Returns the total resident memory of all hubs, in KiB.
 pub(super) fn resident(group: &mut Group) -> Result<u64> {
     let mut sum = 0;
     for hub in 0..group.size() {
         let pid = group.pid(hub)?;
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).context("the hub's status")?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-        let kibibytes: u64 = line.trim().trim_end_matches("kB").trim().parse().context("VmRSS")?;
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))
+            .context("failed to read the hub's process status from /proc")?;
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .context("the hub's process status has no VmRSS line")?;
+        let kibibytes: u64 = line.trim().trim_end_matches("kB").trim().parse().context("failed to parse VmRSS")?;
         sum += kibibytes;
     }
     Ok(sum)

@@ -1,4 +1,4 @@
-//! How long a change takes through the steps of a policy, and back where it is bad.
+//! Measures the duration of a gated rollout and of a rollback.
 
 use std::time::{Duration, Instant};
 
@@ -10,22 +10,22 @@ use serde_json::{Value, json};
 use super::stage::Stage;
 use crate::{cluster::group::GroupOptions, host::wait_until};
 
-/// Longer than anything here should take.
+/// The timeout for each rollout.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// Agents that enrol at a time.
+/// The number of concurrent enrolments.
 const AT_A_TIME: usize = 16;
-/// Steps, each with its share of the clusters.
+/// The number of rollout steps. The clusters are divided evenly among them.
 const STEPS: usize = 3;
-/// Commits after the first.
+/// The number of commits to measure after the initial deployment.
 const COMMITS: usize = 3;
 const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 const POLICIES: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpolicies";
 
-/// One Application for each of many simulated clusters, released in gated steps: from the webhook until the Rollout has succeeded; then
-/// a commit whose pods crash, from the first failure until everybody runs again what ran before.
+/// Measures rollouts to `count` simulated clusters, from the webhook until the Rollout succeeds. Then commits an image
+/// that crashes and measures from the first failure until the rollback completes.
 ///
 /// # Errors
-/// When a Rollout ends otherwise.
+/// Fails if a Rollout does not reach the expected phase in time.
 pub async fn steps(options: GroupOptions, count: usize) -> Result<String> {
     let stage = Stage::start(options).await?;
     let agents = stream::iter(0..count).map(|number| {
@@ -52,18 +52,19 @@ pub async fn steps(options: GroupOptions, count: usize) -> Result<String> {
         until(&stage, &commit, "Succeeded", has_phase("Succeeded")).await?;
         times.push(begun.elapsed().as_millis());
     }
-    // The tag at which simulated pods crash.
+    // Simulated pods crash with this image tag.
     let bad = stage.commit(&deployment("load:bad"))?;
     stage.announce().await?;
     let has_failed = |rollout: &Value| {
         rollout.pointer("/status/failed").and_then(Value::as_array).is_some_and(|failed| !failed.is_empty())
     };
-    until(&stage, &bad, "with a failed member", has_failed).await?;
+    until(&stage, &bad, "failing", has_failed).await?;
     let found = Instant::now();
     until(&stage, &bad, "RolledBack", has_phase("RolledBack")).await?;
+    let times = times.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     Ok(format!(
-        "{count} clusters in {STEPS} steps at {} hubs: {COMMITS} commits Succeeded after {times:?} ms; a bad one was back everywhere \
-         {} ms after its first failure",
+        "{count} clusters in {STEPS} steps, {} hubs: {COMMITS} commits rolled out in {times} ms; a bad commit was \
+         rolled back {} ms after its first failure",
         stage.group.size(),
         found.elapsed().as_millis(),
     ))
@@ -83,13 +84,13 @@ fn has_phase(phase: &'static str) -> impl Fn(&Value) -> bool {
     move |rollout| rollout.pointer("/status/phase").and_then(Value::as_str) == Some(phase)
 }
 
-/// Waits until the Rollout of a commit is so.
+/// Waits until the Rollout of `commit` satisfies `is`. `what` describes that state for the timeout error.
 async fn until(stage: &Stage, commit: &str, what: &str, is: impl Fn(&Value) -> bool) -> Result<()> {
-    wait_until(PATIENCE, format!("the Rollout of {commit} {what}"), async || {
+    wait_until(PATIENCE, format!("the Rollout of commit {commit} to be {what}"), async || {
         let list = stage.group.must(Method::GET, ROLLOUTS, None).await?;
-        let items = list.get("items").and_then(Value::as_array).context("a list")?;
+        let items = list.get("items").and_then(Value::as_array).context("the list response has no `items` field")?;
         let of_commit = |item: &&Value| item.pointer("/spec/revision").and_then(Value::as_str) == Some(commit);
-        let rollout = items.iter().find(of_commit).context("it is not there")?;
+        let rollout = items.iter().find(of_commit).context("the Rollout does not exist")?;
         ensure!(is(rollout), "{}", rollout.get("status").unwrap_or(&Value::Null));
         Ok(Some(()))
     })

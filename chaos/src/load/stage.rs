@@ -1,4 +1,4 @@
-//! A repository on this machine, the hubs that read it, and whole agents with simulated clusters.
+//! The load test setup: a local Git repository, the hubs that read it, and complete agents on simulated clusters.
 
 use std::{path::Path, process::Command, sync::Arc};
 
@@ -10,12 +10,12 @@ use windlass_agent::{Config, cluster::EmbeddedCluster, config::Token, run_with_c
 
 use crate::cluster::group::{Group, GroupOptions};
 
-/// What webhooks prove themselves with.
+/// The shared secret that authenticates webhooks.
 const SECRET: &str = "load";
 const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets";
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
-/// Hubs, and what they deploy.
+/// A hub cluster and the Git repository that it deploys.
 pub(super) struct Stage {
     pub(super) group: Group,
     url: String,
@@ -33,7 +33,7 @@ impl Stage {
         Ok(Self { url: format!("file://{}", folder.display()), group })
     }
 
-    /// Commits this manifest as the only one; gives the commit.
+    /// Commits `manifest` as the repository's only file and returns the commit ID.
     pub(super) fn commit(&self, manifest: &Value) -> Result<String> {
         let folder = self.group.folder().join("repository");
         std::fs::write(folder.join("load.yaml"), serde_json::to_vec(manifest)?)?;
@@ -42,14 +42,15 @@ impl Stage {
         git(&folder, &["rev-parse", "HEAD"])
     }
 
-    /// Tells the hubs of a push, as GitLab does.
+    /// Sends a GitLab push webhook to the first hub.
     pub(super) async fn announce(&self) -> Result<()> {
         let push = json!({"ref": "refs/heads/main", "project": {"git_http_url": self.url}});
         let headers = [("X-Gitlab-Event", "Push Hook"), ("X-Gitlab-Token", SECRET)];
         self.group.api().deliver(0, &headers, &push).await
     }
 
-    /// An ApplicationSet `load` that deploys the repository; `annotations` are its own.
+    /// Creates the ApplicationSet `load`, which deploys the repository. `annotations` are set on the ApplicationSet
+    /// itself.
     pub(super) async fn create_set(
         &self,
         annotations: Value,
@@ -68,13 +69,15 @@ impl Stage {
         self.group.must(Method::POST, SETS, Some(&set)).await.map(drop)
     }
 
-    /// A whole agent with a simulated cluster; ends when the guard is dropped.
+    /// Starts a complete agent on a simulated cluster. The agent stops when the returned guard is dropped.
     pub(super) async fn embedded(&self, name: &str, labels: Value, seed: u64) -> Result<(EmbeddedCluster, DropGuard)> {
         let metadata = json!({"name": name, "labels": labels});
         let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata});
         self.group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
         let token = self.group.must(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
-        let text = |pointer: &str| token.pointer(pointer).and_then(Value::as_str).context("a token without it");
+        let text = |pointer: &str| {
+            token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
+        };
         let (join, pin) = (Token::new(text("/status/token")?), text("/status/rootPin")?.to_owned());
         let folder = self.group.folder().join("agents").join(name);
         let config = Config::embedded(folder, self.group.agents(), Some(join), Some(pin));
@@ -85,7 +88,8 @@ impl Stage {
 }
 
 fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
-    let output = Command::new("git").current_dir(folder).args(arguments).output().context("run git")?;
-    ensure!(output.status.success(), "git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new("git").current_dir(folder).args(arguments).output().context("failed to run git")?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "`git {}` failed: {stderr}", arguments.join(" "));
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

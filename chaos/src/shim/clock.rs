@@ -1,4 +1,4 @@
-//! A wall clock that jumps: `chaos/shim/clock.c`, preloaded into the program under test and set through a mapped file.
+//! Wall clock jumps, injected by preloading `chaos/shim/clock.c` and controlled through a memory-mapped file.
 
 use std::{
     ffi::OsString,
@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-/// The clock of any number of programs.
+/// An adjustable wall clock for child processes. Several processes can share it.
 #[derive(Debug, Clone)]
 pub struct Clock {
     library: PathBuf,
@@ -17,16 +17,16 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that goes right until it is set; its offset is kept in a file.
+    /// Creates a clock with an offset of zero, stored in the file `offset`.
     ///
     /// # Errors
-    /// Without a C compiler, or when the file cannot be written.
+    /// Fails if there is no C compiler or the file cannot be written.
     pub fn new(offset: &Path) -> Result<Self> {
-        fs::write(offset, 0_i64.to_ne_bytes()).with_context(|| format!("write {}", offset.display()))?;
+        fs::write(offset, 0_i64.to_ne_bytes()).with_context(|| format!("failed to write {}", offset.display()))?;
         Ok(Self { library: super::compiled("clock", SOURCE)?, offset: offset.to_path_buf() })
     }
 
-    /// The environment of a program that is to read this clock.
+    /// Returns the environment variables that make a child process use this clock.
     #[must_use]
     pub fn environment(&self) -> Vec<(&'static str, OsString)> {
         vec![
@@ -35,15 +35,16 @@ impl Clock {
         ]
     }
 
-    /// Sets the clock so many seconds before (negative) or after the right time, at once.
+    /// Sets the offset from the real time in seconds, with immediate effect.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// Fails if the offset file cannot be written.
     pub fn set(&self, seconds: i64) -> Result<()> {
-        // In place: programs have the file mapped.
+        // Write in place, because child processes have the file mapped.
         let file = OpenOptions::new().write(true).open(&self.offset);
-        let file = file.with_context(|| format!("open {}", self.offset.display()))?;
-        file.write_all_at(&seconds.to_ne_bytes(), 0).with_context(|| format!("write {}", self.offset.display()))
+        let file = file.with_context(|| format!("failed to open {}", self.offset.display()))?;
+        file.write_all_at(&seconds.to_ne_bytes(), 0)
+            .with_context(|| format!("failed to write {}", self.offset.display()))
     }
 }
 

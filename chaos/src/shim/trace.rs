@@ -1,6 +1,6 @@
-//! The trace of a disk: what a program changed and synced, in an order that happened, with marks of whoever watches.
+//! The disk trace: the file changes and fsyncs of a process in order, interleaved with marks from the test.
 //!
-//! Reading never changes the trace; a record that was cut by the death of the program ends it.
+//! Reading never modifies the trace. A record that was truncated because the process died is treated as the end.
 
 use std::{
     fmt,
@@ -11,14 +11,14 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// One record. A file is its inode number; a number comes back with [`Event::Create`] for another file.
+/// One record of a disk trace. Files are identified by inode number, which a later [`Event::Create`] can reuse.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     Create {
         file: u64,
         path: PathBuf,
     },
-    /// A file was emptied while it was opened.
+    /// A file was truncated on open.
     Truncate {
         file: u64,
     },
@@ -27,7 +27,7 @@ pub enum Event {
         at: u64,
         data: Vec<u8>,
     },
-    /// The length was set; a longer file reads as zeros behind its old end.
+    /// A file's length was set. If the file grew, the new part reads as zeros.
     SetLength {
         file: u64,
         length: u64,
@@ -38,20 +38,20 @@ pub enum Event {
         at: u64,
         length: u64,
     },
-    /// Everything of a file is on disk.
+    /// A file was fsynced, so its contents are durable.
     Sync {
         file: u64,
     },
-    /// The names in a folder are on disk.
+    /// A directory was fsynced, so its entries are durable.
     SyncFolder {
         path: PathBuf,
     },
-    /// A file or folder got another name.
+    /// A file or directory was renamed.
     Rename {
         from: PathBuf,
         to: PathBuf,
     },
-    /// A name of a file went.
+    /// A file was unlinked.
     Unlink {
         path: PathBuf,
     },
@@ -61,40 +61,40 @@ pub enum Event {
     RemoveFolder {
         path: PathBuf,
     },
-    /// A file got a second name.
+    /// A hard link was created.
     Link {
         from: PathBuf,
         to: PathBuf,
     },
-    /// The test marked this moment, with [`Marker`].
+    /// The test wrote a mark with [`Marker`].
     Mark {
         text: String,
     },
 }
 
-/// Appends marks to a trace. Anything recorded before the mark was asked for lies before it.
+/// A writer of marks in a disk trace. A mark follows all events that were recorded before it was written.
 #[derive(Debug)]
 pub struct Marker {
     file: File,
 }
 
 impl Marker {
-    /// Opens a trace, which is made when missing.
+    /// Opens a trace file, creating it if needed.
     pub fn open(trace: &Path) -> Result<Self> {
         let file = OpenOptions::new()
             .create(true)
             .append(true)
             .open(trace)
-            .with_context(|| format!("open the trace {}", trace.display()))?;
+            .with_context(|| format!("failed to open the trace {}", trace.display()))?;
         Ok(Self { file })
     }
 
-    /// Marks this moment.
+    /// Appends a mark with the given text.
     ///
     /// # Errors
-    /// When the trace cannot be written, or the text is longer than 4 GiB.
+    /// Fails if the trace cannot be written or the text is longer than 4 GiB.
     pub fn mark(&mut self, text: &str) -> Result<()> {
-        let length = u32::try_from(text.len()).context("a mark is short")?;
+        let length = u32::try_from(text.len()).context("the mark is longer than 4 GiB")?;
         let mut record = vec![0; HEAD_BYTES];
         if let Some(kind) = record.first_mut() {
             *kind = b'M';
@@ -102,17 +102,17 @@ impl Marker {
         record.truncate(HEAD_BYTES - 4);
         record.extend_from_slice(&length.to_ne_bytes());
         record.extend_from_slice(text.as_bytes());
-        // One write: no record of the program can land inside.
-        self.file.write_all(&record).context("write a mark")
+        // Use a single write, so that no record of the traced process lands inside the mark.
+        self.file.write_all(&record).context("failed to write a mark to the trace")
     }
 }
 
-/// Reads a whole trace.
+/// Reads all events from a trace file.
 ///
 /// # Errors
-/// When it cannot be read, or is no trace.
+/// Fails if the file cannot be read or contains an unknown record.
 pub fn read_trace(trace: &Path) -> Result<Vec<Event>> {
-    let bytes = std::fs::read(trace).with_context(|| format!("read the trace {}", trace.display()))?;
+    let bytes = std::fs::read(trace).with_context(|| format!("failed to read the trace {}", trace.display()))?;
     let mut rest = bytes.as_slice();
     let mut events = Vec::new();
     while let Some((event, tail)) = next(rest)? {
@@ -155,7 +155,7 @@ fn next(bytes: &[u8]) -> Result<Option<(Event, &[u8])>> {
         b'X' => Event::RemoveFolder { path },
         b'L' => Event::Link { from: path, to: path_of(other) },
         b'M' => Event::Mark { text: String::from_utf8_lossy(data).into_owned() },
-        other => bail!("the trace holds a record of the unknown kind {other}"),
+        other => bail!("the trace contains a record of unknown kind {other}"),
     };
     Ok(Some((event, rest)))
 }
@@ -190,5 +190,5 @@ impl fmt::Display for Event {
     }
 }
 
-/// Bytes of a record before its path.
+/// The size of a record's fixed header, which precedes its path.
 const HEAD_BYTES: usize = 1 + 3 * 8 + 3 * 4;

@@ -1,5 +1,7 @@
-//! An agent: its cluster, its disk, and the process that may end at any time. The process drives the engine's machines and the
-//! agent's half of the session as the real shell does; what is not on the disk is gone with it.
+//! A simulated agent: its cluster, its disk and a process that can crash at any time.
+//!
+//! The process drives the real sync engine and session state machine as the real agent does. A crash loses everything
+//! that is not on disk.
 
 mod disk;
 mod perform;
@@ -19,25 +21,25 @@ pub(crate) use self::disk::Disk;
 use self::process::Process;
 use super::{World, event::Event, kubernetes::Cluster};
 
-/// One agent and where it runs.
+/// A simulated agent with its cluster and disk.
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) cluster: Cluster,
     pub(crate) disk: Disk,
-    /// The disk as it was one checkpoint earlier, for [`crate::Plant::DiskRollsBack`].
+    /// The disk contents at the previous checkpoint, used by [`crate::Plant::DiskRollsBack`].
     pub(crate) older: Option<Disk>,
-    /// `None` while it is down.
+    /// The running process, or `None` while the agent is down.
     pub(super) process: Option<Process>,
-    /// uid of the Cluster and serial of the certificate; survives a restart.
+    /// The certificate serial and the Cluster UID. They survive a restart.
     pub(crate) identity: Option<([u8; 16], String)>,
-    /// From when until when its certificate holds.
+    /// The start and end of the certificate's validity period.
     pub(crate) certificate: (Millis, Millis),
-    /// Secret of the token to redeem.
+    /// The hash of the join token that the agent will redeem.
     pub(crate) token: Option<Digest>,
-    /// Fingerprint of its key: the hub redeems a token for one key only.
+    /// The fingerprint of the agent's key. The hub redeems a token for only one key.
     pub(crate) key: Digest,
     incarnation: Incarnation,
-    /// A change of a watched object is delivered after the one before.
+    /// The delivery time of the latest watch event, which keeps watch events in order.
     watch_at: Millis,
 }
 
@@ -57,7 +59,7 @@ impl Agent {
         }
     }
 
-    /// uid of its Cluster, once it has enrolled.
+    /// Returns the UID of the agent's Cluster, or `None` before enrolment.
     pub(crate) fn cluster_uid(&self) -> Option<&str> {
         self.identity.as_ref().map(|(_, uid)| uid.as_str())
     }
@@ -66,7 +68,7 @@ impl Agent {
         self.process.is_some()
     }
 
-    /// The disk is gone, with key and certificate.
+    /// Simulates the loss of the disk, including the key and certificate.
     pub(crate) fn forget_everything(&mut self, uid: &str, chance: &[u8; 16]) {
         self.disk = Disk::default();
         self.older = None;
@@ -76,14 +78,14 @@ impl Agent {
         self.incarnation = Incarnation(self.incarnation.0 + 1);
     }
 
-    /// The process, if it is still this one.
+    /// Returns the running process, unless the agent has stopped or restarted since `incarnation`.
     pub(super) fn process(&mut self, incarnation: Incarnation) -> Option<&mut Process> {
         self.process.as_mut().filter(|process| process.incarnation == incarnation)
     }
 }
 
 impl World {
-    /// Starts the process from what is on the disk.
+    /// Starts an agent's process from the state on its disk.
     pub(crate) fn start_agent(&mut self, name: &str) {
         let Some(agent) = self.agents.get_mut(name).filter(|agent| agent.process.is_none()) else { return };
         agent.incarnation = Incarnation(agent.incarnation.0 + 1);
@@ -107,7 +109,7 @@ impl World {
         self.pump(name);
     }
 
-    /// Ends the process: memory and everything not durable are gone.
+    /// Crashes an agent's process, discarding all data that is not durable, and restarts it after `downtime`.
     pub(crate) fn stop_agent(&mut self, name: &str, downtime: Millis) {
         let Some(agent) = self.agents.get_mut(name) else { return };
         let Some(process) = agent.process.take() else { return };
@@ -120,7 +122,7 @@ impl World {
         self.time.after(downtime, Event::StartAgent(name.to_owned()));
     }
 
-    /// Delivers what changed in a cluster to its agent's watches, in order.
+    /// Schedules watch events for a cluster's pending changes, in order.
     pub(crate) fn flush_cluster(&mut self, name: &str) {
         let delay = Millis(self.time.random.between(1, 15));
         let slow = self.time.fault(20);
@@ -147,7 +149,7 @@ impl World {
         }
     }
 
-    /// A change of a watched object reaches the agent.
+    /// Delivers a watch event to the agent.
     pub(crate) fn watch(&mut self, name: &str, incarnation: Incarnation, change: &LiveChange) {
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process(incarnation)) else { return };
         process.observe_change(change);

@@ -1,4 +1,5 @@
-//! Checks of a step: hubs tell agents what to ask, and agents answer what runs in their clusters; some answers are missing or late.
+//! Simulated rollout checks. Hubs send the queries to agents, which report results based on the deployed resources.
+//! Some results are missing or late.
 
 use windlass_hub_core::{Command, Envelope, rules::CommonRules, windows::Moment};
 use windlass_protocol::{
@@ -13,16 +14,16 @@ use windlass_protocol::{
 use super::{World, event::Event, git::ERRS, planner::NoCalendar, tracked_by};
 use crate::{Plant, Trouble};
 
-/// The query that a policy of the simulation has, and the most that it may give.
+/// The name and query of the simulated error-rate check. `ERRORS_MAX` is its threshold.
 pub(crate) const ERRORS: &str = "errors";
 pub(crate) const ERRORS_MAX: f64 = 0.01;
-/// Between two answers of one check. Releases take seconds here, so that agents ask more often than real ones.
+/// The interval between runs of a check. It is shorter than on real agents because simulated rollouts take seconds.
 const ASK: Millis = Millis(1_500);
 
-/// What an agent has to ask, and what it has not told yet.
+/// The rollout checks that an agent must run, and the results that it has not reported yet.
 #[derive(Debug, Default)]
 pub(crate) struct Asker {
-    /// As the hub said it.
+    /// The rules document as received from the hub.
     pub(super) rules: RulesDocument,
     wanted: Vec<(NamespacedName, String, Ordinal, String)>,
     late: Vec<Receipt>,
@@ -44,7 +45,8 @@ impl Asker {
 }
 
 impl World {
-    /// Tells an agent what it has to know beside its assignments. Only fleets that are released in rings have checks.
+    /// Sends the rules document, which lists the rollout checks, to the agent on link `id`. Only runs with gated
+    /// rollouts need it.
     pub(super) fn tell_rules(&mut self, id: u64) {
         let Some(link) = self.links.get_mut(&id).filter(|_| self.trouble.is_some_and(Trouble::is_in_rings)) else {
             return;
@@ -65,7 +67,7 @@ impl World {
         }
     }
 
-    /// An agent asks whatever it is to ask, and tells what it has.
+    /// Runs an agent's rollout checks and reports the results, delaying some until the next run.
     pub(super) fn ask(&mut self, name: &str, incarnation: Incarnation) {
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process(incarnation)) else { return };
         let wanted = process.asker.wanted.clone();
@@ -90,7 +92,7 @@ impl World {
         self.time.after(ASK, Event::Ask { agent: name.to_owned(), incarnation });
     }
 
-    /// What Prometheus says there.
+    /// Returns the simulated Prometheus result for an Application on the cluster `name`.
     fn check_answer(&mut self, name: &str, application: &NamespacedName) -> CheckAnswer {
         if self.time.fault(120) {
             return CheckAnswer::unanswered("connection refused");
@@ -102,13 +104,13 @@ impl World {
             let mut own = agent.cluster.objects().filter(|(_, live)| tracked_by(live) == application.name);
             own.any(|(_, live)| json::at(live, &["spec", ERRS]).is_some())
         });
-        // A moment of trouble, now and then.
+        // Healthy Applications also have occasional error spikes.
         let value = if errs || self.time.fault(40) { "0.5" } else { "0" };
         CheckAnswer::Values { lowest: value.to_owned(), highest: value.to_owned() }
     }
 }
 
-/// The same entry, as a replica takes it that has a bug with answers.
+/// Returns a copy of a log entry with its check results altered by the planted bug.
 pub(super) fn misheard(plant: Plant, envelope: &Envelope) -> Envelope {
     let mut envelope = envelope.clone();
     let Command::Batch { receipts, .. } = &mut envelope.command else { return envelope };
@@ -125,7 +127,7 @@ pub(super) fn misheard(plant: Plant, envelope: &Envelope) -> Envelope {
     envelope
 }
 
-/// Whether an answer is within the limits; `None` where there is no value.
+/// Returns whether a check result is within its limits, or `None` if it has no value.
 pub(crate) fn is_good(answer: &CheckAnswer) -> Option<bool> {
     match answer {
         CheckAnswer::Values { highest, .. } => Some(highest.parse().is_ok_and(|highest: f64| highest <= ERRORS_MAX)),

@@ -1,5 +1,7 @@
-//! People: they make, change, sync and delete Applications and sets, add and remove clusters, and push commits. Their writes go
-//! through the API of any hub, bound to what they saw there, as patches are.
+//! Simulated users. They create, change, sync and delete Applications and ApplicationSets, add and remove clusters, and
+//! push commits.
+//!
+//! Each write goes to a random hub, with the version read from that hub as its precondition, like a patch.
 
 use serde_json::{Value, json};
 use windlass_hub_core::{
@@ -19,14 +21,14 @@ use crate::Trouble;
 const SUBJECT: &str = "user:admin";
 pub(super) const NAMESPACE: &str = "argocd";
 
-/// uid of the Cluster with this name, if it is registered.
+/// Returns the UID of the Cluster with this name, if it is registered.
 pub(super) fn cluster_uid<'s>(state: &'s State, name: &str) -> Option<&'s str> {
     let object = state.object(&ObjectKey::new(Kind::Cluster, "", name))?;
     state.cluster(&object.uid).map(|_| &*object.uid)
 }
 
 impl World {
-    /// One action of people, and the next one later.
+    /// Performs one random user action and schedules the next.
     pub(crate) fn client(&mut self) {
         let mean = self.time.profile.client_pause;
         let pause = self.time.around(mean);
@@ -59,7 +61,7 @@ impl World {
         self.time.random.pick(&up).copied()
     }
 
-    /// Proposes what a person writes, under that person's name, so that it counts as an approval where it is one.
+    /// Proposes a write under a user's name, which is required for approvals to take effect.
     pub(crate) fn write(&mut self, hub: u64, write: Write, preconditions: Vec<Precondition>) {
         let (Write::Create { key, .. } | Write::Replace { key, .. } | Write::Delete { key }) = &write;
         self.time.note(format_args!("client at hub {hub} writes {key}"));
@@ -81,7 +83,7 @@ impl World {
         );
     }
 
-    /// Some object of a kind as a hub has it; Applications of sets belong to their sets.
+    /// Picks a random object of `kind` from a hub's replica, skipping generated objects and those being deleted.
     fn some(&mut self, hub: u64, kind: Kind) -> Option<(ObjectKey, std::sync::Arc<ObjectRecord>)> {
         let state = &self.hubs.get(&hub)?.state;
         let found = state.objects(kind, None).filter(|(_, record)| record.owners.is_empty() && !record.deleting);
@@ -113,7 +115,7 @@ impl World {
         self.create(hub, ObjectKey::new(Kind::Application, NAMESPACE, name), &body);
     }
 
-    /// `syncPolicy`: manual, or automated with any rules.
+    /// Returns a random `syncPolicy`: manual, or automated with random `prune` and `selfHeal`.
     fn some_policy(&mut self) -> Value {
         if self.time.random.chance(350) {
             return json!({});
@@ -157,7 +159,7 @@ impl World {
         self.replace(hub, key, &record, &value);
     }
 
-    /// Makes, changes or deletes the one set.
+    /// Creates, changes or deletes the simulation's only ApplicationSet.
     fn change_set(&mut self, hub: u64) {
         let key = ObjectKey::new(Kind::ApplicationSet, NAMESPACE, "fleet");
         let known = self.hubs.get(&hub).and_then(|node| node.state.object(&key).cloned());
@@ -201,7 +203,8 @@ impl World {
         }
     }
 
-    /// Approves what the set waits for, or brings back what it took away; says whether it did.
+    /// Randomly approves the ApplicationSet's pending deletions or restores deleted Applications. Returns whether it
+    /// did either.
     fn answer_set(&mut self, hub: u64, key: &ObjectKey, record: &ObjectRecord) -> bool {
         let mut value = record.value();
         let withheld = json::text(&value, &["metadata", "annotations", WITHHELD_ANNOTATION]).to_owned();
@@ -226,7 +229,7 @@ impl World {
         true
     }
 
-    /// Registers a cluster that is not, rarely removes one.
+    /// Picks a random cluster and registers it if it is missing. Otherwise occasionally removes it.
     fn change_clusters(&mut self, hub: u64) {
         let name = self.some_cluster();
         let key = ObjectKey::new(Kind::Cluster, "", name.as_str());
@@ -250,7 +253,7 @@ impl World {
         self.create(hub, key, &body);
     }
 
-    /// Gives tokens to agents whose cluster is registered and whom it does not know.
+    /// Creates join tokens for agents whose cluster is registered but which have not enrolled for it.
     pub(crate) fn invite(&mut self) {
         let Some(hub) = self.any_hub() else { return };
         let names: Vec<String> = self.agents.keys().cloned().collect();

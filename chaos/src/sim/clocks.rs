@@ -1,4 +1,5 @@
-//! A group whose hubs are known to it and tell their clocks, one of which is a year ahead; and the same group restored from a backup.
+//! The `wrong-clock` simulation: hubs report their clocks, one clock is a year ahead, and the hub cluster is later
+//! restored from a backup.
 
 use windlass_hub_core::{Command, Rejection, Reply, STATE_VERSION, command::HubAnnouncement, state::HubRecord};
 use windlass_protocol::{ids::Digest, time::Millis};
@@ -10,25 +11,25 @@ use super::{
 };
 use crate::{Plant, Trouble, invariants::Hours};
 
-/// The hub that begins a group, and begins it again from a backup.
+/// The ID of the hub that bootstraps the hub cluster and later restores it from a backup.
 pub(crate) const FOUNDER: u64 = 1;
-/// How far the wrong clock is ahead.
+/// The offset of the wrong clock.
 pub(crate) const YEAR: Millis = Millis::from_secs(365 * 24 * 3600);
-/// Between two looks of a hub at its clock, as in the real one.
+/// The interval at which a hub checks its clock, the same as in the real hub.
 const LOOK: Millis = Millis(5_000);
-/// The backup is restored so long after the start.
+/// The time after the start at which the backup is restored.
 const RESTORE_AFTER: Millis = Millis(20_000);
-/// Certificates of agents hold so long, and begin to so long before they are made.
+/// The lifetime of an agent certificate. Its validity starts `BACKDATE` before it is issued.
 const AGENT_LIFE: Millis = Millis::from_secs(90 * 24 * 3600);
 const BACKDATE: Millis = Millis::from_secs(24 * 3600);
 
 impl World {
-    /// The true time of day.
+    /// Returns the true wall-clock time of the simulation.
     pub(crate) fn truth(&self) -> Millis {
         WALL.plus(self.time.now)
     }
 
-    /// The hubs are made known to the group, tell their clocks, and one day are restored.
+    /// In a `wrong-clock` run, registers the hubs and schedules their clock reports and the restore.
     pub(crate) fn found(&mut self) {
         if self.trouble != Some(Trouble::WrongClock) {
             return;
@@ -57,7 +58,7 @@ impl World {
         }
     }
 
-    /// Proposes, and waits until the hub has applied it; for when nothing gets lost.
+    /// Proposes a command and runs the simulation until `hub` has applied it. Faults must be disabled.
     fn agree(&mut self, hub: u64, command: Command) {
         let before = self.log.len();
         self.propose(hub, ("hub", command.clone()), Vec::new(), Waiter::Gateway);
@@ -71,7 +72,7 @@ impl World {
         }
     }
 
-    /// A hub says what its clock shows, where the group does not know.
+    /// Proposes a hub's clock reading if the replicated state has no matching one.
     pub(crate) fn tell_clock(&mut self, hub: u64) {
         self.time.after(LOOK, Event::TellClock(hub));
         let now = self.time.now;
@@ -81,7 +82,8 @@ impl World {
         }
     }
 
-    /// All hubs end, and the first begins a new group with what they had; the others join it with empty disks.
+    /// Simulates a restore from backup: hub 1 starts a new hub cluster from the existing state, the others rejoin, and
+    /// all restart.
     pub(crate) fn restore(&mut self) {
         let faults = std::mem::replace(&mut self.time.faults, false);
         for hub in [1, 2, 3] {
@@ -90,7 +92,7 @@ impl World {
         let Some(record) = self.hubs.get(&1).and_then(|node| node.state.hub(1)).map(|hub| HubRecord::clone(hub)) else {
             return;
         };
-        self.time.note(format_args!("the group is restored from a backup"));
+        self.time.note(format_args!("the hub cluster is restored from a backup"));
         self.coverage.restores += 1;
         self.agree(1, Command::Restored { cluster_id: "restored".to_owned(), node: 1, hub: record });
         self.admit_others();
@@ -100,7 +102,7 @@ impl World {
         self.time.faults = faults;
     }
 
-    /// What a hub takes for the time of day.
+    /// Returns the wall-clock time that `hub` uses for tokens and certificates.
     pub(crate) fn wall_of(&self, hub: u64) -> Millis {
         let wall = |node: &Hub| {
             let own = node.wall(self.time.now);
@@ -109,7 +111,8 @@ impl World {
         self.hubs.get(&hub).map(wall).unwrap_or_default()
     }
 
-    /// TLS goes by a hub's own clock: a wrong one refuses agents, which go to another hub.
+    /// Returns whether the agent's certificate is valid by the hub's own clock, which TLS uses. An agent that is
+    /// refused tries another hub.
     pub(crate) fn believes(&self, hub: u64, agent: &str) -> bool {
         if self.trouble != Some(Trouble::WrongClock) {
             return true;
@@ -118,9 +121,10 @@ impl World {
         self.agents.get(agent).is_some_and(|agent| (agent.certificate.0..agent.certificate.1).contains(&own))
     }
 
-    /// A certificate must hold at once, and a token that is known must be taken.
+    /// Checks that a valid join token was accepted and that the issued certificate is valid immediately.
     pub(crate) fn judge_enrolment(&mut self, name: &str, hub: u64, result: Option<&Result<Reply, Rejection>>) {
-        // Of fewer than three clocks nobody can say which one is wrong; a planted bug may be that nobody asks them.
+        // A wrong clock can be identified only once all three are known. Planted bugs are checked anyway, because they
+        // may suppress the clock reports.
         let knows_all = |node: &Hub| [1, 2, 3].into_iter().all(|hub| node.state.clock(hub).is_some());
         let is_known = self.plant.is_some() || self.hubs.get(&hub).is_some_and(knows_all);
         if self.trouble != Some(Trouble::WrongClock) || !is_known {
@@ -141,7 +145,7 @@ impl World {
         self.judge(finding);
     }
 
-    /// From when until when a certificate holds that a hub issues now.
+    /// Returns the validity period of a certificate that `hub` issues now.
     pub(crate) fn certificate(&self, hub: u64) -> (Millis, Millis) {
         let now = self.wall_of(hub);
         (now.since(BACKDATE), now.plus(AGENT_LIFE))

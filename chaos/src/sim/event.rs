@@ -1,4 +1,4 @@
-//! Everything that can happen in the simulation: a closed list.
+//! The event types of the simulation.
 
 use std::sync::Arc;
 
@@ -9,50 +9,50 @@ use windlass_protocol::{
     manifest::ResourceKey,
 };
 
-/// Names an assignment in an agent: Application and uid.
+/// Identifies an assignment on an agent by Application name and UID.
 pub(crate) type Key = (NamespacedName, String);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// A proposal reaches the log.
+    /// A proposal is appended to the Raft log.
     Append(Arc<Envelope>),
-    /// A replica applies what it has of the log.
+    /// This hub applies pending log entries.
     Apply(u64),
-    /// Nobody has heard what became of a proposal.
+    /// A proposal times out, and its outcome is unknown to the proposer.
     GiveUp {
         hub: u64,
         request: RequestId,
     },
-    /// The planner of a hub makes one pass over the state.
+    /// This hub's planner runs one pass.
     Plan(u64),
-    /// A hub compares its sessions with the state.
+    /// This hub reconciles its open sessions with the replicated state.
     Review(u64),
-    /// A hub proposes what its sessions want.
+    /// This hub proposes its batched session changes and status reports.
     Flush(u64),
-    /// The leader proposes how much time has passed: the only time that replicas know.
+    /// The leader proposes the elapsed time, which is how time advances for replicas.
     Tick,
-    /// A former leader learns that it is one no more.
+    /// This hub learns that it is no longer the leader.
     StepDown(u64),
-    /// A hub that was stopped starts from its snapshot.
+    /// This stopped hub restarts from its snapshot.
     StartHub(u64),
-    /// A person reads and writes through some hub, see `client`.
+    /// A simulated user performs a random action; see `client`.
     Client,
-    /// One of the breakages of `fault` happens.
+    /// A random fault is injected; see `fault`.
     Fault,
-    /// The bad agent sends what no honest one would, see `mischief`.
+    /// The misbehaving agent sends an invalid frame; see `mischief`.
     Misbehave,
-    /// A hub looks at its clock, see `clocks`.
+    /// This hub reports its clock if needed; see `clocks`.
     TellClock(u64),
-    /// The group begins anew from a backup.
+    /// The hub cluster is restored from a backup.
     Restore,
     StartAgent(String),
-    /// An agent without identity redeems its token.
+    /// This agent redeems its join token.
     Enrol(String),
     Dial {
         agent: String,
         incarnation: Incarnation,
     },
-    /// The earliest timer of an agent's machines is due.
+    /// The earliest timer of an agent's reconcilers or session expires.
     Wake {
         agent: String,
         incarnation: Incarnation,
@@ -61,16 +61,16 @@ pub(crate) enum Event {
         link: u64,
         frame: Frame,
     },
-    /// A hub notices that a connection is gone.
+    /// A hub detects that this connection is lost.
     NoticeLoss(u64),
-    /// A request of an agent reaches its API server.
+    /// An agent's request reaches its API server.
     Perform {
         agent: String,
         incarnation: Incarnation,
         key: Key,
         action: Box<Action>,
     },
-    /// The API server's answer reaches the agent.
+    /// The API server's response reaches the agent.
     Outcome {
         agent: String,
         incarnation: Incarnation,
@@ -78,23 +78,23 @@ pub(crate) enum Event {
         action: ActionId,
         outcome: Box<Outcome>,
     },
-    /// An agent asks the checks of what soaks in its cluster.
+    /// An agent runs the rollout checks for its cluster.
     Ask {
         agent: String,
         incarnation: Incarnation,
     },
-    /// A change of a watched object reaches the agent.
+    /// A watch event reaches the agent.
     Watch {
         agent: String,
         incarnation: Incarnation,
         change: Box<LiveChange>,
     },
-    /// Controllers of a cluster do their work on an object.
+    /// A cluster's Deployment controller updates a resource's status.
     Settle {
         agent: String,
         key: ResourceKey,
     },
-    /// A deleted object is really gone.
+    /// A resource that was marked for deletion is removed from the cluster.
     Vanish {
         agent: String,
         key: ResourceKey,
@@ -102,7 +102,7 @@ pub(crate) enum Event {
     },
 }
 
-/// Bytes on one stream of a connection.
+/// An encoded message on one stream of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
     pub(crate) stream: Stream,

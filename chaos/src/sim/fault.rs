@@ -1,4 +1,4 @@
-//! What breaks besides messages: processes, connections, disks, leadership, and live objects that somebody edits.
+//! Faults other than message loss: process crashes, broken connections, lost disks, leader changes and drift.
 
 use serde_json::json;
 use windlass_protocol::{
@@ -10,7 +10,7 @@ use windlass_protocol::{
 use super::{World, event::Event};
 
 impl World {
-    /// One fault, and the next one later.
+    /// Injects one random fault and schedules the next.
     pub(crate) fn fault(&mut self) {
         let mean = self.time.profile.fault_pause;
         let pause = self.time.around(mean);
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// A majority stays, as without one nothing is appended.
+    /// Stops a hub only if a majority keeps running, because the log cannot advance without one.
     fn stop_one_hub(&mut self, hub: u64, downtime: Millis) {
         if self.hubs.values().filter(|node| node.up).count() * 2 > self.hubs.len() + 1 {
             self.stop_hub(hub, downtime);
@@ -56,14 +56,14 @@ impl World {
         }
     }
 
-    /// Somebody edits or deletes an object behind the agent's back.
+    /// Causes drift by editing or deleting a random live resource.
     fn drift(&mut self, name: &str) {
         let dice = self.time.random.below(10);
         let Some(agent) = self.agents.get_mut(name) else { return };
         let keys: Vec<ResourceKey> = agent.cluster.objects().map(|(key, _)| key.clone()).collect();
         let Some(key) = self.time.random.pick(&keys).cloned() else { return };
         self.coverage.drift += 1;
-        self.time.note(format_args!("somebody changes {key} on {name} ({dice})"));
+        self.time.note(format_args!("drift injected into {key} on cluster {name} ({dice})"));
         if dice < 3 {
             if let Some(uid) = agent.cluster.delete(&key, None) {
                 let wait = Millis(self.time.random.between(1, 500));
@@ -80,7 +80,7 @@ impl World {
         self.flush_cluster(name);
     }
 
-    /// The agent comes back without anything it knew, its key included: it needs a new token.
+    /// Occasionally restarts an agent with an empty disk. It loses its key too, so it needs a new join token.
     fn lose_disk(&mut self, name: &str, downtime: Millis) {
         if !self.time.random.chance(300) {
             return;

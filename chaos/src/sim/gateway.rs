@@ -1,4 +1,5 @@
-//! The hub's end of connections: drives [`HubSession`], and moves frames over links that keep order and may break at any time.
+//! The hub side of connections. It drives [`HubSession`] and sends frames over ordered links that can break at any
+//! time.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,35 +28,37 @@ use super::{
 };
 use crate::Plant;
 
-/// The largest frame that either end accepts, as in the real shells.
+/// The largest frame that either side accepts, the same as in the real hub and agent.
 const FRAME_BYTES_MAX: usize = 1024 * 1024;
-/// Between two looks of a hub at its sessions.
+/// The interval at which a hub reconciles its sessions with the replicated state.
 const REVIEW: Millis = Millis(3_000);
 
-/// One connection, seen from the hub.
+/// The hub's state for one agent connection.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) hub: u64,
     pub(crate) agent: String,
-    /// uid of the Cluster and serial, from the certificate.
+    /// The Cluster UID from the agent's certificate.
     pub(crate) cluster: String,
     pub(crate) serial: [u8; 16],
     incarnation: Incarnation,
     pub(super) session: HubSession,
     pub(crate) admitted: bool,
-    /// What the agent last said to have.
+    /// The latest (epoch, generation) that the agent acknowledged.
     acknowledged: (Epoch, Generation),
-    /// Frames pass; a hub may keep a session whose connection is gone.
+    /// Whether the connection still delivers frames. A hub keeps the session until it detects the loss.
     pub(crate) open: bool,
-    /// When the last frame of each stream arrives: order is kept.
+    /// The arrival time of the latest frame on each stream, which keeps frames in order.
     last: BTreeMap<Stream, Millis>,
-    /// Receipts that wait for the commit of those before them: an acknowledgement covers everything up to its number.
+    /// Batches of status reports that wait for the previous batch to commit. They must commit in order, because
+    /// acknowledgements are cumulative.
     uploads: VecDeque<Vec<(ReceiptSeq, Receipt)>>,
     committing: bool,
 }
 
 pub(crate) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
-    // Nothing that the simulation makes comes near the limit; an empty frame would be refused by the receiver.
+    // Simulated messages stay far below the limit. If encoding failed anyway, the receiver would reject the empty
+    // frame.
     codec::to_bytes(message, FRAME_BYTES_MAX).unwrap_or_default()
 }
 
@@ -64,7 +67,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 }
 
 impl World {
-    /// A connection of an agent to a hub; gives its id.
+    /// Opens a connection from an agent to a hub and returns its ID, or `None` if the hub is down.
     pub(crate) fn connect(
         &mut self,
         agent: &str,
@@ -94,7 +97,7 @@ impl World {
         Some(self.next_link)
     }
 
-    /// Sends a frame; streams keep their order, each for itself.
+    /// Schedules the delivery of a frame. Order is preserved within each stream.
     pub(crate) fn send(&mut self, id: u64, stream: Stream, bytes: Vec<u8>) {
         let delay = self.delay();
         let Some(link) = self.links.get_mut(&id).filter(|link| link.open) else { return };
@@ -104,7 +107,7 @@ impl World {
         self.time.at(at, Event::Deliver { link: id, frame: Frame { stream, bytes } });
     }
 
-    /// A connection is gone: the agent notices at once, the hub later.
+    /// Breaks a connection. The agent notices immediately, the hub after a delay.
     pub(crate) fn break_link(&mut self, id: u64) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.open) else { return };
         link.open = false;
@@ -114,23 +117,24 @@ impl World {
         self.connection_lost(&agent, id);
     }
 
-    /// The hub notices that a connection is gone.
+    /// Removes a lost connection at the hub and reports the agent as disconnected.
     pub(crate) fn notice_loss(&mut self, id: u64) {
         let Some(link) = self.links.remove(&id) else { return };
         let Link { hub, cluster, incarnation, admitted, agent, open, .. } = link;
         if open {
             self.connection_lost(&agent, id);
         }
-        // The agent may be back at this very hub.
+        // The agent may already have reconnected to the same hub.
         if admitted && self.links_of(hub, &cluster).is_empty() {
             self.session_change(hub, SessionChange::Disconnected { cluster, incarnation });
         }
     }
 
-    /// What a hub says about its sessions may get lost: it looks at the state and says again what is not there.
+    /// Compares a hub's sessions with the replicated state and proposes again any session changes that were lost.
     pub(crate) fn review_sessions(&mut self, hub: u64) {
         let Some(node) = self.hubs.get(&hub).filter(|node| node.up) else { return };
-        // A session whose certificate was replaced twice behind its back is known to nobody: its agent has to come back.
+        // If the certificate was replaced twice during a session, the state no longer accepts it and the agent must
+        // reconnect.
         let current = |link: &Link| node.state.admit(&link.cluster, &link.serial, link.incarnation).is_ok();
         let is_stale = |link: &Link| link.hub == hub && link.admitted && link.open && !current(link);
         let caught_up = node.applied == self.log.len();
@@ -164,7 +168,7 @@ impl World {
         self.time.after(REVIEW, Event::Review(hub));
     }
 
-    /// A frame of the agent arrives at the hub.
+    /// Delivers a frame from the agent to the hub.
     pub(crate) fn hub_receives(&mut self, id: u64, frame: &Frame) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.open) else { return };
         let session = &mut link.session;
@@ -183,21 +187,21 @@ impl World {
                 self.break_link(id);
                 return;
             }
-            self.refuse(format!("link {id}: the hub refuses: {error}"));
+            self.refuse(format!("link {id}: the hub rejected a frame from the agent: {error}"));
             return;
         }
         self.drive_hub(id);
     }
 
-    /// One end of a session refuses a frame of the other.
+    /// Fails the run because one side of a session rejected a frame from the other.
     pub(crate) fn refuse(&mut self, message: String) {
-        let rule = "neither end sends what the other must refuse, whatever was lost or repeated";
+        let rule = "neither side may send a frame that the other must reject, even after lost or duplicated messages";
         self.fail("sessions follow the protocol", rule, message);
     }
 
-    /// Performs what a hub session wants.
+    /// Performs the pending actions of a hub session.
     pub(crate) fn drive_hub(&mut self, id: u64) {
-        // Bounded: each action comes from one input.
+        // The bound is a safeguard: each action results from one input.
         for _ in 0..10_000 {
             let Some(link) = self.links.get_mut(&id) else { return };
             let (hub, cluster) = (link.hub, link.cluster.clone());
@@ -242,8 +246,8 @@ impl World {
                 self.session_change(hub, SessionChange::Connected { cluster, incarnation, serial });
             }
             Err(refusal) => {
-                // "Never" is final for the agent, so it needs a linearizable read: a replica that is behind does not know yet
-                // what another hub has signed.
+                // `Retry::Never` is final for the agent, so it requires a linearizable read. A lagging replica may not
+                // know a certificate that another hub issued.
                 let is_behind = node.applied < self.log.len() && self.plant != Some(Plant::RefusesFromMemory);
                 let retry = if is_behind { Retry::Later } else { refusal.retry() };
                 let message = HubControl::Refused { reason: refusal.to_string(), retry };
@@ -252,7 +256,7 @@ impl World {
         }
     }
 
-    /// Sends content, only what the cluster's assignments reference.
+    /// Sends the requested blobs, but only those that the cluster's assignments reference.
     fn serve(&mut self, id: u64, hub: u64, cluster: &str, digests: Vec<Digest>) {
         let Some(node) = self.hubs.get(&hub) else { return };
         let mut allowed: Vec<Digest> = Vec::new();
@@ -277,13 +281,13 @@ impl World {
         }
     }
 
-    /// The resources of a bundle that has been rendered.
+    /// Returns the resources of a rendered bundle.
     pub(crate) fn resources(&self, bundle: Digest) -> Vec<windlass_protocol::message::ResourceRef> {
         let index = self.blobs.get(&bundle).and_then(|index| codec::from_bytes(index, BLOB_BYTES_MAX).ok());
         index.map(|BundleIndex::V1 { resources }| resources).unwrap_or_default()
     }
 
-    /// Receipts of one session are committed one batch after the other.
+    /// Queues a session's status reports for commit, one batch at a time.
     fn commit(&mut self, id: u64, receipts: Vec<(ReceiptSeq, Receipt)>) {
         let Some(link) = self.links.get_mut(&id) else { return };
         if let Some((up_to, _)) = receipts.last().filter(|_| self.plant == Some(Plant::AcknowledgesEarly)) {
@@ -307,7 +311,8 @@ impl World {
         self.propose_receipts(hub, id, ReceiptBatch { cluster, incarnation, up_to, receipts });
     }
 
-    /// A receipt as it is, but for [`Plant::CountsOldHealth`].
+    /// Returns the status report unchanged, or relabelled with the latest bundle if [`Plant::CountsOldHealth`] is
+    /// active.
     fn renewed(&self, hub: u64, receipt: Receipt) -> Receipt {
         let node = self.hubs.get(&hub).filter(|_| self.plant == Some(Plant::CountsOldHealth));
         match (node, receipt) {
@@ -321,7 +326,7 @@ impl World {
         }
     }
 
-    /// The cluster that receipts are about, for [`Plant::BelievesReceipts`].
+    /// Returns the cluster of the reported Applications if [`Plant::BelievesReceipts`] is active, otherwise `None`.
     fn believed(&self, hub: u64, receipts: &[Receipt]) -> Option<String> {
         let state = &self.hubs.get(&hub).filter(|_| self.plant == Some(Plant::BelievesReceipts))?.state;
         receipts.iter().find_map(|receipt| Some(state.assignment(&receipt.assignment()?.application)?.cluster.clone()))
@@ -336,8 +341,8 @@ impl World {
             false if self.plant == Some(Plant::PipelinesReceipts) => {
                 self.send(id, Stream::HubReceipts, encode(&ReceiptReply::Busy));
             }
-            // Later receipts are on their way already, and committing them would acknowledge those that failed. Only a new
-            // connection begins again with everything that waits.
+            // Later reports are already in flight, and committing them would acknowledge the failed ones. Only a new
+            // connection makes the agent resend everything.
             false => {
                 self.break_link(id);
                 return;
@@ -347,11 +352,11 @@ impl World {
         self.commit_next(id);
     }
 
-    /// What an apply asks of the shell of this hub.
+    /// Performs a side effect that resulted from applying a log entry on `hub`.
     pub(crate) fn effect(&mut self, hub: u64, effect: Effect) {
         match effect {
-            // Members, trust and hashes have no shell here.
-            // A simulated agent has one process at a time, so an admission replaces no live session.
+            // Membership, trust and hash effects are not simulated. A simulated agent has one process at a time, so an
+            // admission never replaces a live session.
             Effect::Admitted { .. } => {}
             Effect::Object(_) | Effect::Hubs | Effect::Trust { .. } | Effect::Hashes(_) => {}
             Effect::Rules { clusters } => {
@@ -361,7 +366,7 @@ impl World {
                 }
             }
             Effect::Desired { cluster, epoch, generation } => {
-                // Also where admission is still under way: the session began with the generation of that moment.
+                // Include sessions that are not admitted yet, because they started with the generation at connect time.
                 let here = self.links.iter().filter(|(_, link)| link.hub == hub && link.cluster == cluster);
                 let here: Vec<u64> = here.map(|(id, _)| *id).collect();
                 for id in here {
@@ -388,7 +393,7 @@ impl World {
         }
     }
 
-    /// A hub sends an agent away.
+    /// Sends GoAway to the agent on link `id`.
     pub(crate) fn send_away(&mut self, id: u64) {
         self.send(id, Stream::HubControl, encode(&HubControl::GoAway { reason: GoAway::Drain }));
     }

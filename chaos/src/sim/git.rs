@@ -1,4 +1,5 @@
-//! Git as a list of commits, and a renderer that only reads what is there. The bundles it makes are real: index, blobs, digests.
+//! A simulated Git repository and a trivial renderer. The resulting bundles use the real index, blob and digest
+//! formats.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,18 +15,19 @@ use windlass_protocol::{
 
 use super::random::Random;
 
-/// Manifests of one directory. Far below the brake's budget, so that it never holds a prune of the simulation.
+/// The maximum number of extra manifests in a directory. It is low enough that the deletion safeguard never blocks a
+/// prune.
 const MANIFESTS_MAX: u64 = 4;
 
-/// Field below the `spec` of a Deployment whose pods crash.
+/// The `spec` field that marks a simulated Deployment whose pods crash.
 pub(crate) const CRASHES: &str = "crashes";
-/// The same for one whose pods are healthy and answer with errors.
+/// The `spec` field that marks a simulated Deployment whose pods are healthy but return errors.
 pub(crate) const ERRS: &str = "errs";
 
-/// The repository that every Application of a run names.
+/// The simulated Git repository that all Applications use.
 #[derive(Debug, Default)]
 pub(crate) struct Git {
-    /// Every commit as a whole tree.
+    /// The full tree of each commit, oldest first.
     commits: Vec<Arc<BTreeMap<String, Directory>>>,
 }
 
@@ -33,7 +35,7 @@ pub(crate) struct Git {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Directory {
     pub(crate) manifests: BTreeMap<String, Value>,
-    /// Rendering it fails, as with a syntax error.
+    /// Whether rendering the directory fails with a syntax error.
     pub(crate) broken: bool,
 }
 
@@ -43,7 +45,7 @@ pub(crate) struct Rendered {
     pub(crate) bundle: BundleRef,
     pub(crate) blobs: Vec<(Digest, Arc<Vec<u8>>)>,
     pub(crate) kinds: Vec<(String, String, String)>,
-    /// Its Deployment never becomes available.
+    /// Whether the bundle's Deployment never becomes available.
     pub(crate) crashes: bool,
 }
 
@@ -52,7 +54,7 @@ impl Git {
         Self { commits: vec![Arc::new(BTreeMap::new())] }
     }
 
-    /// Number of the newest commit.
+    /// Returns the index of the latest commit.
     pub(crate) fn head(&self) -> usize {
         self.commits.len().saturating_sub(1)
     }
@@ -67,7 +69,7 @@ impl Git {
         self.commits.push(Arc::new(tree));
     }
 
-    /// Makes sure that a directory exists.
+    /// Commits a directory with default manifests at `path`, unless it already exists.
     pub(crate) fn ensure(&mut self, path: &str) {
         if self.commits.last().is_some_and(|tree| tree.contains_key(path)) {
             return;
@@ -82,7 +84,8 @@ impl Git {
         });
     }
 
-    /// Commits a change of one directory: other manifests, more or fewer of them, or a broken one.
+    /// Commits a random change that adds, updates or removes a manifest, or breaks a directory. Returns a description
+    /// for the trace.
     pub(crate) fn change(&mut self, random: &mut Random) -> String {
         let paths: Vec<String> = self.commits.last().map(|tree| tree.keys().cloned().collect()).unwrap_or_default();
         let Some(path) = random.pick(&paths).cloned() else { return "nothing to change".to_owned() };
@@ -114,7 +117,7 @@ impl Git {
         what
     }
 
-    /// Changes every manifest and mends every directory.
+    /// Commits a change to every manifest and fixes all broken directories.
     pub(crate) fn renew(&mut self) {
         let commit = self.commits.len();
         self.commit(|tree| {
@@ -127,7 +130,8 @@ impl Git {
         });
     }
 
-    /// Changes the Deployment of every directory below a path; `flaw` is a field that makes it a bad one.
+    /// Commits a new Deployment in every directory under `below`. `flaw` is an optional `spec` field that makes it
+    /// faulty.
     pub(crate) fn release(&mut self, below: &str, flaw: Option<&str>) {
         let commit = self.commits.len();
         self.commit(|tree| {
@@ -166,7 +170,7 @@ impl Git {
     }
 }
 
-/// A manifest that differs with each commit; `web` is a Deployment, all others are ConfigMaps.
+/// Returns a manifest that differs for each commit: a Deployment for the name `web`, otherwise a ConfigMap.
 fn manifest_of(path: &str, name: &str, commit: usize) -> Value {
     let object = format!("{}-{name}", path.replace('/', "-"));
     if name == "web" {

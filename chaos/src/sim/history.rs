@@ -1,5 +1,5 @@
-//! The truth: what the log has said about each assignment, taken from the first application of each entry. Invariants judge agents
-//! and replicas by it.
+//! The history of each assignment, recorded when a log entry is first applied. Invariants use it as the reference for
+//! agents and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use windlass_protocol::{
     message::Cascade,
 };
 
-/// What was said about all Applications, by uid.
+/// The past targets, policies and operations of every Application, keyed by UID.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     applications: BTreeMap<String, Said>,
@@ -18,16 +18,16 @@ pub(crate) struct History {
 #[derive(Debug, Default)]
 struct Said {
     targets: BTreeSet<Digest>,
-    /// Bundles that were released, or asked for, while pruning was allowed.
+    /// The bundles that were released or manually synced while pruning was allowed.
     prunable: BTreeSet<Digest>,
     automated: bool,
     operations: BTreeSet<OperationId>,
-    /// A tombstone asked for the deletion of everything.
+    /// Whether a tombstone requested cascading deletion.
     cascade: bool,
 }
 
 impl History {
-    /// Takes in a state that nobody had before.
+    /// Records the assignments and tombstones in the state after a new log entry.
     pub(crate) fn observe(&mut self, state: &State) {
         for (_, record) in state.assignments() {
             let said = self.applications.entry(record.uid.clone()).or_default();

@@ -1,6 +1,8 @@
-//! Hub nodes around the log: proposing with faults, applying at their own speed, answering, restarting from snapshots.
+//! Simulated hubs, which propose commands, apply the log at their own pace, respond to proposers and restart from
+//! snapshots.
 //!
-//! Raft is modelled as what it promises: a total order. Everything before that order may be lost, late or repeated.
+//! Raft is modelled as a total order of entries. Before it enters that order, a proposal can be lost, delayed or
+//! duplicated.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,25 +20,25 @@ use crate::{
     invariants::{Apart, Hours, Plans, Rings, Rollouts},
 };
 
-/// Wall time of the simulation's zero.
+/// The wall-clock time at which the simulation starts.
 pub(super) const WALL: Millis = Millis(1_780_000_000_000);
-/// Entries that a replica applies in one turn.
+/// The maximum number of log entries that a replica applies per event.
 const BATCH: u64 = 6;
-/// How long a proposer waits before it calls the outcome unknown.
+/// The timeout after which a proposer treats the outcome as unknown.
 const PATIENCE: Millis = Millis(8_000);
 
 #[derive(Debug)]
 pub(crate) struct Hub {
     pub(crate) state: State,
-    /// Entries applied: the index of the next one.
+    /// The number of applied log entries, which is also the index of the next one.
     pub(crate) applied: usize,
     pub(crate) up: bool,
-    /// Whether it believes to lead; a former leader does so for a while.
+    /// Whether the hub considers itself the leader. A deposed leader does so for a while.
     pub(crate) leading: bool,
-    /// Newest commit that it has fetched.
+    /// The index of the latest Git commit that the hub has fetched.
     pub(crate) commit: usize,
     pub(crate) waiters: BTreeMap<RequestId, Waiter>,
-    /// An older state, for [`Plant::OlderGeneration`].
+    /// An outdated copy of the state, used by [`Plant::OlderGeneration`].
     pub(crate) older: Option<State>,
     clock_skew: u64,
     snapshot: Option<Snapshot>,
@@ -49,7 +51,7 @@ struct Snapshot {
     records: Vec<Vec<u8>>,
 }
 
-/// Who waits for the answer to a proposal.
+/// The component that waits for the result of a proposal.
 #[derive(Clone, Debug)]
 pub(crate) enum Waiter {
     Client,
@@ -81,7 +83,7 @@ impl Hub {
 }
 
 impl World {
-    /// Proposes from a hub; the answer, if any, comes when that hub applies the entry.
+    /// Proposes a command from `hub`. Unless it is lost, `waiter` gets the result when that hub applies the entry.
     pub(crate) fn propose(
         &mut self,
         hub: u64,
@@ -116,7 +118,7 @@ impl World {
             let delay = self.delay();
             self.time.after(delay, Event::Append(Arc::clone(&envelope)));
         }
-        // A Tick is proposed by the leader itself and never retried.
+        // The leader proposes ticks itself and never retries them, so they are never duplicated.
         if !is_tick && self.time.fault(profile.duplicated) {
             self.coverage.duplicated += 1;
             let delay = self.delay().plus(Millis(self.time.random.below(3_000)));
@@ -124,7 +126,7 @@ impl World {
         }
     }
 
-    /// How long something travels: usually milliseconds.
+    /// Returns a random network delay: usually milliseconds, but up to seconds when a fault is injected.
     pub(crate) fn delay(&mut self) -> Millis {
         let profile = &self.time.profile;
         let (chance, max) = (profile.delayed, profile.delay_max);
@@ -135,15 +137,15 @@ impl World {
         Millis(self.time.random.between(1, 30))
     }
 
-    /// An entry gets its place in the order.
+    /// Appends an entry to the log and schedules all hubs to apply it.
     pub(crate) fn append(&mut self, envelope: Arc<Envelope>) {
         self.time.note(format_args!("log {} {}", self.log.len(), describe(&envelope)));
-        // As on a disk: what cannot be read back is lost to every replica that starts again.
+        // Round-trip the entry through the codec. An entry that cannot be decoded would be lost on every restart.
         let stored = codec::to_bytes(&*envelope, ENVELOPE_BYTES_MAX);
         let read = stored.and_then(|bytes| codec::from_bytes::<Envelope>(&bytes, ENVELOPE_BYTES_MAX));
         if read.as_ref() != Ok(&*envelope) {
             let message = format!("{envelope:?} is read back as {read:?}");
-            let rule = "the bytes in the log give every hub the command that was proposed";
+            let rule = "decoding a log entry must return the command that was proposed";
             self.fail("entries are read back as written", rule, message);
         }
         self.log.push(envelope);
@@ -246,7 +248,7 @@ impl World {
         }
     }
 
-    /// Somebody hears what became of a proposal; `None` when nobody knows.
+    /// Delivers the result of a proposal to its waiter. `None` means that the outcome is unknown.
     pub(crate) fn answer(
         &mut self,
         hub: u64,
@@ -274,9 +276,9 @@ impl World {
         }
     }
 
-    /// Writes a snapshot of what a hub has now.
+    /// Writes a snapshot of a hub's current state.
     pub(crate) fn take_snapshot(&mut self, hub: u64) {
-        // Of nothing there is no snapshot.
+        // A hub that has applied no entries takes no snapshot.
         let Some(node) = self.hubs.get_mut(&hub).filter(|node| node.applied > 0) else { return };
         let mut records = Vec::new();
         let written = snapshot::write::<snapshot::SnapshotError>(&node.state, |record| {
@@ -291,7 +293,7 @@ impl World {
         }
     }
 
-    /// A hub process ends: memory is gone, snapshot and log stay.
+    /// Crashes a hub and restarts it after `downtime`. Only its snapshot and the log survive.
     pub(crate) fn stop_hub(&mut self, hub: u64, downtime: Millis) {
         let Some(node) = self.hubs.get_mut(&hub).filter(|node| node.up) else { return };
         node.up = false;
@@ -338,7 +340,7 @@ impl World {
         }
     }
 
-    /// A running hub becomes leader and looks at Git; who led before hears of it later.
+    /// Elects a random running hub, which fetches the latest commit. Former leaders step down after a delay.
     pub(crate) fn elect(&mut self) {
         let up: Vec<u64> = self.hubs.iter().filter(|(_, node)| node.up).map(|(id, _)| *id).collect();
         let Some(leader) = self.time.random.pick(&up).copied() else { return };
@@ -350,7 +352,7 @@ impl World {
         }
         self.leader = leader;
         self.coverage.elections += 1;
-        self.time.note(format_args!("hub {leader} leads"));
+        self.time.note(format_args!("hub {leader} becomes the leader"));
         let head = self.git.head();
         if let Some(node) = self.hubs.get_mut(&leader) {
             node.commit = head;
@@ -372,7 +374,7 @@ impl World {
         let period = Millis(500);
         let leader = self.leader;
         self.propose(leader, ("hub", Command::Tick { elapsed: period }), Vec::new(), Waiter::Gateway);
-        // A group begins with the oldest version, and goes on while it is raised.
+        // A hub cluster starts at the oldest state version and keeps working while the version is raised.
         if let Some(version) = self.hubs.get(&leader).and_then(|node| node.state.next_version()) {
             self.propose(leader, ("hub", Command::RaiseVersion { version }), Vec::new(), Waiter::Gateway);
         }
@@ -383,7 +385,8 @@ impl World {
     }
 }
 
-/// The same plan, as if it had been made for whatever is there.
+/// Rewrites a plan's preconditions to match the current state, so that they always pass. Used by the planted bug
+/// `NoPreconditions`.
 fn held_to_nothing(envelope: &Envelope, state: &State) -> Envelope {
     let mut envelope = envelope.clone();
     if let Command::Activate { changes, .. } = &mut envelope.command {
@@ -438,12 +441,12 @@ fn describe_receipts(batch: &ReceiptBatch) -> String {
             format!("{} {:?} {:?} by its release", receipt.application.name, receipt.sync, release.health)
         }
         Receipt::Ended { application, uid } => {
-            format!("{}/{} ended", application.name, uid.get(..4).unwrap_or_default())
+            format!("{}/{} deleted", application.name, uid.get(..4).unwrap_or_default())
         }
         Receipt::Orphaned { application, .. } => format!("{} orphaned", application.name),
-        Receipt::EndFailed { application, .. } => format!("{} cannot end", application.name),
+        Receipt::EndFailed { application, .. } => format!("{} deletion failed", application.name),
         Receipt::Checked { application, check, answer, .. } => format!("{} {check}: {answer}", application.name),
     });
     let names = names.collect::<Vec<_>>().join(", ");
-    format!("receipts of {cluster}/{incarnation} up to {up_to}: {names}")
+    format!("status reports from {cluster}/{incarnation} up to {up_to}: {names}")
 }

@@ -1,6 +1,8 @@
-//! A cluster's API server with a Deployment controller, small: server-side apply with owned fields, uids, versions, deletion.
+//! A minimal Kubernetes API server and Deployment controller, with server-side apply, UIDs, resource versions and
+//! deletion.
 //!
-//! Nothing is validated and lists are atomic: what is tested is who writes and deletes what, not the API server.
+//! It validates nothing and treats lists as atomic, because the simulation tests the agent's writes and deletions, not
+//! the API server.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,10 +15,10 @@ use windlass_protocol::{
 
 use super::git::CRASHES;
 
-/// The API server of one cluster, with controllers that take their time.
+/// The simulated API server of one cluster. Its controllers act after a delay.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    /// Goes into the uid of every object, so that no two clusters share one.
+    /// The cluster name. It is part of every object UID, which keeps UIDs unique across clusters.
     name: String,
     objects: BTreeMap<ResourceKey, Object>,
     version: u64,
@@ -26,11 +28,11 @@ pub(crate) struct Cluster {
 #[derive(Debug)]
 struct Object {
     live: Value,
-    /// What was last applied by us: its fields are owned.
+    /// The manifest that the agent last applied, which determines the fields that it owns.
     applied: Option<Value>,
 }
 
-/// The kinds that every simulated cluster serves.
+/// Returns the resource kinds that every simulated cluster serves.
 pub(crate) fn kinds() -> Arc<Kinds> {
     let mut kinds = Kinds::new();
     kinds.insert(GroupKind::new("", "ConfigMap"), Scope::Namespaced, "v1");
@@ -52,12 +54,12 @@ impl Cluster {
         self.objects.iter().map(|(key, object)| (key, &object.live))
     }
 
-    /// What changed since this was last called, in order.
+    /// Returns the changes since the last call, in order.
     pub(crate) fn take_changes(&mut self) -> Vec<LiveChange> {
         std::mem::take(&mut self.changes)
     }
 
-    /// Server-side apply with force: the agent takes over every field that it names.
+    /// Performs a forced server-side apply, so that the agent owns every field in `manifest`.
     pub(crate) fn apply(&mut self, manifest: &Value) -> Value {
         let key = ResourceKey::of(manifest);
         let known = self.objects.get(&key);
@@ -71,7 +73,7 @@ impl Cluster {
         self.store(&key, next, Some(manifest.clone()))
     }
 
-    /// An edit by somebody else: a merge patch.
+    /// Applies a merge patch on behalf of a client other than the agent.
     pub(crate) fn edit(&mut self, key: &ResourceKey, patch: &Value) {
         let Some(object) = self.objects.get(key) else { return };
         let (mut next, applied) = (object.live.clone(), object.applied.clone());
@@ -79,7 +81,7 @@ impl Cluster {
         self.store(key, next, applied);
     }
 
-    /// Takes tracking from an object, if it is still this one.
+    /// Removes the tracking annotation and label from an object, provided that `uid` matches or is `None`.
     pub(crate) fn untrack(&mut self, key: &ResourceKey, uid: Option<&str>) -> Option<Value> {
         let object = self.objects.get(key)?;
         if uid.is_some_and(|uid| uid != self::uid(&object.live)) {
@@ -91,7 +93,8 @@ impl Cluster {
         Some(self.store(key, next, None))
     }
 
-    /// Marks an object as being deleted; gives its uid if there is one to wait for.
+    /// Sets an object's deletion timestamp and returns its UID. Returns `None` if the object is missing or `uid` does
+    /// not match.
     pub(crate) fn delete(&mut self, key: &ResourceKey, uid: Option<&str>) -> Option<String> {
         let object = self.objects.get(key)?;
         if uid.is_some_and(|uid| uid != self::uid(&object.live)) {
@@ -106,7 +109,7 @@ impl Cluster {
         Some(uid)
     }
 
-    /// Removes an object that was deleted, unless it was made anew meanwhile.
+    /// Completes the deletion of an object, unless it has been recreated with another UID.
     pub(crate) fn vanish(&mut self, key: &ResourceKey, uid: &str) {
         if self.objects.get(key).is_some_and(|object| self::uid(&object.live) == uid) {
             self.objects.remove(key);
@@ -114,7 +117,7 @@ impl Cluster {
         }
     }
 
-    /// The Deployment controller: all replicas become ready, unless they crash.
+    /// Runs the Deployment controller: all replicas become ready, unless the Deployment is marked as crashing.
     pub(crate) fn settle(&mut self, key: &ResourceKey) {
         let Some(object) = self.objects.get(key).filter(|_| key.kind == "Deployment") else { return };
         let (mut next, applied) = (object.live.clone(), object.applied.clone());
@@ -133,7 +136,7 @@ impl Cluster {
         self.store(key, next, applied);
     }
 
-    /// Stores an object under the next version, unless nothing would change.
+    /// Stores an object with a new resource version, unless it is unchanged.
     fn store(&mut self, key: &ResourceKey, mut next: Value, applied: Option<Value>) -> Value {
         let known = self.objects.get(key).map(|object| &object.live);
         if let Some(known) = known {
@@ -164,13 +167,13 @@ pub(crate) fn uid(object: &Value) -> &str {
     json::text(object, &["metadata", "uid"])
 }
 
-/// The application that an object's tracking names, or "".
+/// Returns the Application name in an object's tracking annotation, or an empty string.
 pub(crate) fn tracked_by(object: &Value) -> &str {
     let tracking = manifest::annotation(object, TRACKING_ANNOTATION).unwrap_or_default();
     tracking.split(':').next().unwrap_or_default()
 }
 
-/// Whether everything that a manifest sets is so in a live object.
+/// Returns whether `live` has every field of `manifest` with the same value.
 pub(crate) fn holds(live: &Value, manifest: &Value) -> bool {
     match (live, manifest) {
         (Value::Object(live), Value::Object(wanted)) => {
@@ -180,7 +183,7 @@ pub(crate) fn holds(live: &Value, manifest: &Value) -> bool {
     }
 }
 
-/// Sets everything of `from` in `into`.
+/// Recursively merges `from` into `into`.
 fn merge(into: &mut Value, from: &Value) {
     match (into, from) {
         (Value::Object(into), Value::Object(from)) => {
@@ -192,7 +195,7 @@ fn merge(into: &mut Value, from: &Value) {
     }
 }
 
-/// Takes from `live` what `before` set and `now` does not.
+/// Removes from `live` the fields that are in the previous manifest `before` but not in the new manifest `now`.
 fn remove_dropped(live: &mut Value, before: &Value, now: &Value) {
     let (Value::Object(live), Value::Object(before)) = (live, before) else { return };
     for (key, before) in before {
@@ -206,7 +209,7 @@ fn remove_dropped(live: &mut Value, before: &Value, now: &Value) {
     }
 }
 
-/// The `fieldsV1` that a manifest takes over when it is applied.
+/// Returns the `fieldsV1` entry for the fields that applying `manifest` takes ownership of.
 fn owned(manifest: &Value) -> Value {
     let Value::Object(map) = manifest else { return json!({}) };
     let fields: Map<String, Value> = map

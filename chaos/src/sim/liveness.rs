@@ -1,5 +1,5 @@
-//! The liveness phase: faults end, one last commit changes everything, and within a bound all must be as asked for: in the state,
-//! on the clusters, and on the disks.
+//! The liveness phase. Faults stop, a final commit changes every manifest, and the hub state, clusters and agent disks
+//! must converge within a time limit.
 
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, status};
 use windlass_protocol::{
@@ -14,15 +14,16 @@ use windlass_protocol::{
 
 use super::{World, client::cluster_uid, event::Event, kubernetes, mischief, tracked_by};
 
-/// Within this, everything converges: the longest backoff of the engine is 3 minutes, a heal waits up to 5.
+/// The time limit for convergence. It allows for the engine's longest sync backoff (3 minutes) and self-heal delay (5
+/// minutes).
 const BOUND: Millis = Millis::from_secs(900);
-/// How often it is looked at whether everything has converged.
+/// The interval between convergence checks.
 const LOOK: Millis = Millis::from_secs(5);
-/// What people and planners have under way lands before the last commit.
+/// The pause before the final commit, which lets pending user and planner proposals complete.
 const QUIET: Millis = Millis::from_secs(20);
 
 impl World {
-    /// Ends all faults and waits for everything to converge.
+    /// Stops injecting faults and waits for the fleet to converge.
     pub(crate) fn liveness(&mut self) {
         self.time.faults = false;
         self.time.note(format_args!("faults end"));
@@ -47,7 +48,7 @@ impl World {
             }
         }
         if self.failure.is_none() {
-            let rule = "once the faults end, every cluster comes to have what Git says, without help";
+            let rule = "after faults stop, every cluster must reach the state in Git without intervention";
             self.fail("everything converges", rule, problem);
         }
     }
@@ -58,7 +59,7 @@ impl World {
         }
     }
 
-    /// Starts what is down, registers what is not, and keeps one leader.
+    /// Starts stopped hubs and agents, registers missing clusters, and resumes or approves waiting rollouts.
     fn heal_all(&mut self) {
         let hubs: Vec<u64> = self.hubs.keys().copied().collect();
         for hub in hubs {
@@ -80,7 +81,7 @@ impl World {
         self.answer_rings();
     }
 
-    /// At the very end replicas and log are compared once more, as a whole.
+    /// Runs the final checks: all acknowledged writes are in the log, and all replicas are equal.
     fn judge_end(&mut self) {
         let requests: Vec<RequestId> = self.log.iter().map(|envelope| envelope.request).collect();
         let mut findings = vec![self.invariants.acknowledged.in_log(&requests)];
@@ -99,22 +100,28 @@ impl World {
         let Some(node) = self.hubs.get(&self.leader) else { return Err("no leader".to_owned()) };
         let behind = self.hubs.iter().find(|(_, node)| node.applied < self.log.len());
         if let Some((id, node)) = behind {
-            return Err(format!("hub {id} has applied {} of {}", node.applied, self.log.len()));
+            return Err(format!("hub {id} has applied only {} of {} log entries", node.applied, self.log.len()));
         }
         let state = &node.state;
         for (name, agent) in self.agents.iter().filter(|(name, _)| !self.is_bad(name)) {
             let uid = agent.cluster_uid().unwrap_or_default();
-            let Some(record) = state.cluster(uid) else { return Err(format!("{name} is not enrolled")) };
+            let Some(record) = state.cluster(uid) else {
+                return Err(format!("the agent of cluster {name} is not enrolled"));
+            };
             if record.session.is_none() {
-                return Err(format!("{name} has no session"));
+                return Err(format!("the agent of cluster {name} is not connected"));
             }
             if !record.tombstones.is_empty() {
-                return Err(format!("{name} has not ended {:?}", record.tombstones.values().collect::<Vec<_>>()));
+                let pending: Vec<String> = record.tombstones.values().map(|it| it.application.to_string()).collect();
+                return Err(format!("cluster {name} has not finished deleting {}", pending.join(", ")));
             }
             if record.acknowledged != record.generation || agent.disk.position.1 != record.generation {
                 let (acknowledged, newest) = (record.acknowledged, record.generation);
                 let disk = agent.disk.position.1;
-                return Err(format!("{name} acknowledged {acknowledged} of {newest}, {disk} on its disk"));
+                return Err(format!(
+                    "cluster {name} is at generation {newest}, but its agent acknowledged {acknowledged} and has \
+                     {disk} on disk"
+                ));
             }
             self.cluster_converged(state, name, uid)?;
         }
@@ -130,7 +137,8 @@ impl World {
         Ok(())
     }
 
-    /// What the bad agent has, or has yet to give up, is nobody's promise.
+    /// Returns whether an Application is on the misbehaving agent's cluster or is still being removed from it. Such an
+    /// Application need not converge.
     fn waits_for_bad(&self, state: &State, key: &ObjectKey, record: &ObjectRecord) -> bool {
         if !self.is_bad(mischief::BAD) {
             return false;
@@ -152,13 +160,13 @@ impl World {
         let spec = parse::<ApplicationSpec>("spec", &spec).map_err(|error| error.to_string())?.value;
         let path = spec.source.as_ref().map(|source| source.path.clone()).unwrap_or_default();
         let rendered = self.git.render(self.git.head(), &path)?;
-        let record = state.assignment(&key.name).ok_or("no assignment")?;
+        let record = state.assignment(&key.name).ok_or("the Application is not assigned to a cluster")?;
         let digest = Some(rendered.bundle.digest);
         if record.target.as_ref().map(|target| target.digest) != digest {
-            return Err("the target is not the newest commit".to_owned());
+            return Err("the target bundle is not from the latest commit".to_owned());
         }
         if record.released != record.target {
-            return Err("the target is not released".to_owned());
+            return Err("the target bundle has not been rolled out".to_owned());
         }
         let agent = self.agents.get(&spec.destination.name).ok_or("no such cluster")?;
         if agent.cluster_uid() != Some(&record.cluster) {
@@ -171,14 +179,18 @@ impl World {
         let sync = status::sync_status(record);
         let health = status::health_status(record);
         if ApplicationStatus::of(&value).sync().status() != Some(sync) {
-            return Err("status.sync of the object is not what the receipts say".to_owned());
+            return Err("status.sync does not match the agent's status report".to_owned());
         }
         let Some(automated) = spec.automated() else {
-            // An operation that was asked for while nothing could be rendered runs with the first bundle there is.
+            // A sync that was requested while rendering failed runs with the first bundle that renders.
             let operation = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
             let asked = operation.is_some_and(|it| it.id.is_some() && Some(it.bundle) == digest);
             let expected = sync == SyncStatus::OutOfSync || (sync == SyncStatus::Synced && asked);
-            return if expected { Ok(()) } else { Err(format!("manual, but {sync:?}")) };
+            return if expected {
+                Ok(())
+            } else {
+                Err(format!("unexpected sync status {} without automated sync", sync.as_str()))
+            };
         };
         let tracked = agent.cluster.objects().filter(|(_, live)| tracked_by(live) == record.tracking_name);
         let leftover = tracked.count() > rendered.kinds.len();
@@ -188,41 +200,46 @@ impl World {
             return Err(format!("{sync:?} and {health:?}, leftovers: {leftover}, last receipt {receipt:?}"));
         }
         if leftover && automated.prune {
-            return Err("objects that are not desired were not pruned".to_owned());
+            return Err("resources that are no longer in Git were not pruned".to_owned());
         }
         self.objects_converged(&path, &record.namespace, &spec.destination.name)
     }
 
     fn on_disk(&self, disk: Option<&Assignment>, wanted: &Assignment) -> Result<(), String> {
         match disk {
-            // What the agent need not hear of may be older on its disk: what everybody can go back to, and operations that have ended.
+            // The agent is not notified of changes to the last good bundle or of finished operations, so its copy may
+            // be older in those fields.
             Some(disk) if heard(disk, wanted) == *wanted => Ok(()),
             Some(disk) => {
-                Err(format!("the assignment on the agent's disk is another one: {disk:?} instead of {wanted:?}"))
+                Err(format!("the assignment on the agent's disk is outdated: found {disk:?}, expected {wanted:?}"))
             }
             None => Err("the assignment is not on the agent's disk".to_owned()),
         }
     }
 
-    /// Every manifest of the newest commit holds in the cluster.
+    /// Checks that the cluster's live resources match every manifest of the latest commit.
     fn objects_converged(&self, path: &str, namespace: &str, cluster: &str) -> Result<(), String> {
-        let directory = self.git.tree(self.git.head()).and_then(|tree| tree.get(path)).ok_or("no directory")?;
+        let directory = self
+            .git
+            .tree(self.git.head())
+            .and_then(|tree| tree.get(path))
+            .ok_or("the source directory is missing from the latest commit")?;
         let agent = self.agents.get(cluster).ok_or("no such cluster")?;
         for manifest in directory.manifests.values() {
             let mut key = windlass_protocol::manifest::ResourceKey::of(manifest);
             namespace.clone_into(&mut key.namespace);
             let live = agent.cluster.get(&key).ok_or_else(|| format!("{key} is not on {cluster}"))?;
             if !kubernetes::holds(live, manifest) {
-                return Err(format!("{key} on {cluster} is not as in the newest commit: {live}"));
+                return Err(format!("{key} on cluster {cluster} does not match the latest commit: {live}"));
             }
         }
         Ok(())
     }
 
-    /// What is tracked on a cluster belongs to an Application that is assigned to it.
+    /// Checks that every tracked resource on a cluster belongs to an Application that is assigned to that cluster.
     fn cluster_converged(&self, state: &State, name: &str, uid: &str) -> Result<(), String> {
         let Some(agent) = self.agents.get(name) else { return Ok(()) };
-        // A removed cluster keeps what it had, and so does one whose agent lost its inventory before a tombstone arrived.
+        // Resources remain on a removed cluster, and on one whose agent lost its inventory before a tombstone arrived.
         if self.forgetful.contains(name) {
             return Ok(());
         }
@@ -237,7 +254,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets the next event happen.
+    /// Processes the next event.
     pub(crate) fn step(&mut self) {
         let Some(event) = self.time.next() else {
             self.time.after(LOOK, Event::Tick);
@@ -248,7 +265,8 @@ impl World {
     }
 }
 
-/// An assignment with what the hub has that it tells no agent.
+/// Returns the on-disk assignment with the fields that the agent is not notified about aligned with `wanted`, so that
+/// the two can be compared.
 fn heard(disk: &Assignment, wanted: &Assignment) -> Assignment {
     let operation = disk.operation.clone().filter(|_| wanted.operation.is_some());
     Assignment { last_good: wanted.last_good.clone(), operation, ..disk.clone() }

@@ -1,4 +1,5 @@
-//! One agent that breaks every rule it can, between frames that are in order. Whatever it says, the hub ends at most its session.
+//! The `bad-agent` simulation: one agent mixes invalid frames into a normal session. The only permitted consequence is
+//! that the hub closes that session.
 
 use windlass_hub_core::State;
 use windlass_protocol::{
@@ -20,13 +21,13 @@ use super::{
 };
 use crate::Trouble;
 
-/// The agent that misbehaves.
+/// The cluster name of the misbehaving agent.
 pub(crate) const BAD: &str = "c0";
-/// Between two of its frames, on average.
+/// The average interval between invalid frames.
 const PAUSE: Millis = Millis(120);
-/// More receipts than one upload may have.
+/// A number of status reports that exceeds the limit for one upload.
 const TOO_MANY: u64 = 501;
-/// Receipts about others in one upload.
+/// The number of forged status reports about other clusters in one upload.
 const ABOUT_OTHERS: usize = 50;
 
 impl World {
@@ -34,12 +35,13 @@ impl World {
         self.trouble == Some(Trouble::BadAgent) && agent == BAD
     }
 
-    /// uid of the Cluster whose agent misbehaves.
+    /// Returns the Cluster UID of the misbehaving agent, if the run has one.
     pub(crate) fn bad_cluster(&self) -> Option<&str> {
         self.agents.get(BAD).filter(|_| self.is_bad(BAD))?.cluster_uid()
     }
 
-    /// One frame that no honest agent sends, and the next one later; it never stops, as nobody may need it to.
+    /// Sends one invalid frame and schedules the next. This continues in the liveness phase, because other clusters
+    /// must converge anyway.
     pub(crate) fn misbehave(&mut self) {
         let pause = self.time.around(PAUSE);
         self.time.after(pause, Event::Misbehave);
@@ -77,7 +79,7 @@ impl World {
                 (Stream::AgentBlobs, encode(&BlobRequest::Want { digests }))
             }
             5 => {
-                // Of others: it is answered that there is no such thing.
+                // Request other clusters' bundles, which the hub must report as unavailable.
                 let digests = state.assignments().filter_map(|(_, record)| Some(record.target.as_ref()?.digest));
                 (Stream::AgentBlobs, encode(&BlobRequest::Want { digests: digests.take(WANT_MAX).collect() }))
             }
@@ -88,7 +90,7 @@ impl World {
     }
 }
 
-/// Receipts as their own agents would send them, with the worst news.
+/// Forges status reports that claim that other clusters' Applications are degraded, deleted or orphaned.
 fn about_others(state: &State, dice: u64, skip: u64) -> Vec<Receipt> {
     let skip = usize::try_from(skip).unwrap_or_default() % state.assignments().count().max(1);
     let about = state.assignments().skip(skip).take(ABOUT_OTHERS);

@@ -1,5 +1,5 @@
-//! A hub's outbox: changes and receipts of all its sessions go into one batch, a moment later. What became of a part is read from
-//! the state, as the answer does not say it.
+//! A hub's outbox, which batches the session changes and status reports of all its agents into one proposal. The result
+//! does not say which parts were accepted, so that is read from the state.
 
 use windlass_hub_core::{
     Command, Rejection, Reply,
@@ -12,10 +12,10 @@ use windlass_protocol::{
 
 use super::{World, event::Event, hub::Waiter};
 
-/// Longest wait of what could go at once.
+/// The maximum batching delay, in milliseconds.
 const PERIOD: u64 = 50;
 
-/// What waits at one hub; gone with its process.
+/// The session changes and status reports that a hub has not proposed yet. A crash discards them.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     sessions: Vec<SessionChange>,
@@ -23,7 +23,7 @@ pub(crate) struct Outbox {
     due: bool,
 }
 
-/// A session that waits for its part of a batch.
+/// One session's share of a proposed batch, which is waiting for its acknowledgement.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) link: u64,
@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// One entry with everything that waits.
+    /// Proposes everything in a hub's outbox as one log entry.
     pub(crate) fn flush(&mut self, hub: u64) {
         let Outbox { sessions, receipts, .. } = self.outboxes.remove(&hub).unwrap_or_default();
         if !self.hubs.get(&hub).is_some_and(|node| node.up) || (sessions.is_empty() && receipts.is_empty()) {
@@ -71,7 +71,7 @@ impl World {
         self.propose(hub, ("hub:gateway", Command::Batch { hub, sessions, receipts }), Vec::new(), waiter);
     }
 
-    /// The hub has applied a batch, or nobody knows.
+    /// Tells each session whether its status reports were committed. `result` is `None` if the outcome is unknown.
     pub(crate) fn batch_answered(&mut self, hub: u64, parts: Vec<Part>, result: Option<&Result<Reply, Rejection>>) {
         for part in parts {
             let taken = self

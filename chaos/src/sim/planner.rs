@@ -1,4 +1,5 @@
-//! The leader's loop: reads the replica it has, proposes, holds every proposal to what it saw. Two of them may run at once.
+//! The leader's planning loop. It reads the local replica and proposes changes with preconditions on what it read. A
+//! deposed leader can run it concurrently with the new one.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +19,11 @@ use windlass_protocol::{
 use super::{World, event::Event, hub::Waiter};
 use crate::Plant;
 
-/// Time between two passes of a planner.
+/// The average interval between planner passes.
 const PERIOD: Millis = Millis(900);
 const SUBJECT: &str = "hub:planner";
 
-/// No policy of the simulation has a window.
+/// A stub calendar, because simulated rollout policies have no time windows.
 pub(super) struct NoCalendar;
 
 impl Calendar for NoCalendar {
@@ -35,10 +36,10 @@ impl Calendar for NoCalendar {
     }
 }
 
-/// No generator of the simulation asks Git.
+/// A stub for Git access, because the simulation uses no Git generators.
 struct NoSources;
 
-/// Simulated Applications have one source.
+/// Returns the path of the first source. Simulated Applications have only one.
 fn path(render: &planner::ToRender) -> &str {
     render.sources.first().map_or("", |source| &source.path)
 }
@@ -54,7 +55,7 @@ impl Sources for NoSources {
 }
 
 impl World {
-    /// One pass of a hub that believes to be leader.
+    /// Runs one planner pass on a hub that considers itself the leader.
     pub(crate) fn plan(&mut self, hub: u64) {
         let Some(node) = self.hubs.get_mut(&hub).filter(|node| node.up && node.leading) else { return };
         let pause = Millis(self.time.random.between(PERIOD.0 / 2, PERIOD.0 * 3 / 2));
@@ -63,7 +64,7 @@ impl World {
         if busy && self.time.random.chance(900) {
             return;
         }
-        // Git may be out of reach for this hub.
+        // Simulate a failed Git fetch.
         if !self.time.fault(200) {
             node.commit = self.git.head();
         }
@@ -84,7 +85,7 @@ impl World {
         };
         let next = planner::proceed(&state, &NoCalendar).or_else(|| self.compare(&state));
         let targets = self.plan_targets(&state, commit);
-        // What has still to be planned is nobody's first step.
+        // Begin a rollout only when no changes remain to be planned.
         let next =
             next.or_else(|| targets.is_empty().then(|| planner::begin(&state, &BTreeSet::new(), name)).flatten());
         plans.extend(next.map(|command| (command, Vec::new())));
@@ -118,7 +119,7 @@ impl World {
             let random = &mut self.time.random;
             let new_uid = || uuid_v4(random.bytes16());
             let plan = planner::sets::plan(state, key, set, &spec.value, &result.clone().into(), wall, new_uid);
-            // The list that a write follows from must still stand when the write is applied.
+            // Apply the writes only if the ApplicationSet that they were generated from is unchanged.
             let of_set = unchanged(key, set);
             if self.plant == Some(Plant::BorrowsNames) {
                 plans.extend(lost(state, key, set, &result).map(|command| (command, vec![of_set.clone()])));
@@ -162,7 +163,7 @@ impl World {
             };
             changes.extend(planner::news(state, record, change).map(|planned| (record, planned)));
         }
-        // Small, so that most changes of a set come in parts.
+        // Small limits split most ApplicationSet changes into several parts.
         let limits = PlanLimits { changes: 2, plan: 5, ..PlanLimits::default() };
         let mut plans = Plans::new(state, RolloutCause::Commit, limits);
         let random = &mut self.time.random;
@@ -178,7 +179,8 @@ impl World {
 }
 
 impl World {
-    /// What the others of a set have completed, for those that are new in it.
+    /// Returns the command that gives new Applications the revision that the rest of their ApplicationSet has already
+    /// rolled out.
     fn catch_up(&mut self, state: &State) -> Option<Command> {
         let applications = Applications::new(state);
         let newcomers = state.newcomers(state.assignments().map(|(name, _)| name));
@@ -196,7 +198,8 @@ impl World {
     }
 }
 
-/// Plain deletions of what a set no longer makes, for [`Plant::BorrowsNames`].
+/// Returns direct deletions of the Applications that an ApplicationSet no longer generates, for
+/// [`Plant::BorrowsNames`].
 fn lost<'a>(
     state: &'a State,
     key: &'a ObjectKey,
@@ -238,12 +241,12 @@ fn plan_operations(state: &State) -> Vec<(Command, Vec<Precondition>)> {
     plans.collect()
 }
 
-/// The object is still as it was seen.
+/// Returns a precondition that the object still has the UID and revision in `record`.
 fn unchanged(key: &ObjectKey, record: &ObjectRecord) -> Precondition {
     Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) }
 }
 
-/// What a write of an existing object relies on.
+/// Returns the precondition that the written object is unchanged, or none if it does not exist yet.
 fn seen(state: &State, write: &Write) -> Vec<Precondition> {
     let (Write::Create { key, .. } | Write::Replace { key, .. } | Write::Delete { key }) = write;
     state.object(key).map(|record| unchanged(key, record)).into_iter().collect()

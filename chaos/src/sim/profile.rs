@@ -1,25 +1,25 @@
-//! What a seed decides before the first event: sizes and how often each fault strikes.
+//! The parameters that a seed determines before the first event: fleet size and fault rates.
 
 use windlass_protocol::time::Millis;
 
 use super::random::Random;
 use crate::{Plant, Trouble};
 
-/// Parameters of one run. Chances are per mille.
+/// The parameters of one run. Probabilities are per 1,000.
 #[derive(Clone, Debug)]
 pub(crate) struct Profile {
     pub(crate) hubs: u64,
     pub(crate) clusters: u64,
-    /// Applications that people make by hand, at most.
+    /// The maximum number of Applications that users create directly.
     pub(crate) applications: u64,
-    /// Between two actions of people, on average.
+    /// The average interval between user actions.
     pub(crate) client_pause: Millis,
     /// Average time between two faults.
     pub(crate) fault_pause: Millis,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
     pub(crate) delayed: u64,
-    /// A replica applies what it has only seconds later.
+    /// The probability that a replica applies new log entries only after a delay of up to four seconds.
     pub(crate) behind: u64,
     pub(crate) api_error: u64,
     pub(crate) api_reply_lost: u64,
@@ -29,7 +29,7 @@ pub(crate) struct Profile {
 
 impl Profile {
     pub(crate) fn new(random: &mut Random) -> Self {
-        // A third of the seeds is calm in one respect: bugs hide behind faults that mask each other.
+        // Each fault is disabled in about a third of the seeds, because faults can mask each other's bugs.
         let mut some = |high: u64| if random.chance(300) { 0 } else { random.between(1, high) };
         let (lost, duplicated, delayed) = (some(120), some(120), some(200));
         let (api_error, api_reply_lost) = (some(60), some(30));
@@ -49,17 +49,17 @@ impl Profile {
         }
     }
 
-    /// Makes room for what one participant does wrong.
+    /// Adjusts the fleet size for the selected `--trouble`.
     pub(crate) fn suffer(&mut self, trouble: Trouble) {
         match trouble {
-            // Of the hundred one is bad.
+            // One of these hundred agents misbehaves.
             Trouble::BadAgent => (self.clusters, self.applications) = (100, 40),
             Trouble::BadCommits | Trouble::Newcomers => self.clusters = 6,
             Trouble::WrongClock => {}
         }
     }
 
-    /// Strikes where a planted bug can show: a few seeds find it then, whatever else changes in a run.
+    /// Raises the fault rates that expose a planted bug, so that a few seeds reliably detect it.
     pub(crate) fn provoke(&mut self, plant: Plant) {
         match plant {
             Plant::PipelinesReceipts => (self.lost, self.delayed) = (300, 100),

@@ -1,6 +1,6 @@
-//! The only source of chance: SplitMix64 (Steele, Lea, Flood 2014), seeded by the run's seed. Never asks the system.
+//! The simulation's only source of randomness: SplitMix64 (Steele, Lea, Flood 2014), initialized from the run's seed.
 
-/// A generator; equal seeds give equal sequences.
+/// A deterministic pseudo-random number generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
@@ -17,17 +17,17 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// Below `bound`; 0 where the bound is 0. The bias is far below what a simulation could notice.
+    /// Returns a number below `bound`, or 0 if `bound` is 0. The modulo bias is negligible for a simulation.
     pub(crate) const fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
 
-    /// From `low` to `high`, both included.
+    /// Returns a number from `low` to `high`, inclusive.
     pub(crate) const fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// Whether something with this many chances in 1000 happens.
+    /// Returns `true` with a probability of `per_mille` in 1,000.
     pub(crate) const fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }

@@ -1,17 +1,18 @@
-//! The commands of a run as the archive of a release keeps them, so that later builds can be held to the states that they gave.
+//! Serializes a run's Raft log with state hashes, so that tests can check that later Windlass versions replay it to the
+//! same states.
 
 use std::sync::Arc;
 
 use windlass_hub_core::{Envelope, State, command::ENVELOPE_BYTES_MAX, snapshot};
 use windlass_protocol::codec::{self, CodecError};
 
-/// Entries between two hashes of the state.
+/// The number of log entries between two state hashes in a recording.
 const HASHED_EVERY: usize = 10;
 
-/// Each entry after its length; after a length of 0, the hash of the state so far.
+/// Serializes a log as length-prefixed entries. A length of 0 is followed by the hash of the state at that point.
 ///
 /// # Errors
-/// An entry is larger than any that a hub proposes.
+/// Fails if an entry exceeds the size limit for proposals.
 pub fn recording(log: &[Arc<Envelope>]) -> Result<Vec<u8>, CodecError> {
     let (mut bytes, mut state) = (Vec::new(), State::default());
     for entries in log.chunks(HASHED_EVERY) {

@@ -1,4 +1,4 @@
-//! What a run is given and what it gives back.
+//! The options and outcome of a simulation run.
 
 use std::{fmt, sync::Arc};
 
@@ -7,26 +7,26 @@ use windlass_protocol::time::Millis;
 
 use crate::{Plant, Trouble};
 
-/// A run, fully decided: equal options give equal traces.
+/// The inputs of a simulation run. Equal options produce equal traces.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Decides every fault, delay and choice.
+    /// The random seed, which determines every fault, delay and choice.
     pub seed: u64,
-    /// Events of the safety phase.
+    /// The number of events to simulate with faults enabled (the safety phase).
     pub steps: u64,
-    /// A bug that the run has to find.
+    /// A deliberate bug that the run is expected to detect.
     pub plant: Option<Plant>,
-    /// What one participant does wrong all the time.
+    /// A misbehaviour to simulate for the whole run, in addition to the random faults.
     pub trouble: Option<Trouble>,
-    /// Prints every event as it happens.
+    /// Whether to print every event.
     pub print: bool,
 }
 
 impl Options {
-    /// Default of [`Self::steps`]: about a minute of virtual time, with all faults struck at least once in most seeds.
+    /// The default for [`Self::steps`]: about a minute of virtual time, in which most seeds inject every kind of fault.
     pub const STEPS: u64 = 6_000;
 
-    /// A seed with everything else as usual.
+    /// Returns the default options for `seed`.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self { seed, steps: Self::STEPS, plant: None, trouble: None, print: false }
@@ -36,22 +36,22 @@ impl Options {
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub coverage: Coverage,
-    /// Hash of the trace: equal for equal options.
+    /// The hash of the event trace, which is equal for equal options.
     pub trace: u64,
-    /// The first property that did not hold.
+    /// The first invariant violation, if any.
     pub failure: Option<Failure>,
-    /// What the hubs had agreed on by the end.
+    /// The Raft log at the end of the run.
     pub log: Vec<Arc<Envelope>>,
 }
 
-/// A property that did not hold.
+/// An invariant violation with its time and the events that led to it.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Name of the property.
+    /// The name of the violated invariant.
     pub invariant: &'static str,
-    /// The promise behind it, in words.
+    /// A description of the guarantee that was violated.
     pub rule: &'static str,
-    /// What was seen instead.
+    /// A description of the violation.
     pub message: String,
     /// Virtual time since the start of the run.
     pub at: Millis,
@@ -59,9 +59,9 @@ pub struct Failure {
     pub last: Vec<String>,
 }
 
-/// How often a run did what it is there to do: a run that never lost a disk says nothing about lost disks.
+/// Counts of the faults and actions in a run. They show which situations the run actually tested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "each field is a count of what its name says")]
+#[allow(missing_docs, reason = "the fields are self-explanatory counters")]
 pub struct Coverage {
     pub events: u64,
     pub entries: u64,

@@ -1,4 +1,4 @@
-//! People who release one fleet ring by ring, with commits that crash everywhere among the good ones.
+//! Simulated users who roll out commits to a fleet in gated steps. Some of the commits crash on every cluster.
 
 use serde_json::{Value, json};
 use windlass_hub_core::{ObjectKey, State, state::Stage};
@@ -17,19 +17,19 @@ use super::{
 use crate::Trouble;
 
 const POLICY: &str = "rings";
-/// Directories of the fleet, one for each cluster.
+/// The path prefix of the fleet's source directories, of which there is one per cluster.
 const BELOW: &str = "sets/";
-/// The one that all of them share.
+/// The source directory that all clusters share in a `newcomers` run.
 const SHARED: &str = "sets/fleet";
 
 impl World {
-    /// One Application for each cluster, whose changes follow a policy: that of the set that makes them, or that of the project that people
-    /// write them into.
+    /// Creates a RolloutPolicy and one Application per cluster. The policy is attached to their ApplicationSet or, for
+    /// directly created Applications, to their project.
     pub(super) fn begin_rings(&mut self) {
         let random = &mut self.time.random;
         let (soak, at_once) = (random.below(12), random.between(1, 3));
         let failure = *random.pick(&["rollback", "pause"]).unwrap_or(&"rollback");
-        // Some policies have none.
+        // Some policies have no checks.
         let checks =
             if random.chance(700) { json!([{"name": ERRORS, "query": ERRORS, "max": ERRORS_MAX}]) } else { json!([]) };
         let policy = json!({
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// A commit for the whole fleet, or a word about what is under way.
+    /// Performs a random user action: a commit for the whole fleet, a decision on a rollout, or adding a cluster.
     pub(super) fn release_in_rings(&mut self, hub: u64) {
         match self.time.random.below(20) {
             0..=1 => {
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// One more cluster gets what the others have.
+    /// Adds one more cluster to the ApplicationSet's list generator.
     fn join_the_fleet(&mut self, hub: u64) {
         let key = ObjectKey::new(Kind::ApplicationSet, NAMESPACE, "fleet");
         let Some(record) = self.hubs.get(&hub).and_then(|node| node.state.object(&key).cloned()) else { return };
@@ -144,7 +144,7 @@ impl World {
         self.replace(hub, key, &record, &value);
     }
 
-    /// Says what Rollouts wait for a person to say.
+    /// Resumes all paused Rollouts and approves those that are waiting for approval.
     pub(super) fn answer_rings(&mut self) {
         let Some(node) = self.hubs.get(&self.leader).filter(|_| self.trouble.is_some_and(Trouble::is_in_rings)) else {
             return;

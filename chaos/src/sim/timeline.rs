@@ -1,4 +1,4 @@
-//! Virtual time: the queue of events, the one random generator, and the trace that is hashed and remembered.
+//! Virtual time: the event queue, the random number generator and the event trace.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,17 +9,17 @@ use windlass_protocol::time::Millis;
 
 use super::{event::Event, profile::Profile, random::Random};
 
-/// Lines of the trace that a failure shows.
+/// The number of recent trace lines that a failure report shows.
 const REMEMBERED: usize = 60;
 
-/// Time, chance and trace of a run.
+/// The virtual clock, event queue, random number generator and trace of a run.
 #[derive(Debug)]
 pub(crate) struct Timeline {
     pub(crate) now: Millis,
     pub(crate) seed: u64,
     pub(crate) random: Random,
     pub(crate) profile: Profile,
-    /// Whether faults are injected: not in the liveness phase.
+    /// Whether faults are injected. This is `false` in the liveness phase.
     pub(crate) faults: bool,
     queue: BTreeMap<(Millis, u64), Event>,
     order: u64,
@@ -47,35 +47,35 @@ impl Timeline {
         }
     }
 
-    /// Something will happen after a delay; events of one instant keep their order.
+    /// Schedules an event after `delay`. Events with the same time run in the order in which they were scheduled.
     pub(crate) fn after(&mut self, delay: Millis, event: Event) {
         self.at(self.now.plus(delay), event);
     }
 
-    /// Something will happen at a time, or now if that is past.
+    /// Schedules an event at `time`, or now if that is in the past.
     pub(crate) fn at(&mut self, time: Millis, event: Event) {
         self.order += 1;
         self.queue.insert((time.max(self.now), self.order), event);
     }
 
-    /// The next event; time moves to it.
+    /// Removes the next event from the queue and advances the clock to its time.
     pub(crate) fn next(&mut self) -> Option<Event> {
         let ((time, _), event) = self.queue.pop_first()?;
         self.now = time;
         Some(event)
     }
 
-    /// Whether a fault with this chance strikes.
+    /// Returns `true` with a probability of `per_mille` in 1,000, or always `false` while faults are disabled.
     pub(crate) fn fault(&mut self, per_mille: u64) -> bool {
         self.faults && self.random.chance(per_mille)
     }
 
-    /// Between zero and twice the mean.
+    /// Returns a random duration between zero and twice `mean`.
     pub(crate) fn around(&mut self, mean: Millis) -> Millis {
         Millis(self.random.below(mean.0.saturating_mul(2).saturating_add(1)))
     }
 
-    /// Notes a line of the trace.
+    /// Appends a line to the trace.
     pub(crate) fn note(&mut self, line: fmt::Arguments<'_>) {
         let line = format!("{:>7} {line}", self.now.0);
         for byte in line.bytes().chain([b'\n']) {
@@ -90,7 +90,7 @@ impl Timeline {
         self.last.push_back(line);
     }
 
-    /// Hash of everything that was noted.
+    /// Returns the hash of all trace lines so far.
     pub(crate) const fn trace(&self) -> u64 {
         self.trace
     }
@@ -100,7 +100,7 @@ impl Timeline {
     }
 }
 
-/// Printing events is what `-v` asks for.
+/// Prints a trace line for `--verbose`.
 #[allow(clippy::print_stdout, reason = "output of the program's -v")]
 fn show(line: &str) {
     println!("{line}");

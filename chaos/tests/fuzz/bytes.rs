@@ -1,4 +1,4 @@
-//! What machines send and store: real messages and backups with bytes changed, cut, repeated and mixed.
+//! Fuzzes binary formats by changing, truncating, repeating and mixing the bytes of real messages and backups.
 
 use std::fmt::Debug;
 
@@ -38,7 +38,7 @@ fn messages_are_read_whole_or_refused() {
     });
 }
 
-/// What is read can be written, and is read again as the same.
+/// Checks that a payload that decodes also survives an encode and decode round trip.
 fn reads<T: Serialize + DeserializeOwned + Debug>(payload: &[u8]) {
     if let Ok(message) = codec::decode_payload::<T>(payload) {
         let written = codec::to_bytes(&message, MAX_FRAME).unwrap();
@@ -58,7 +58,7 @@ fn streams_give_whole_frames_or_an_error() {
             let Ok(taken) = decoder.push(rest) else { return };
             rest = &rest[taken..];
             while let Some(payload) = decoder.pop() {
-                assert!(payload.iter().all(|byte| *byte == 7), "a frame that nobody sent");
+                assert!(payload.iter().all(|byte| *byte == 7), "the decoder returned a corrupted frame");
             }
         }
     });
@@ -69,7 +69,7 @@ fn backups_are_whole_or_refused() {
     let whole = archive();
     assert!(backup::check(whole.as_slice()).is_ok());
     run(std::slice::from_ref(&whole), |archive| {
-        assert!(backup::check(archive).is_err() || *archive == *whole, "a damaged archive passes");
+        assert!(backup::check(archive).is_err() || *archive == *whole, "a corrupted archive passed the check");
     });
 }
 
@@ -111,7 +111,7 @@ fn mutated(corpus: &[Vec<u8>], random: &mut Random) -> Vec<u8> {
                 bytes.splice(at..at, again);
             }
             3 => {
-                // Where lengths and variants stand, the ends of their ranges.
+                // Boundary values for encoded lengths and enum tags.
                 let value = *random.one_of(&[0, 1, 127, 128, 250, 251, 252, 253, 254, 255]);
                 bytes.splice(at..end.min(at + 1), [value]);
             }

@@ -1,4 +1,4 @@
-//! Charts with damaged files, arguments and archives.
+//! Fuzzes Helm rendering with corrupted chart files, arguments and archives.
 
 use std::io::Write as _;
 
@@ -109,7 +109,7 @@ fn packed_charts_are_read_or_refused() {
     };
     let show = |archive: &Vec<u8>| format!("{} bytes", archive.len());
     seeds::run(damage, show, |archive| {
-        // Not compressed, so that damage reaches the archive and not only the checksum around it.
+        // Compress after corrupting, so that the gzip checksum does not hide the damage from the tar reader.
         let mut file = GzEncoder::new(Vec::new(), Compression::none());
         file.write_all(archive).unwrap();
         drop(template(ChartAt::Archive(&file.finish().unwrap()), &HelmValues::default()));
@@ -145,7 +145,7 @@ fn render(damaged: &str, text: &str, values: &HelmValues) -> Result<usize, Strin
     template(ChartAt::Directory(&MemoryTree::new(files(damaged, text)), ""), values)
 }
 
-/// How many documents come out.
+/// Renders a chart and returns the number of documents.
 fn template(chart: ChartAt<'_>, values: &HelmValues) -> Result<usize, String> {
     let options = HelmOptions {
         release: "r".to_owned(),

@@ -1,11 +1,11 @@
-//! Runs targets on seeds, and finds the one that panics.
+//! Runs a fuzz target on consecutive seeds and reports the seed that makes it panic.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// Runs a target on what seeds make until the time is over.
+/// Runs `target` on inputs that `make` generates from consecutive seeds, until the time limit is reached.
 pub(crate) fn run<I>(make: impl Fn(&mut Random) -> I, show: impl Fn(&I) -> String, target: impl Fn(&I)) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.subsec_nanos());
@@ -27,7 +27,7 @@ pub(crate) fn run<I>(make: impl Fn(&mut Random) -> I, show: impl Fn(&I) -> Strin
     println!("{cases} cases up to seed {seed}");
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014): each seed is a case of its own.
+/// A SplitMix64 generator (Steele, Lea, Flood 2014). Each seed produces one independent test case.
 pub(crate) struct Random(u64);
 
 impl Random {

@@ -1,4 +1,4 @@
-//! What people write: real files with lines moved, repeated, cut and mixed.
+//! Fuzzes text formats by moving, repeating, truncating and mixing the lines of real files.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -27,7 +27,7 @@ const TEMPLATE: &str = r#"
 {{ until 3 | rest | initial }}{{ merge (dict "a" 1) $all | keys | sortAlpha }}{{ ternary 1 2 true }}{{/* c */}}
 "#;
 
-/// Fields that the overlay above does not use.
+/// Kustomization fields that `KUSTOMIZATION` does not use.
 const OTHER_FIELDS: &str = "\
 replacements:
 - source: {kind: Deployment, name: shop, fieldPath: 'metadata.labels.[app=shop]', options: {delimiter: '.', index: 1}}
@@ -109,7 +109,7 @@ fn the_yaml_loader_takes_any_text() {
         for dialect in [Dialect::Kyaml, Dialect::Sigs] {
             let options = yaml::Options { dialect, duplicates: DuplicateKeys::MergeInArgo, ..yaml::Options::default() };
             if let Ok(documents) = yaml::values(text.as_bytes(), &options) {
-                // What was read can be written, and what is written can be read.
+                // Anything that parses must serialize to YAML that parses again.
                 let written = yaml::to_yaml_documents(documents.iter().map(|document| &document.value));
                 assert!(yaml::values(written.as_bytes(), &options).is_ok(), "written as:\n{written}");
             }

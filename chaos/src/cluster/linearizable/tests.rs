@@ -1,8 +1,8 @@
-//! Histories that must pass, and planted lies that must be found.
+//! Tests that the checker accepts linearizable histories and rejects all others.
 
 use super::*;
 
-/// `client: action from sent to answered -> outcome`, small and by hand.
+/// Builds an operation with explicit request and response times.
 fn operation(client: usize, action: Action, outcome: Outcome, invoked: u64, returned: u64) -> Operation {
     Operation { client, action, outcome, invoked, returned }
 }
@@ -40,8 +40,8 @@ fn accepts_what_one_register_can_do() {
 }
 
 #[test]
-fn accepts_any_order_of_what_is_concurrent() {
-    // Two readers of one swap under way may see either side of it, but not back and forth.
+fn accepts_any_order_of_concurrent_operations() {
+    // Reads during a swap may see the old or the new value, but never the old one after the new one.
     check(&[create(1, Done, 0, 1), swap(1, 2, Done, 2, 9), read(Some(2), 3, 4), read(Some(2), 5, 6)], true);
     check(&[create(1, Done, 0, 1), swap(1, 2, Done, 2, 9), read(Some(1), 3, 6), read(Some(2), 3, 6)], true);
     check(&[create(1, Done, 0, 1), swap(1, 2, Done, 2, 9), read(Some(2), 3, 4), read(Some(1), 5, 6)], false);
@@ -73,7 +73,7 @@ fn rejects_a_refusal_without_a_reason() {
 fn an_unknown_outcome_may_be_either() {
     check(&[create(1, Done, 0, 1), swap(1, 2, Unknown, 2, 3), read(Some(1), 4, 5), read(Some(2), 6, 7)], true);
     check(&[create(1, Done, 0, 1), swap(1, 2, Unknown, 2, 3), read(Some(1), 4, 5), swap(1, 3, Done, 6, 7)], true);
-    // But only once, and not before it was sent.
+    // The write takes effect at most once, and not before it was sent.
     check(
         &[
             create(1, Done, 0, 1),
@@ -87,9 +87,9 @@ fn an_unknown_outcome_may_be_either() {
     check(&[create(1, Done, 0, 1), read(Some(2), 2, 3), swap(1, 2, Unknown, 4, 5)], false);
 }
 
-/// A real register driven by several clients with random delays, then broken in one place.
+/// Checks long valid histories, then corrupts one read in each.
 #[test]
-fn long_histories_are_decided_and_planted_lies_found() {
+fn long_histories_are_decided_and_a_corrupted_read_is_found() {
     for seed in 1..=20 {
         let mut history = simulated(seed, 3_000);
         check(&history, true);
@@ -97,7 +97,7 @@ fn long_histories_are_decided_and_planted_lies_found() {
         let reads: Vec<usize> =
             (1_000..history.len()).filter(|index| matches!(history[*index].outcome, Outcome::Saw(Some(_)))).collect();
         let victim = *random.pick(&reads).unwrap();
-        // A value of long ago.
+        // Make the read return a long-outdated value.
         let old = history[..500].iter().find_map(|one| match (one.action, one.outcome) {
             (Action::Create(value) | Action::Swap { value, .. }, Done) => Some(value),
             _ => None,
@@ -107,7 +107,7 @@ fn long_histories_are_decided_and_planted_lies_found() {
     }
 }
 
-/// Eight clients on one register; an operation takes effect somewhere between being sent and being answered.
+/// Simulates eight clients on one register. Each operation takes effect between its request and its response.
 fn simulated(seed: u64, count: usize) -> Vec<Operation> {
     let mut random = Random::new(seed);
     let (mut content, mut value, mut history) = (None, 0, Vec::new());

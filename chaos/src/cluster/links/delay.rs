@@ -1,4 +1,4 @@
-//! Datagrams that arrive later: one bounded queue in the order of their time.
+//! A bounded queue that sends delayed datagrams when they are due.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -14,20 +14,20 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Datagrams under way at a time: 0.5 s of 10,000 a second, some 6 MiB.
+/// The maximum number of queued datagrams: 0.5 s of traffic at 10,000 per second, or about 6 MiB.
 const UNDER_WAY_MAX: usize = 5_000;
 
-/// A datagram that is due later.
+/// A datagram to send at a later time.
 #[derive(Debug)]
 pub(super) struct Delayed {
     pub(super) due: Instant,
     pub(super) socket: Arc<UdpSocket>,
-    /// `None` for a connected socket.
+    /// The destination, or `None` if the socket is connected.
     pub(super) to: Option<SocketAddr>,
     pub(super) bytes: Vec<u8>,
 }
 
-/// The way into the queue.
+/// A handle for adding datagrams to the delay queue.
 #[derive(Debug)]
 pub(super) struct DelayLine {
     queue: mpsc::Sender<Delayed>,
@@ -40,7 +40,7 @@ impl DelayLine {
         Self { queue }
     }
 
-    /// `false` when the queue is full: the datagram is lost, as in a full router.
+    /// Queues a datagram. Returns `false` and drops it if the queue is full, as a congested router would.
     pub(super) fn push(&self, delayed: Delayed) -> bool {
         self.queue.try_send(delayed).is_ok()
     }
@@ -60,7 +60,7 @@ async fn run(mut incoming: mpsc::Receiver<Delayed>, stop: CancellationToken) {
             }
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                 if let Some(Reverse(Queued { delayed, .. })) = waiting.pop() {
-                    // A full socket buffer loses datagrams on any link.
+                    // Dropping a datagram when the socket buffer is full is normal for UDP.
                     let _ = match delayed.to {
                         Some(to) => delayed.socket.try_send_to(&delayed.bytes, to),
                         None => delayed.socket.try_send(&delayed.bytes),
@@ -71,7 +71,7 @@ async fn run(mut incoming: mpsc::Receiver<Delayed>, stop: CancellationToken) {
     }
 }
 
-/// Ordered by time, then by arrival.
+/// A queue entry, ordered by due time and then by arrival.
 #[derive(Debug)]
 struct Queued {
     delayed: Delayed,

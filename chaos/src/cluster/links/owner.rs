@@ -1,13 +1,13 @@
-//! Which hub a UDP port belongs to: asked of the system (`/proc`), which knows the sockets of each process.
+//! Finds the hub that owns a UDP port by looking up each hub's sockets in `/proc`.
 
 use std::{collections::BTreeMap, fs};
 
-/// Ports and processes of the hubs of a group, counted from 0.
+/// The peer ports and process IDs of the hubs, which are identified by zero-based index.
 #[derive(Debug)]
 pub(super) struct Owners {
-    /// Port on which a hub listens for its peers; it may dial from there too.
+    /// The hub index for each peer port. A hub may also send from that port.
     peer_ports: BTreeMap<u16, usize>,
-    /// The process that a hub runs as, and how many there were.
+    /// Each hub's current process ID and start count.
     processes: BTreeMap<usize, (u32, u64)>,
 }
 
@@ -22,12 +22,12 @@ impl Owners {
         *entry = (process, entry.1 + 1);
     }
 
-    /// How many processes a hub has had.
+    /// Returns how many times a hub has been started.
     pub(super) fn generation(&self, hub: usize) -> u64 {
         self.processes.get(&hub).map_or(0, |(_, generation)| *generation)
     }
 
-    /// The hub that has a socket on a port, and the number of its process.
+    /// Returns the index and start count of the hub that has a socket on `port`.
     pub(super) fn of(&self, port: u16) -> Option<(usize, u64)> {
         if let Some(hub) = self.peer_ports.get(&port) {
             return Some((*hub, self.generation(*hub)));
@@ -38,7 +38,7 @@ impl Owners {
     }
 }
 
-/// Inodes of the UDP sockets on a port.
+/// Returns the inodes of the UDP sockets that are bound to `port`.
 fn inodes(port: u16) -> Vec<String> {
     let wanted = format!(":{port:04X}");
     let mut found = Vec::new();
@@ -58,7 +58,7 @@ fn inodes(port: u16) -> Vec<String> {
     found
 }
 
-/// Whether a process has one of these sockets open.
+/// Returns whether `process` has one of these sockets open.
 fn holds(process: u32, inodes: &[String]) -> bool {
     let Ok(files) = fs::read_dir(format!("/proc/{process}/fd")) else { return false };
     files.flatten().any(|file| {

@@ -1,11 +1,11 @@
-//! The proxy between real sockets of this process.
+//! Tests of the proxy, using real sockets in this process.
 
 use super::*;
 use crate::host::free_port;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Two hubs as two sockets that send from their peer ports.
+/// Two sockets that stand in for hubs and send from their peer ports.
 struct Pair {
     links: Links,
     hubs: [UdpSocket; 2],
@@ -51,7 +51,7 @@ async fn forwards_both_ways_and_knows_the_sender() {
     let (number, source) = pair.receive(0).await;
     assert_eq!((number, Some(source)), (7, pair.links.front(1)));
 
-    // Only the way there is blocked: the answer to an older datagram still arrives.
+    // Only one direction is blocked, so the response to an earlier datagram still arrives.
     let (_, back) = {
         pair.send(1).await;
         pair.receive(1).await
@@ -69,13 +69,13 @@ async fn forwards_both_ways_and_knows_the_sender() {
 }
 
 #[tokio::test]
-async fn strangers_are_dropped() {
+async fn unknown_senders_are_dropped() {
     let pair = Pair::new(1).await;
     let stranger = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     stranger.send_to(&1_u64.to_be_bytes(), pair.links.front(1).unwrap()).await.unwrap();
     pair.send(1).await;
     assert_eq!(pair.links.traffic().strangers, 1);
-    // A socket of a process of the group is known by that.
+    // Once the process is registered as a hub, its other sockets are recognized too.
     pair.links.started(0, std::process::id());
     stranger.send_to(&5_u64.to_be_bytes(), pair.links.front(1).unwrap()).await.unwrap();
     pair.receive(1).await;
@@ -83,7 +83,7 @@ async fn strangers_are_dropped() {
 }
 
 #[tokio::test]
-async fn weather_follows_the_seed() {
+async fn the_seed_determines_the_faults() {
     let rough = Weather {
         lost: 300,
         doubled: 100,
@@ -97,7 +97,7 @@ async fn weather_follows_the_seed() {
         let pair = Pair::new(seed).await;
         pair.links.set_all(rough);
         let (mut numbers, mut overtaken) = (Vec::new(), false);
-        // In portions that fit into the sockets' buffers.
+        // Send in batches that fit into the socket buffers.
         for _ in 0..10 {
             let before = pair.links.traffic().forwarded;
             pair.send(40).await;
@@ -111,8 +111,8 @@ async fn weather_follows_the_seed() {
         }
         let traffic = pair.links.traffic();
         assert!((70..170).contains(&traffic.dropped), "{traffic:?}");
-        assert!(traffic.forwarded + traffic.dropped > 410, "some arrive twice: {traffic:?}");
-        assert!(overtaken, "some are overtaken");
+        assert!(traffic.forwarded + traffic.dropped > 410, "some datagrams must be duplicated: {traffic:?}");
+        assert!(overtaken, "some datagrams must be reordered");
         all.push(numbers);
     }
     assert_eq!(all[0], all[1], "the same seed loses the same datagrams");

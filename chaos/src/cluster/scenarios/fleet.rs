@@ -1,4 +1,4 @@
-//! Hubs fail with agents connected.
+//! Scenarios in which hubs fail while agents are connected.
 
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,14 @@ use super::{
 };
 use crate::host::{WAIT_DEADLINE, wait_until};
 
-/// A hub without its leader says GoAway after 5 s; the rest is dialling another one, on a busy machine.
+/// The time allowed for an agent to leave an isolated hub. The hub sends GoAway after 5 s without a leader; the rest
+/// allows for reconnecting on a busy machine.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(15);
-/// Three times the silence after which an agent pings, and a second for dialling another hub.
+/// The time allowed for an agent to reconnect after its hub is killed: three keep-alive intervals, plus one second to
+/// connect to another hub.
 const SERVED_TIME_MAX: Duration = Duration::from_secs(16);
-/// A revoked agent has lost its session after 5 s and a round trip; the rest is the polling here.
+/// The time allowed for a revoked agent's session to close: 5 s and a round trip, plus a margin for this test's
+/// polling.
 const REVOKE_TIME_MAX: Duration = Duration::from_secs(8);
 
 pub(super) async fn agent_moves(options: &GroupOptions) -> Result<String> {
@@ -33,8 +36,12 @@ pub(super) async fn agent_moves(options: &GroupOptions) -> Result<String> {
     stage.group.links()?.isolate(old);
     let new = site.connected(&stage.group, Some(old)).await?;
     let moved = cut.elapsed();
-    ensure!(moved < MOVE_TIME_MAX, "the agent moved only after {} ms", moved.as_millis());
-    // What is committed now arrives although the old hub is still cut off.
+    ensure!(
+        moved < MOVE_TIME_MAX,
+        "the agent took {} ms to move to another hub, which exceeds the limit",
+        moved.as_millis()
+    );
+    // A new commit must reach the agent although its old hub is still isolated.
     delivery.commit("green")?;
     delivery.settled(&stage.group, &site, "green").await?;
     stage.group.links()?.heal();
@@ -70,10 +77,11 @@ pub(super) async fn revocation(options: &GroupOptions) -> Result<String> {
     site.remove(&stage.group, other).await?;
     let removed = Instant::now();
     let api = stage.group.api().clone();
-    wait_until(WAIT_DEADLINE, "the end of the revoked session", async || {
+    wait_until(WAIT_DEADLINE, "the revoked agent's session to close", async || {
         let status = api.status(old).await?;
-        let sessions = status.get("sessions").and_then(Value::as_u64).context("a status without sessions")?;
-        ensure!(sessions == 0, "{sessions} sessions");
+        let sessions =
+            status.get("sessions").and_then(Value::as_u64).context("the hub status has no `sessions` field")?;
+        ensure!(sessions == 0, "{sessions} sessions are still open");
         Ok(Some(()))
     })
     .await?;
@@ -92,16 +100,16 @@ pub(super) async fn quorum_lost(options: &GroupOptions) -> Result<String> {
     let mut stage = Stage::over(group, options.seed).await?;
     let mut prober = stage.prober()?;
     prober.prepare().await?;
-    // The one that stays is the one that served the agent.
+    // Keep only the agent's hub running.
     let left = site.is_connected(&stage.group).await?;
     let dead: Vec<usize> = (0..stage.group.size()).filter(|hub| *hub != left).collect();
     for hub in &dead {
         stage.group.kill(*hub)?;
     }
-    // A read under way while the others died may still have been theirs.
+    // A read that started while the other hubs were dying may still have had a quorum.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let labelled = prober.must_be_silent(left, FAULT).await?;
-    ensure!(labelled > 0, "the hub that is left answers no read at all");
+    ensure!(labelled > 0, "the remaining hub served no reads, not even stale ones");
     let healed = site.heals().await?;
     for hub in &dead {
         stage.group.restart(*hub)?;
@@ -111,7 +119,10 @@ pub(super) async fn quorum_lost(options: &GroupOptions) -> Result<String> {
     delivery.commit("green")?;
     delivery.settled(&stage.group, &site, "green").await?;
     site.stop().await?;
-    Ok(format!("{labelled} reads labelled, no write taken; drift undone after {} ms\n{end}", healed.as_millis()))
+    Ok(format!(
+        "{labelled} reads marked as possibly stale, no write accepted; drift reverted after {} ms\n{end}",
+        healed.as_millis()
+    ))
 }
 
 pub(super) async fn all_killed(options: &GroupOptions) -> Result<String> {
@@ -131,16 +142,16 @@ pub(super) async fn all_killed(options: &GroupOptions) -> Result<String> {
     }
     stage.group.all_ready().await?;
     let written = stage.workload.acknowledged_after(restarted).await?;
-    // Cut off without a word, the agent finds out by its own timers.
+    // The killed hub closed no connection, so the agent must detect the loss by timeout.
     site.connected(&stage.group, None).await?;
     let connected = restarted.elapsed();
     delivery.settled(&stage.group, &site, "blue").await?;
     let end = stage.examine().await?;
-    ensure!(site.settings() == before, "applied again: {:?}, before {before:?}", site.settings());
+    ensure!(site.settings() == before, "the agent changed the ConfigMap after the hubs restarted");
     site.stop().await?;
     Ok(format!(
-        "drift undone without a hub after {} ms; from the restart to the next acknowledged write {} ms, to a session at most {} \
-         ms\n{end}",
+        "drift reverted without a hub after {} ms; after the restart, first acknowledged write in {} ms, agent \
+         reconnected within {} ms\n{end}",
         healed.as_millis(),
         written.as_millis(),
         connected.as_millis()

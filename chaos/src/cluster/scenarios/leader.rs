@@ -1,4 +1,4 @@
-//! The leader dies, or stands still.
+//! Scenarios in which the leader is killed or paused.
 
 use std::time::{Duration, Instant};
 
@@ -18,23 +18,24 @@ pub(super) async fn killed(options: &GroupOptions) -> Result<String> {
     stage.group.restart(old)?;
     let end = stage.examine().await?;
     Ok(format!(
-        "hub {} after hub {}, next acknowledged write after {} ms\n{end}",
+        "hub {} replaced hub {} as leader; next acknowledged write after {} ms\n{end}",
         new + 1,
         old + 1,
         failover.as_millis()
     ))
 }
 
-/// How long the leader stands still.
+/// The time for which the leader is paused.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Questions put to it while it cannot answer, late enough that their senders still wait when it can.
+/// The lead time with which requests are sent before the paused leader resumes. It is short, so that they have not
+/// timed out by then.
 const ASKED_BEFORE_END: Duration = Duration::from_millis(500);
 const QUESTIONS: usize = 8;
 
 pub(super) async fn paused(options: &GroupOptions) -> Result<String> {
     let mut stage = Stage::start(options).await?;
     let old = stage.leader().await?;
-    // Connections are open before, so that questions wait in the hub's own socket.
+    // Open the connections first, so that requests queue in the paused hub's socket.
     let mut probers = Vec::new();
     for _ in 0..QUESTIONS {
         let mut prober = stage.prober()?;
@@ -63,12 +64,12 @@ pub(super) async fn paused(options: &GroupOptions) -> Result<String> {
     let current = answers.iter().filter(|(read, _)| *read == Some(Trust::Linearizable)).count();
     let written = answers.iter().filter(|(_, write)| *write == Some(Outcome::Done)).count();
     let (_, term) = stage.group.leader_and_term().await.unwrap_or_default();
-    ensure!(term > 1, "nobody took over");
-    // Whether current answers were right is for the history to say: they are part of it.
+    ensure!(term > 1, "no new leader was elected while the leader was paused");
+    // These responses are part of the history, so the linearizability check verifies them.
     let end = stage.examine().await?;
     Ok(format!(
-        "next acknowledged write after {} ms; of {QUESTIONS} questions asked of the paused hub, {current} reads answered as \
-         current and {written} writes acknowledged once it went on\n{end}",
+        "next acknowledged write after {} ms; of {QUESTIONS} requests sent to the paused hub, {current} \
+         linearizable reads and {written} writes succeeded after it resumed\n{end}",
         failover.as_millis()
     ))
 }

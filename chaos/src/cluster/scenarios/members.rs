@@ -1,4 +1,4 @@
-//! Hubs come and go on purpose.
+//! Scenarios for planned maintenance: replacing a hub and restarting all hubs in turn.
 
 use std::time::Instant;
 
@@ -16,19 +16,19 @@ pub(super) async fn replaced(options: &GroupOptions) -> Result<String> {
     let site = Site::join(&group, "east").await?;
     let delivery = Delivery::new(&group, "blue")?;
     delivery.deliver(&group, &site, "blue").await?;
-    let wanted = delivery.manifests(&group, &site, 0).await.context("at the first hub")?;
+    let wanted = delivery.manifests(&group, &site, 0).await.context("failed to read the manifests from hub 1")?;
     let mut stage = Stage::over(group, options.seed).await?;
     let last = stage.group.size() - 1;
     let started = Instant::now();
     stage.group.replace(last, 0).await?;
     let joined = started.elapsed();
-    // Another one is lost: what is left, the new hub among them, must have everything.
+    // Lose a second hub. The remaining hubs, including the new one, must have all manifests.
     stage.group.kill(0)?;
     stage.workload.acknowledged_after(Instant::now()).await?;
     for hub in 1..stage.group.size() {
         wait_until(WAIT_DEADLINE, format!("the manifests at hub {}", hub + 1), async || {
             let found = delivery.manifests(&stage.group, &site, hub).await?;
-            ensure!(found == wanted, "{found} instead of {wanted}");
+            ensure!(found == wanted, "expected {wanted}, found {found}");
             Ok(Some(()))
         })
         .await?;
@@ -36,7 +36,7 @@ pub(super) async fn replaced(options: &GroupOptions) -> Result<String> {
     stage.group.restart(0)?;
     let end = stage.examine().await?;
     site.stop().await?;
-    Ok(format!("replaced within {} ms; manifests are at every hub that is left\n{end}", joined.as_millis()))
+    Ok(format!("hub replaced in {} ms; every remaining hub has the manifests\n{end}", joined.as_millis()))
 }
 
 pub(super) async fn rolling_restart(options: &GroupOptions) -> Result<String> {
@@ -45,16 +45,16 @@ pub(super) async fn rolling_restart(options: &GroupOptions) -> Result<String> {
     for hub in 0..stage.group.size() {
         stage.group.terminate(hub).await?;
         stage.group.restart(hub)?;
-        // The next one only goes when this one serves again.
+        // Stop the next hub only after this one is ready again.
         stage.group.ready(hub).await?;
         stage.workload.acknowledged_after(Instant::now()).await?;
     }
     let (took, gap) = (start.elapsed(), stage.workload.recorder().longest_gap(start, Instant::now()));
     let end = stage.examine().await?;
     let counts = stage.workload.recorder().counts();
-    ensure!(counts.abandoned == 0, "{} operations failed for clients that retry", counts.abandoned);
+    ensure!(counts.abandoned == 0, "{} client operations failed despite retries", counts.abandoned);
     Ok(format!(
-        "all hubs restarted in {} ms, longest gap {} ms, {} attempts repeated, no error\n{end}",
+        "all hubs restarted in {} ms, longest gap between writes {} ms, {} retries, no errors\n{end}",
         took.as_millis(),
         gap.as_millis(),
         counts.retries

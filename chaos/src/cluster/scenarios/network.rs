@@ -1,4 +1,4 @@
-//! The network between the hubs fails.
+//! Scenarios with network faults between the hubs.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,8 @@ pub(super) async fn leader_partitioned(options: &GroupOptions) -> Result<String>
     stage.group.links()?.heal();
     let end = stage.examine().await?;
     Ok(format!(
-        "hub {} after hub {}, next acknowledged write after {} ms; the old leader labelled {labelled} reads\n{end}",
+        "hub {} replaced hub {} as leader; next acknowledged write after {} ms; the old leader marked {labelled} \
+         reads as possibly stale\n{end}",
         new + 1,
         old + 1,
         failover.as_millis()
@@ -54,20 +55,21 @@ pub(super) async fn one_way(options: &GroupOptions) -> Result<String> {
     let end = stage.examine().await?;
     let millis: Vec<String> = times.iter().map(|time| time.as_millis().to_string()).collect();
     Ok(format!(
-        "next acknowledged write and longest gap: {} ms with the leader unheard, {} ms with the leader deaf\n{end}",
+        "next acknowledged write and longest gap between writes: {} ms with traffic from the leader blocked, {} \
+         ms with traffic to the leader blocked\n{end}",
         millis.get(..2).unwrap_or_default().join(" and "),
         millis.get(2..).unwrap_or_default().join(" and ")
     ))
 }
 
-/// Which datagrams of the leader are blocked.
+/// The direction in which the leader's traffic is blocked.
 #[derive(Clone, Copy, Debug)]
 enum Direction {
     From,
     To,
 }
 
-/// As bad as the failure model says; delays that still allow an election.
+/// The worst network conditions that hubs must tolerate. The delays are short enough for an election to succeed.
 const ROUGH: Weather = Weather {
     blocked: false,
     lost: 300,
@@ -93,9 +95,14 @@ pub(super) async fn rough(options: &GroupOptions) -> Result<String> {
     stage.group.links()?.heal();
     let end = stage.examine().await?;
     Ok(format!(
-        "{written} writes in {} s, longest gap {} ms, {} elections; {traffic:?}\n{end}",
+        "{written} writes in {} s, longest gap between writes {} ms, {} elections; {} of {} datagrams dropped, \
+         {} forwarded, {} from unknown senders\n{end}",
         ROUGH_TIME.as_secs(),
         gap.as_millis(),
-        after.1.saturating_sub(before.1)
+        after.1.saturating_sub(before.1),
+        traffic.dropped,
+        traffic.received,
+        traffic.forwarded,
+        traffic.strangers
     ))
 }

@@ -1,4 +1,4 @@
-//! The agent's disk: atomic batches, and content that becomes durable only with the next checkpoint.
+//! The simulated agent disk. Writes are atomic batches, and blobs become durable only with the next checkpoint.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,11 +16,11 @@ use windlass_protocol::{
 
 use crate::sim::event::Key;
 
-/// What survives the agent's process: checkpoint, blobs, resume points.
+/// The agent data that survives a crash: checkpoint, blobs and resume points.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) position: (Epoch, Generation),
-    /// With whether the hub's epoch does not know it.
+    /// Each assignment, and whether it is orphaned (unknown to the hub's current epoch).
     pub(crate) assignments: BTreeMap<NamespacedName, (Assignment, bool)>,
     pub(crate) tombstones: BTreeMap<Key, Tombstone>,
     pub(crate) resume: BTreeMap<Key, ResumePoint>,
@@ -29,7 +29,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Content by address, durable or not.
+    /// Returns the blob with this digest, whether it is durable or only staged.
     pub(crate) fn blob(&self, digest: Digest) -> Option<&Arc<Vec<u8>>> {
         self.staged.get(&digest).or_else(|| self.blobs.get(&digest))
     }
@@ -38,12 +38,13 @@ impl Disk {
         self.staged.insert(digest, Arc::new(content));
     }
 
-    /// The process ended before a checkpoint.
+    /// Discards the blobs that were not yet checkpointed, as a crash does.
     pub(crate) fn lose_staged(&mut self) {
         self.staged.clear();
     }
 
-    /// Makes a change durable, in one batch, after its content; gives the assignments that became orphans.
+    /// Makes the staged blobs durable and then stores `change` atomically. Returns the assignments that became
+    /// orphaned.
     pub(crate) fn accept(&mut self, change: &DesiredChange) -> Result<BTreeSet<NamespacedName>, String> {
         self.blobs.append(&mut self.staged);
         if let Some(missing) = change.content.iter().find(|digest| !self.blobs.contains_key(digest)) {
@@ -73,7 +74,7 @@ impl Disk {
         Ok(orphans)
     }
 
-    /// The assignment is gone from the cluster: only its tombstone stays until the hub has heard of it.
+    /// Removes a deleted assignment. Its tombstone remains until the hub acknowledges the deletion.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.resume.remove(key);
         if self.assignments.get(&key.0).is_some_and(|(assignment, _)| assignment.uid == key.1) {
@@ -81,7 +82,7 @@ impl Disk {
         }
     }
 
-    /// The manifests of a bundle.
+    /// Returns the manifests of a bundle.
     pub(crate) fn bundle(&self, digest: Digest) -> Result<Vec<Value>, String> {
         let missing = |digest: Digest| format!("content {digest} is not on the disk of this agent");
         let index = self.blob(digest).ok_or_else(|| missing(digest))?;

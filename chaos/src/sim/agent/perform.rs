@@ -1,5 +1,5 @@
-//! Requests of an agent at its API server: performed when they arrive, failed or answered into the void when a fault strikes,
-//! and judged by the invariants before they change anything.
+//! An agent's requests to its simulated API server. A fault can fail a request or lose its response, and the invariants
+//! check each write and deletion.
 
 use std::sync::Arc;
 
@@ -22,12 +22,12 @@ use crate::{
 };
 
 impl World {
-    /// A request reaches the API server (or the disk).
+    /// Performs an agent's action when it reaches the API server or the disk.
     pub(crate) fn perform(&mut self, name: &str, incarnation: Incarnation, key: Key, action: Action) {
         let Some(agent) = self.agents.get_mut(name) else { return };
         let Action { id, work } = action;
         let is_request = !matches!(work, Work::Persist(_) | Work::RefreshKinds);
-        // A request that left a process which has ended still arrives; what the process meant to write to its disk does not.
+        // A request from a crashed process still arrives, but its pending disk writes are lost.
         let is_alive = agent.process(incarnation).is_some();
         if !is_alive && !is_request {
             return;
@@ -110,7 +110,7 @@ impl World {
                 self.time.note(format_args!("agent {name} untracks {object} of {}", key.0));
                 untracked.map_or(Outcome::Gone, |live| Outcome::Applied(Arc::new(live)))
             }
-            // No hook has a finalizer or Pods here: they end at once.
+            // Simulated hooks have no finalizers or Pods, so they finish immediately.
             Work::LetGo { .. } => Outcome::Gone,
             Work::Pods { .. } => Outcome::Observed(Vec::new()),
             Work::Persist(_) | Work::RefreshKinds => Outcome::Done,

@@ -1,4 +1,5 @@
-//! The process of an agent: one machine an assignment, polled after each input; what it asks for becomes events.
+//! The simulated agent process. It polls one reconciler per assignment after each input and turns their actions into
+//! events.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,33 +26,34 @@ use crate::{
     },
 };
 
-/// Actions of one machine that are begun in one turn; it is asked again at the next event.
+/// The maximum number of actions taken from one reconciler per poll. It is polled again at the next event.
 const ACTIONS_PER_TURN: usize = 64;
 
-/// Everything that is lost when the process ends.
+/// The agent's in-memory state, which a crash discards.
 #[derive(Debug)]
 pub(in crate::sim) struct Process {
     pub(in crate::sim) incarnation: Incarnation,
     environment: Arc<Environment>,
     slots: BTreeMap<Key, Slot>,
-    /// New assignments that wait for the end of another of the same name.
+    /// New assignments that wait until an older assignment with the same name is deleted.
     waiting: BTreeMap<NamespacedName, Assignment>,
     dirty: BTreeSet<Key>,
     pub(in crate::sim) reports: Reports,
     pub(in crate::sim) asker: Asker,
     pub(super) uplink: Option<Uplink>,
-    /// This identity never comes back.
+    /// Whether a hub has permanently refused the agent's current identity.
     pub(super) refused: bool,
     wake_at: Option<Millis>,
 }
 
-/// An assignment and the machine that works on it.
+/// The reconciler of one assignment and its bookkeeping.
 #[derive(Debug)]
 struct Slot {
     machine: Reconciler,
     ending: bool,
     failed: BTreeSet<Digest>,
-    /// Observations under way: changes wait for their answer, which may be older.
+    /// The list requests in progress, with the watch events buffered for each. Events are applied after the response,
+    /// which may be older than them.
     observing: BTreeMap<ActionId, (windlass_engine::GroupKind, Vec<LiveChange>)>,
 }
 
@@ -75,11 +77,11 @@ impl Process {
         self.uplink.as_ref().map(|uplink| uplink.link)
     }
 
-    /// Takes up what is on the disk.
+    /// Restores the assignments and tombstones from the disk.
     pub(super) fn restore(&mut self, disk: &Disk) {
         for (name, (assignment, orphaned)) in &disk.assignments {
             let key = (name.clone(), assignment.uid.clone());
-            // As the real disk does: through its text form.
+            // Round-trip through JSON, as the real checkpoint does.
             let resume = disk.resume.get(&key).and_then(|point| serde_json::to_vec(point).ok());
             let resume = resume.and_then(|text| serde_json::from_slice::<ResumePoint>(&text).ok());
             self.insert(assignment.clone(), resume);
@@ -92,7 +94,7 @@ impl Process {
         }
     }
 
-    /// A change of desired state that is on the disk.
+    /// Applies a desired-state change that has been written to disk.
     pub(super) fn handle_desired(&mut self, change: DesiredChange, orphaned: &BTreeSet<NamespacedName>) {
         for tombstone in &change.tombstones {
             self.bury(tombstone);
@@ -141,7 +143,7 @@ impl Process {
         self.dirty.insert(key);
     }
 
-    /// Carries out a tombstone; without anything to end, says so.
+    /// Starts the deletion that a tombstone requests. If the assignment is unknown, reports it as deleted immediately.
     pub(super) fn bury(&mut self, tombstone: &Tombstone) {
         let key = (tombstone.application.clone(), tombstone.uid.clone());
         if self.waiting.get(&key.0).is_some_and(|assignment| assignment.uid == key.1) {
@@ -158,7 +160,7 @@ impl Process {
         }
     }
 
-    /// Ends what a delta did not name: a planted bug.
+    /// Deletes all assignments that are not in `known`. This is the planted bug `AbsenceDeletes`.
     pub(super) fn bury_absent(&mut self, known: &BTreeSet<NamespacedName>) {
         let absent: Vec<Key> = self.slots.keys().filter(|key| !known.contains(&key.0)).cloned().collect();
         for (application, uid) in absent {
@@ -173,7 +175,7 @@ impl Process {
         }
     }
 
-    /// Brings a change to every machine that it concerns.
+    /// Passes a watch event to every reconciler that is interested in the resource.
     pub(super) fn observe_change(&mut self, change: &LiveChange) {
         let (key, tracking) = match change {
             LiveChange::Present(object) => {
@@ -205,12 +207,12 @@ impl Process {
         self.dirty.insert(key.clone());
     }
 
-    /// The tracking name of an assignment, and whether it still is there.
+    /// Returns the assignment for `key`, if the process still has it.
     pub(super) fn assignment(&self, key: &Key) -> Option<&Assignment> {
         self.slots.get(key).map(|slot| slot.machine.assignment())
     }
 
-    /// Polls what is dirty or due; gives the actions to perform.
+    /// Polls the reconcilers that have new input or an expired timer, and returns their actions.
     fn poll(&mut self, disk: &Disk, plant: Option<Plant>, now: Millis) -> Vec<(Key, Action)> {
         let due = self.slots.iter().filter(|(_, slot)| slot.machine.poll_timeout().is_some_and(|at| at <= now));
         let due: Vec<Key> = due.map(|(key, _)| key.clone()).collect();
@@ -255,7 +257,7 @@ impl Process {
         }
     }
 
-    /// Assignments whose end is complete; forgotten here, to be forgotten on the disk.
+    /// Removes and returns the assignments whose deletion has completed. The caller removes them from the disk.
     fn take_ended(&mut self) -> Vec<Key> {
         let done = |slot: &Slot| matches!(slot.machine.status().end, Some(End::Done));
         let ended: Vec<Key> =
@@ -270,7 +272,7 @@ impl Process {
         ended
     }
 
-    /// The next timer that is not scheduled yet.
+    /// Returns the next wake-up time, or `None` if none is needed or an earlier one is already scheduled.
     fn next_wake(&mut self, now: Millis) -> Option<Millis> {
         let session = self.uplink.as_ref().and_then(|uplink| uplink.session.poll_timeout());
         let next = self.slots.values().filter_map(|slot| slot.machine.poll_timeout()).chain(session).min();
@@ -283,7 +285,7 @@ impl Process {
     }
 }
 
-/// A planted bug: the policy's `prune` is not read.
+/// Enables pruning regardless of the sync policy. This is the planted bug `PrunesAlways`.
 fn prune_always(machine: &mut Reconciler) {
     let mut assignment = machine.assignment().clone();
     if let Some(automated) = assignment.policy.automated.as_mut().filter(|automated| !automated.prune) {
@@ -293,7 +295,7 @@ fn prune_always(machine: &mut Reconciler) {
 }
 
 impl World {
-    /// After any input of an agent: polls its machines, sends what waits, sets timers.
+    /// Polls an agent's reconcilers, sends its pending status reports and sets its timers. Call this after every input.
     pub(crate) fn pump(&mut self, name: &str) {
         let (now, plant) = (self.time.now, self.plant);
         let Some(agent) = self.agents.get_mut(name) else { return };
@@ -312,7 +314,7 @@ impl World {
         if let Some(uid) = self.agents.get(name).and_then(|agent| agent.cluster_uid().map(ToOwned::to_owned)) {
             for key in ended {
                 self.coverage.ended += 1;
-                self.time.note(format_args!("agent {name} has ended {}", key.0));
+                self.time.note(format_args!("agent {name} finished deleting {}", key.0));
                 self.invariants.releases.forget(&uid, Some(&key.1));
                 self.invariants.operations.ended(&uid, &key);
             }

@@ -1,4 +1,5 @@
-//! Numbered receipts, kept until the hub has committed them; at most one waits for each assignment.
+//! The agent's queue of numbered status reports, which are kept until the hub commits them. A newer report for an
+//! assignment replaces the queued one.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub(in crate::sim) struct Reports {
 }
 
 impl Reports {
-    /// Takes the state of an assignment; makes a receipt only of what is new.
+    /// Queues a status report if the assignment's status has changed. Returns whether it did.
     pub(super) fn offer(&mut self, view: &StatusView, now: Millis) -> bool {
         let mut receipt = view.receipt(now, None);
         let mut replaced = None;
@@ -60,7 +61,7 @@ impl Reports {
         }
     }
 
-    /// An answer of a check; only the newest one waits.
+    /// Queues a rollout check result, replacing any queued result of the same check.
     pub(in crate::sim) fn checked(&mut self, answer: Receipt) {
         let subject = |receipt: &Receipt| match receipt {
             Receipt::Checked { application, check, .. } => Some((application.clone(), check.clone())),
@@ -71,7 +72,8 @@ impl Reports {
         self.push(answer);
     }
 
-    /// Everything up to a number is committed; gives the ends that the hub now knows.
+    /// Drops the reports up to `up_to`, which the hub has committed. Returns the assignments whose deletion they
+    /// confirmed.
     pub(super) fn committed(&mut self, up_to: ReceiptSeq) -> Vec<(NamespacedName, String)> {
         let rest = self.waiting.split_off(&up_to.next());
         let done = std::mem::replace(&mut self.waiting, rest);
@@ -91,7 +93,7 @@ impl Reports {
         ended.collect()
     }
 
-    /// What waits behind a cursor, which moves on.
+    /// Returns the queued reports after `cursor` and advances the cursor.
     pub(super) fn upload(&self, cursor: &mut ReceiptSeq) -> Vec<(ReceiptSeq, Receipt)> {
         let receipts: Vec<_> =
             self.waiting.range(cursor.next()..).map(|(seq, receipt)| (*seq, receipt.clone())).collect();

@@ -1,4 +1,5 @@
-//! The agent's end of a connection: drives [`AgentSession`], enrols, dials, and sends receipts until they are committed.
+//! The agent side of a connection. It enrols, connects, drives [`AgentSession`] and resends status reports until they
+//! are committed.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ use crate::{
     },
 };
 
-/// One connection, seen from the agent.
+/// The agent's state for one connection to a hub.
 #[derive(Debug)]
 pub(super) struct Uplink {
     pub(super) link: u64,
@@ -31,7 +32,7 @@ pub(super) struct Uplink {
 }
 
 impl World {
-    /// Redeems the token that the agent was given, at any hub; tried again until it works.
+    /// Redeems the agent's join token at a random running hub, retrying until a hub responds.
     pub(crate) fn enrol(&mut self, name: &str) {
         let hubs: Vec<u64> = self.hubs.iter().filter(|(_, node)| node.up).map(|(id, _)| *id).collect();
         let again = Millis(self.time.random.between(500, 3_000));
@@ -61,7 +62,7 @@ impl World {
         let uid = match result {
             Some(Ok(Reply { cluster: Some((_, uid)), .. })) => uid,
             Some(_) => {
-                // A new token has to come from people.
+                // The token was rejected, so a user must create a new one.
                 agent.token = None;
                 return;
             }
@@ -72,7 +73,8 @@ impl World {
         };
         agent.token = None;
         if agent.cluster_uid().is_some_and(|known| known != uid) {
-            // Another registration of the cluster: its generations begin anew, so what the disk holds must not outrank them.
+            // The cluster was registered again and its generations restart, so the old position on disk must not
+            // outrank them.
             agent.disk.position = Default::default();
         }
         agent.identity = Some((serial, uid.clone()));
@@ -85,7 +87,7 @@ impl World {
         self.time.after(Millis(5), Event::Dial { agent: name.to_owned(), incarnation });
     }
 
-    /// Dials any hub that is up.
+    /// Connects an agent to a random running hub.
     pub(crate) fn dial(&mut self, name: &str, incarnation: Incarnation) {
         let hubs: Vec<u64> = self.hubs.iter().filter(|(_, node)| node.up).map(|(id, _)| *id).collect();
         let hub = self.time.random.pick(&hubs).copied();
@@ -101,7 +103,7 @@ impl World {
             self.time.after(again, Event::Dial { agent: name.to_owned(), incarnation });
             return;
         };
-        self.time.note(format_args!("agent {name} dials hub {hub:?} on link {link}"));
+        self.time.note(format_args!("agent {name} connects to hub {} on link {link}", hub.unwrap_or_default()));
         let mut hello = handshake::hello("agent");
         hello.capabilities.push(rules);
         let session = AgentSession::new(hello, incarnation, position.0, position.1);
@@ -112,7 +114,7 @@ impl World {
         self.drive_agent(name);
     }
 
-    /// The connection is gone; another hub is tried soon.
+    /// Clears the agent's lost connection and schedules a reconnect.
     pub(crate) fn connection_lost(&mut self, name: &str, link: u64) {
         let again = Millis(self.time.random.between(20, 2_000));
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process.as_mut()) else { return };
@@ -124,7 +126,7 @@ impl World {
         self.time.after(again, Event::Dial { agent: name.to_owned(), incarnation });
     }
 
-    /// A frame of the hub arrives at the agent.
+    /// Delivers a frame from the hub to the agent.
     pub(crate) fn agent_receives(&mut self, name: &str, link: u64, frame: &Frame) {
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process.as_mut()) else { return };
         let Some(uplink) = process.uplink.as_mut().filter(|uplink| uplink.link == link) else { return };
@@ -142,20 +144,20 @@ impl World {
         };
         if let Err(error) = handled {
             if self.is_bad(name) {
-                // It hears what its bad frames brought about.
+                // The misbehaving agent can receive invalid frames in response to its own.
                 self.break_link(link);
                 return;
             }
-            self.refuse(format!("link {link}: agent {name} refuses: {error}"));
+            self.refuse(format!("link {link}: agent {name} rejected a frame from the hub: {error}"));
             return;
         }
         self.drive_agent(name);
         self.pump(name);
     }
 
-    /// Performs what the agent's session wants.
+    /// Performs the pending actions of the agent's session.
     pub(crate) fn drive_agent(&mut self, name: &str) {
-        // Bounded: each action comes from one input.
+        // The bound is a safeguard: each action results from one input.
         for _ in 0..10_000 {
             let Some(agent) = self.agents.get_mut(name) else { return };
             let Some(process) = agent.process.as_mut() else { return };
@@ -170,9 +172,9 @@ impl World {
                     let content = agent.disk.blob(digest).cloned();
                     let content = content.as_ref().map(|content| content.as_slice());
                     if let Err(error) = uplink.session.handle_loaded(digest, content) {
-                        let rule =
-                            "an agent can always read its own checkpoint, for it works from that when no hub answers";
-                        self.fail("content on disk is what it was", rule, error.to_string());
+                        let rule = "an agent must be able to read its own checkpoint, because it depends on it when no \
+                             hub is reachable";
+                        self.fail("checkpoint content is intact", rule, error.to_string());
                         return;
                     }
                 }
@@ -194,7 +196,7 @@ impl World {
                     return;
                 }
                 AgentAction::Refused { reason, retry } => {
-                    // A refusal of an identity that was replaced meanwhile says nothing.
+                    // Ignore a refusal of an identity that has since been replaced.
                     let identity = agent.identity.as_ref().map(|(serial, uid)| (uid, serial));
                     let of_link = self.links.get(&link).map(|link| (&link.cluster, &link.serial));
                     process.refused = retry == Retry::Never && identity == of_link;
@@ -208,7 +210,7 @@ impl World {
         }
     }
 
-    /// Disk first, then the machines, then the hub may know.
+    /// Writes a desired-state change to disk, passes it to the reconcilers, and only then acknowledges it to the hub.
     fn checkpoint(&mut self, name: &str, change: DesiredChange) {
         let plant = self.plant;
         let Some(agent) = self.agents.get_mut(name) else { return };
@@ -219,7 +221,7 @@ impl World {
         let orphaned = match agent.disk.accept(&change) {
             Ok(orphaned) => orphaned,
             Err(error) => {
-                let rule = "a checkpoint names only manifests that are on the disk already";
+                let rule = "a checkpoint may reference only manifests that are already on disk";
                 self.fail("content is durable before its checkpoint", rule, error);
                 return;
             }
@@ -245,7 +247,7 @@ impl World {
         self.coverage.checkpoints += 1;
         self.coverage.orphaned += orphaned.len() as u64;
         self.time.note(format_args!(
-            "agent {name} has {} {} on disk: assigned [{assigned}], to end [{ends}], {} orphans",
+            "agent {name} checkpointed epoch {} generation {}: assigned [{assigned}], to delete [{ends}], {} orphaned",
             position.0,
             position.1,
             orphaned.len()
@@ -255,7 +257,7 @@ impl World {
         }
     }
 
-    /// Sends the receipts that wait.
+    /// Sends the agent's queued status reports to the hub.
     pub(crate) fn upload(&mut self, name: &str) {
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process.as_mut()) else { return };
         let Some(uplink) = process.uplink.as_mut().filter(|uplink| uplink.connected) else { return };
