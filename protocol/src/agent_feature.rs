@@ -1,4 +1,4 @@
-//! Features of an agent that some work depends on, and how a hub finds out which of them an agent lacks.
+//! Agent features that some Applications depend on, and how a hub detects which of them an agent lacks.
 
 use serde_json::Value;
 
@@ -20,7 +20,8 @@ pub enum AgentFeature {
     ApplicationRules,
     /// The agent rejects partial query results and NaN series in checks.
     CompleteCheckResults,
-    /// The agent limits the requests of users to their project, and makes them as its service account.
+    /// The agent restricts user requests (logs, live objects, actions) to the Application's project and impersonates
+    /// the project's service account.
     ScopedRequests,
     /// The agent uses a Lease, and stops writing when it is superseded or revoked.
     SingleWriter,
@@ -44,7 +45,7 @@ impl AgentFeature {
         }
     }
 
-    /// Returns the features that the agent with this hello lacks.
+    /// Returns the features that an agent lacks, based on the capabilities in its hello.
     #[must_use]
     pub fn missing_from(hello: &Hello) -> Vec<Self> {
         let offers = |capability: &str| hello.capabilities.iter().any(|name| name == capability);

@@ -1,78 +1,82 @@
-//! Questions of a hub to an agent, each on a stream of its own that the hub opens: logs, Events, live objects, actions.
+//! On-demand requests from a hub to an agent: logs, Events, live objects and resource actions. The hub opens one stream
+//! per request.
 //!
 //! ```text
 //! hub                                       agent
 //!   AskRequest::Scope --------------------->  only with SCOPE_CAPABILITY: the project's limits for the next frame
-//!   AskRequest ---------------------------->  is it the named assignment's? find it
+//!   AskRequest ---------------------------->  the agent checks that the resource belongs to the Application
 //!   <------------------------------ Accepted  within ANSWER_SECONDS, or Failed
-//!   <---------------------- Part, Part, ...   at most CREDIT_PARTS that were not read yet
-//!   More(parts) --------------------------->  as the reader takes them
+//!   <---------------------- Part, Part, ...   at most CREDIT_PARTS unread parts
+//!   More(parts) --------------------------->  as the reader consumes parts
 //!   <--------------------- End or Failed
 //! ```
 //!
-//! The parts of an answer are one run of bytes: lines of JSON, each ended by a line feed. What a line is depends on the question:
-//! [`LogLine`], an Event, [`LiveObject`], [`ActionOffer`] or [`TreeNode`]. A hub asks only agents that say [`CAPABILITY`]. A reader that stands still
-//! stops its own agent's stream by credit, below what QUIC holds for the connection, so that receipts never wait for it. Ending
-//! either half of the stream cancels the question.
+//! The parts of a response form one byte stream of newline-terminated JSON lines. Depending on the request, each line
+//! is a [`LogLine`], an Event, a [`LiveObject`], an [`ActionOffer`] or a [`TreeNode`]. A hub sends requests only to
+//! agents that offer [`CAPABILITY`]. Credit-based flow control pauses a response whose reader is slow before it fills
+//! the QUIC connection window, so status reports are never delayed. Closing either half of the stream cancels the
+//! request.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{codec::as_bytes, ids::NamespacedName, manifest::ResourceKey, message::Permitted, status::Health};
 
-/// Capability of agents that answer questions, and of hubs that ask them.
+/// The handshake capability of hubs and agents that support on-demand requests.
 pub const CAPABILITY: &str = "ask";
-/// Capability of agents that accept [`AskRequest::Scope`] and answer within it.
+/// The handshake capability of agents that accept [`AskRequest::Scope`] and enforce its limits.
 pub const SCOPE_CAPABILITY: &str = "ask-scope";
-/// Questions to one agent at a time; also the streams that QUIC lets a hub open.
+/// The maximum number of concurrent requests to one agent. It is also the number of QUIC streams that a hub may open.
 pub const ASKS_MAX: usize = 16;
-/// Of these, followed logs.
+/// The maximum number of concurrent requests to one agent that follow a log.
 pub const FOLLOWS_MAX: usize = 8;
-/// Bytes of one [`AskReply::Part`].
+/// The maximum size in bytes of one [`AskReply::Part`].
 pub const PART_BYTES: usize = 64 * 1024;
-/// Parts sent ahead of the reader. 16 questions × 4 × 64 KiB are half of the window of a connection.
+/// The number of parts that an agent may send ahead of the reader. 16 requests × 4 parts × 64 KiB use half of the QUIC
+/// connection window.
 pub const CREDIT_PARTS: u32 = 4;
-/// Bytes of one answer that is not a followed log.
+/// The maximum size in bytes of a response, except for followed logs.
 pub const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The first answer comes within this time.
+/// The timeout in seconds for the agent's first response frame.
 pub const ANSWER_SECONDS: u64 = 15;
-/// A reader that takes nothing for so long is given up.
+/// The time in seconds after which a request is cancelled if its reader consumes nothing.
 pub const STALL_SECONDS: u64 = 60;
-/// A followed log ends after this time.
+/// The maximum duration in seconds of a followed log stream.
 pub const FOLLOW_SECONDS: u64 = 3_600;
-/// Pods whose logs are merged.
+/// The maximum number of pods whose logs are merged into one response.
 pub const PODS_MAX: usize = 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AskRequest {
-    /// Logs of a pod, or of all pods of an object. Lines of [`LogLine`].
+    /// Requests the logs of one pod, or of all pods of a resource. The response consists of [`LogLine`]s.
     Logs { of: AskedAssignment, query: LogQuery },
-    /// Events about an object. Lines of core/v1 Events.
+    /// Requests the Kubernetes Events of a resource. The response consists of core/v1 Events.
     Events {
         of: AskedAssignment,
-        /// A managed object, or one that a managed object owns.
+        /// A resource that the Application manages, or one that such a resource owns.
         object: ResourceKey,
-        /// Only about the object with this uid; any when empty.
+        /// The UID that the Events must refer to. Empty matches any UID.
         uid: String,
     },
-    /// Desired and live objects; all of the assignment when no key is given. Lines of [`LiveObject`].
+    /// Requests the desired and live state of the resources in `keys`, or of all the Application's resources if it is
+    /// empty. The response consists of [`LiveObject`]s.
     Live { of: AskedAssignment, keys: Vec<ResourceKey> },
-    /// What can be done with an object. Lines of [`ActionOffer`].
+    /// Requests the actions that are available for a resource. The response consists of [`ActionOffer`]s.
     Actions { of: AskedAssignment, object: ResourceKey },
-    /// Does something with an object. No lines.
+    /// Runs a resource action, such as `restart`. The response has no lines.
     Act {
         of: AskedAssignment,
         object: ResourceKey,
-        /// Name of an action, as offered.
+        /// The name of the action, as listed in an [`ActionOffer`].
         action: String,
-        /// Names and values.
+        /// The action's parameters as (name, value) pairs.
         parameters: Vec<(String, String)>,
-        /// Who asked, for the agent's log.
+        /// The user who requested the action, for the agent's log.
         subject: String,
     },
-    /// The objects of the assignment, and what they own. Lines of [`TreeNode`].
+    /// Requests the Application's resources and all resources that they own. The response consists of [`TreeNode`]s.
     Tree { of: AskedAssignment },
-    /// Changes an object by hand. No lines.
+    /// Patches or deletes a live resource on behalf of a user. The response has no lines.
     Change { of: AskedAssignment, object: ResourceKey, change: ObjectChange, subject: String },
     /// The limits for the request in the next frame. Only for agents with [`SCOPE_CAPABILITY`].
     Scope { of: AskedAssignment, scope: AskScope },
@@ -87,24 +91,24 @@ pub struct AskScope {
     pub user: Option<String>,
 }
 
-/// What a person does with an object of a cluster.
+/// A manual change that a user requests for a live resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectChange {
     Delete {
-        /// Leave what it owns.
+        /// Whether to keep the resource's dependents.
         orphan: bool,
-        /// At once, without its time to end.
+        /// Whether to delete immediately, without a grace period.
         force: bool,
     },
     /// JSON merge patch.
     Merge { patch: String },
     /// Strategic merge patch.
     Strategic { patch: String },
-    /// JSON patch: a list of operations.
+    /// JSON patch (RFC 6902).
     Operations { patch: String },
 }
 
-/// The assignment that a question is about: nothing else of the cluster is answered for.
+/// The Application that a request refers to. The agent serves only resources that belong to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskedAssignment {
     /// Namespace and name of the Application.
@@ -114,123 +118,124 @@ pub struct AskedAssignment {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogQuery {
-    /// A managed object; all of the assignment when its kind is empty.
+    /// The managed resource whose pods are read. An empty kind selects all of the Application's pods.
     pub object: ResourceKey,
-    /// Only this pod, when not empty.
+    /// The name of the only pod to read. Empty selects all pods.
     pub pod: String,
-    /// The default container when empty.
+    /// The container name. Empty selects the pod's default container.
     pub container: String,
-    /// Go on as lines are written.
+    /// Whether to keep streaming new lines.
     pub follow: bool,
-    /// Only the last lines of each pod.
+    /// The number of most recent lines to return per pod.
     pub tail_lines: Option<u64>,
-    /// Only lines of the last seconds.
+    /// The maximum age of the returned lines, in seconds.
     pub since_seconds: Option<u64>,
-    /// Only lines since a time (RFC 3339).
+    /// The earliest time of the returned lines, in RFC 3339 format.
     pub since_time: Option<String>,
-    /// Of the container before the last restart.
+    /// Whether to read the log of the container instance before the last restart.
     pub previous: bool,
-    /// Only lines with this text; with a leading `!`, those without it.
+    /// A substring that lines must contain. With a leading `!`, lines must not contain it.
     pub filter: String,
 }
 
-/// A frame from the hub after the question.
+/// A flow-control frame that the hub sends after its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AskControl {
-    /// So many more parts may be sent.
+    /// Allows the agent to send `parts` more parts.
     More { parts: u32 },
 }
 
-/// A frame of the answer.
+/// One frame of an agent's response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AskReply {
-    /// It will be answered: parts follow.
+    /// The agent accepted the request, and parts follow.
     Accepted,
-    /// At most [`PART_BYTES`] of the answer.
+    /// A part of the response, of at most [`PART_BYTES`].
     Part {
-        /// Bytes of lines; a line may go on in the next part.
+        /// Bytes of JSON lines. A line can continue in the next part.
         #[serde(with = "as_bytes")]
         content: Vec<u8>,
     },
-    /// That was all.
+    /// The response is complete.
     End,
-    /// No answer, or no more of it.
+    /// The request failed, possibly after some parts were sent.
     Failed {
-        /// Which kind of trouble.
+        /// The category of the failure.
         reason: AskFailure,
-        /// A sentence for people.
+        /// A human-readable description of the failure.
         message: String,
     },
 }
 
-/// Why there is no answer.
+/// The reason why a request to an agent failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AskFailure {
-    /// The assignment or the object is not there, or the object is not the assignment's.
+    /// The Application or resource does not exist on the cluster, or the resource does not belong to the Application.
     NotFound,
-    /// The question cannot be answered as it stands.
+    /// The request is invalid.
     Invalid,
-    /// Too many questions, or an answer that is too long.
+    /// There are too many concurrent requests, or the response is too large.
     Limit,
-    /// The cluster does not let the agent.
+    /// The request is not permitted, for example by the cluster's RBAC.
     Forbidden,
-    /// The cluster refuses the change.
+    /// The API server rejected the change.
     Conflict,
-    /// The API server of the cluster cannot be reached or is busy.
+    /// The cluster's API server is unreachable or overloaded.
     Unavailable,
-    /// Something took too long.
+    /// The request timed out.
     Timeout,
-    /// No agent is connected. Only hubs say so.
+    /// The cluster's agent is not connected. Only hubs return this.
     Unreachable,
-    /// The agent does not know how to answer. Only hubs say so.
+    /// The agent's version does not support the request. Only hubs return this.
     TooOld,
 }
 
-/// No answer, or no more of it.
+/// The error of a failed request to an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct AskError {
-    /// Which kind of trouble.
+    /// The category of the failure.
     pub reason: AskFailure,
-    /// A sentence for people.
+    /// A human-readable description of the failure.
     pub message: String,
 }
 
 impl AskError {
-    /// With a sentence for people.
+    /// Creates an error from a failure category and a human-readable message.
     pub fn new(reason: AskFailure, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 }
 
-/// One line of a log. Travels as JSON.
+/// One line of a pod log, sent as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogLine {
     /// Name of the pod.
     pub pod: String,
-    /// When the line was written, as the cluster says it; may be empty.
+    /// The timestamp that Kubernetes reported for the line. It can be empty.
     pub time: String,
-    /// Without line feed.
+    /// The text of the line, without the trailing newline.
     pub content: String,
 }
 
-/// A desired object beside the live one. Travels as JSON; values of Secrets are masked before they leave the cluster
+/// The desired and live state of one resource, sent as JSON. Secret values are masked before they leave the cluster
 /// ([`crate::secrets::mask_states`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LiveObject {
     pub key: ResourceKey,
-    /// As rendered, in its namespace; `None` when it is no longer desired.
+    /// The rendered manifest with its namespace filled in, or `None` if the resource is no longer desired.
     pub target: Option<Value>,
-    /// As it is in the cluster; `None` when it is not there.
+    /// The live object, or `None` if it does not exist in the cluster.
     pub live: Option<Value>,
-    /// `live` without ignored fields.
+    /// The live object without the fields that the diff ignores.
     pub normalized: Option<Value>,
-    /// What applying would make of it, without ignored fields; as `normalized` when nothing differs.
+    /// The predicted result of applying the manifest, without ignored fields. It equals `normalized` if there is no
+    /// difference.
     pub predicted: Option<Value>,
     pub hook: bool,
-    /// The agent finds a difference.
+    /// Whether the live state differs from the desired state.
     pub modified: bool,
     /// The reason why the live object is not shown; empty if it is shown.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -238,7 +243,8 @@ pub struct LiveObject {
 }
 
 impl LiveObject {
-    /// Returns the object without any information about its live state, or `None` if no manifest names it.
+    /// Removes all information about the live state and records `reason`. Returns `None` if the resource has no desired
+    /// manifest.
     #[must_use]
     pub fn withhold(self, reason: String) -> Option<Self> {
         let Self { key, target, hook, .. } = self;
@@ -259,20 +265,20 @@ pub fn involved_object(event: &Value) -> ResourceKey {
     }
 }
 
-/// An object in a tree of owners. Travels as JSON.
+/// A node of an Application's resource tree, sent as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TreeNode {
     pub key: ResourceKey,
-    /// Of its API, without the group.
+    /// The API version, without the group.
     pub version: String,
     pub uid: String,
-    /// What owns it within the tree; `None` for an object of the assignment itself.
+    /// The parent node, or `None` for a resource that the Application manages directly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<TreeOwner>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// RFC 3339.
+    /// The creation timestamp, in RFC 3339 format.
     pub created_at: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
@@ -286,20 +292,20 @@ pub struct TreeOwner {
     pub uid: String,
 }
 
-/// An action that can be asked for. Travels as JSON.
+/// A resource action that a user can run, such as `restart`. It is sent as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ActionOffer {
     pub name: String,
-    /// Not now.
+    /// Whether the action is unavailable in the resource's current state.
     pub disabled: bool,
-    /// Names of its parameters.
+    /// The names of the action's parameters.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub params: Vec<String>,
 }
 
 impl AskRequest {
-    /// The assignment that it is about.
+    /// Returns the Application that the request refers to.
     #[must_use]
     pub const fn of(&self) -> &AskedAssignment {
         match self {
@@ -314,13 +320,13 @@ impl AskRequest {
         }
     }
 
-    /// Whether the answer has no end of its own.
+    /// Returns whether the request follows a log, so that its response is open-ended.
     #[must_use]
     pub const fn follows(&self) -> bool {
         matches!(self, Self::Logs { query: LogQuery { follow: true, .. }, .. })
     }
 
-    /// Name of the question, for logs.
+    /// Returns a short name of the request type, for logging.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -336,17 +342,17 @@ impl AskRequest {
     }
 }
 
-/// Cuts the bytes of an answer into its lines.
+/// A buffer that splits the parts of a response into lines.
 #[derive(Debug, Default)]
 pub struct Lines {
     rest: Vec<u8>,
 }
 
 impl Lines {
-    /// The whole lines after these bytes came, without line feeds.
+    /// Appends `content` and returns the lines that it completes, without their newlines.
     ///
     /// # Errors
-    /// A line is longer than an answer may be.
+    /// Fails if a line exceeds [`ANSWER_BYTES_MAX`].
     pub fn push(&mut self, content: &[u8]) -> Result<Vec<Vec<u8>>, AskError> {
         let mut lines = Vec::new();
         let mut parts = content.split(|byte| *byte == b'\n');
@@ -357,12 +363,13 @@ impl Lines {
         }
         self.rest.extend_from_slice(last);
         if self.rest.len() > ANSWER_BYTES_MAX {
-            return Err(AskError::new(AskFailure::Limit, "a line of the agent's answer is too long"));
+            let message = format!("a line in the agent's response exceeds the limit of {ANSWER_BYTES_MAX} bytes");
+            return Err(AskError::new(AskFailure::Limit, message));
         }
         Ok(lines)
     }
 
-    /// Whether the bytes so far end with a line.
+    /// Returns whether no partial line is buffered.
     #[must_use]
     pub const fn is_whole(&self) -> bool {
         self.rest.is_empty()
@@ -374,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_go_on_over_parts() {
+    fn a_line_can_span_several_parts() {
         let mut lines = Lines::default();
         assert_eq!(lines.push(b"a\nb").unwrap(), [b"a".to_vec()]);
         assert!(!lines.is_whole());
@@ -391,8 +398,9 @@ mod tests {
     }
 
     #[test]
-    fn stalled_answers_never_fill_the_connection() {
-        // The window of a connection is 8 MiB (transport's `Tuning`); the rest is for receipts and what else there is.
+    fn stalled_responses_never_fill_the_connection() {
+        // The connection window is 8 MiB (`Tuning` in the transport crate). The rest must stay free for status reports
+        // and other traffic.
         let frame = PART_BYTES + crate::codec::HEADER_LEN + 16;
         let ahead = usize::try_from(CREDIT_PARTS).unwrap() * frame;
         assert!(ASKS_MAX * ahead < 5 * 1024 * 1024);

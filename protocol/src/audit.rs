@@ -1,7 +1,7 @@
-//! The record of writes, refusals and decisions: a chain in which each link names the one before by its hash, so that nobody changes, removes
-//! or adds one unseen.
+//! The audit log of writes, rejected requests and rollout decisions. It is a hash chain: each record contains the hash
+//! of the previous one, so changing, removing or inserting a record is detectable.
 //!
-//! Hubs write it, all the same; anybody can check it.
+//! Every hub writes identical records, and verifying them needs no key.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,49 +10,49 @@ use crate::{
     time::Millis,
 };
 
-/// One decision.
+/// The content of one audit record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// Wall time.
+    /// The wall-clock time of the event.
     pub at: Millis,
-    /// Empty where it is about no Rollout.
+    /// The Rollout that the record refers to. Empty if it refers to none.
     pub rollout: NamespacedName,
-    /// What was decided, such as `Started` or `approve`.
+    /// The recorded action, such as `Started` or `approve`.
     pub verdict: String,
-    /// A person, or `hub`.
+    /// The user who acted, or `hub` for an automatic action.
     pub by: String,
     pub reason: String,
-    /// What it was decided by: name and value.
+    /// The facts behind the action, as (name, value) pairs.
     pub inputs: Vec<(String, String)>,
 }
 
-/// A decision in its place.
+/// An audit record with its position and hashes in the chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// From 1, without a gap.
+    /// The record number. Numbers start at 1 and have no gaps.
     pub number: u64,
-    /// Hash of the link before; of the first one, zeros.
+    /// The hash of the previous record, or zeros for the first record.
     pub previous: Digest,
     pub decision: Decision,
-    /// Of everything above.
+    /// The hash of `number`, `previous` and `decision`.
     pub hash: Digest,
 }
 
-/// Where a chain is broken.
+/// The reason why the audit log failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Broken {
-    #[error("record {0} was changed: its content does not have its hash")]
+    #[error("audit record {0} was modified: its content does not match its hash")]
     Content(u64),
-    #[error("record {0} does not follow record {1}: something was removed or put between them")]
+    #[error("audit record {0} does not follow record {1}: records were removed, inserted or replaced")]
     Order(u64, u64),
-    #[error("record {0} has another hash than the one that was noted: the records were written anew")]
+    #[error("the hash of audit record {0} differs from the hash that you saved earlier: the audit log was rewritten")]
     Rewritten(u64),
-    #[error("record {0} is not there: the records end with {1}")]
+    #[error("audit record {0} is missing: the audit log ends at record {1}")]
     Short(u64, u64),
 }
 
 impl Link {
-    /// The link after another one.
+    /// Creates the record that follows `last`, or the first record if `last` is `None`.
     #[must_use]
     pub fn after(last: Option<&Self>, decision: Decision) -> Self {
         let (number, previous) = last.map_or((1, Digest([0; 32])), |last| (last.number.saturating_add(1), last.hash));
@@ -61,11 +61,12 @@ impl Link {
     }
 }
 
-/// Checks links in their order, the oldest first; the first one is taken as it is, since older ones may have been forgotten.
+/// A verifier for audit records, which must be passed oldest first. The first record's predecessor is not checked,
+/// because older records may have expired.
 #[derive(Clone, Debug, Default)]
 pub struct Verifier {
     last: Option<(u64, Digest)>,
-    /// Number and hash of a link as somebody noted them earlier.
+    /// The number and hash of a record that the user saved earlier, which the chain must match.
     noted: Option<(u64, Digest)>,
 }
 
@@ -75,10 +76,10 @@ impl Verifier {
         Self { last: None, noted }
     }
 
-    /// The next link.
+    /// Verifies the next record.
     ///
     /// # Errors
-    /// [`Broken`]: it is not what was once written there.
+    /// Returns [`Broken`] if the record was modified or does not follow the previous one.
     pub fn check(&mut self, link: &Link) -> Result<(), Broken> {
         if let Some((number, _)) =
             self.last.filter(|last| (last.0.saturating_add(1), last.1) != (link.number, link.previous))
@@ -95,10 +96,10 @@ impl Verifier {
         Ok(())
     }
 
-    /// Number and hash of the last link, `None` without any.
+    /// Finishes verification and returns the number and hash of the last record, if there was one.
     ///
     /// # Errors
-    /// [`Broken::Short`]: the chain ends before the one that was noted.
+    /// Returns [`Broken::Short`] if the chain ends before the record that the user saved.
     pub fn finish(self) -> Result<Option<(u64, Digest)>, Broken> {
         let last = self.last.map_or(0, |(number, _)| number);
         match self.noted.filter(|(number, _)| *number > last) {
@@ -108,7 +109,7 @@ impl Verifier {
     }
 }
 
-/// Every text with its length before it, so that none can pass for two.
+/// Hashes a record. Each string is prefixed with its length, so that field boundaries are unambiguous.
 fn hash(number: u64, previous: Digest, decision: &Decision) -> Digest {
     let Decision { at, rollout, verdict, by, reason, inputs } = decision;
     let mut content = Vec::new();
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_chain_holds_also_without_its_beginning() {
+    fn an_intact_chain_verifies_even_without_its_oldest_records() {
         let links = chain(5);
         let last = Some((5, links[4].hash));
         assert_eq!(verify(&links, None), Ok(last));
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_link_that_does_not_hold_is_named() {
+    fn the_first_invalid_record_is_reported() {
         let links = chain(5);
         let with = |change: fn(&mut Vec<Link>)| {
             let mut links = links.clone();
@@ -172,11 +173,11 @@ mod tests {
             let decision = Decision { by: "nobody".to_owned(), ..links[2].decision.clone() };
             links[2] = Link::after(links.get(1), decision);
         };
-        assert_eq!(with(forge), Err(Broken::Order(4, 3)), "the next one tells");
+        assert_eq!(with(forge), Err(Broken::Order(4, 3)), "the next record reveals the forgery");
     }
 
     #[test]
-    fn a_chain_that_was_written_anew_is_known_by_a_note() {
+    fn a_saved_hash_detects_a_rewritten_chain() {
         let links = chain(5);
         assert_eq!(verify(&links, Some((3, links[0].hash))), Err(Broken::Rewritten(3)));
         assert_eq!(verify(&links[..2], Some((3, links[2].hash))), Err(Broken::Short(3, 2)));

@@ -1,4 +1,4 @@
-//! The outside of a backup file: what can be checked without a key. What is inside is the hub's business.
+//! The container format of a backup file, which can be checked without a key. The hub defines the encrypted content.
 //!
 //! ```text
 //! offset  size  field
@@ -7,16 +7,17 @@
 //!      9     4  length of the header in bytes, big endian, at most 64 KiB
 //!     13     n  header: JSON (see Header); unknown fields are ignored
 //!            1  chunk: 0 when more follow, 1 for the last one
-//!            4  length of the sealed chunk in bytes, big endian
-//!            n  sealed chunk: at most 256 KiB of content, and a tag of 16 bytes
+//!            4  length of the encrypted chunk in bytes, big endian
+//!            n  encrypted chunk: at most 256 KiB of content, and a tag of 16 bytes
 //!               ... more chunks
 //!           32  BLAKE3 of everything before
 //! ```
 //!
-//! Mark, version and the hash at the end stay as they are in every later format, so that a damaged file is told from a newer
-//! one. Chunks are sealed by the STREAM construction (Hoang, Reyhanitabar, Rogaway, Vizár: "Online Authenticated-Encryption and
-//! its Nonce-Reuse Misuse-Resistance", CRYPTO 2015), with [`FrameReader::associated`] as associated data: a chunk that is
-//! missing, repeated, exchanged or moved to another file does not open.
+//! The magic, the version and the final hash keep their positions in all future formats, so that a corrupted file can
+//! be distinguished from a newer one. Chunks are encrypted with the STREAM construction (Hoang, Reyhanitabar, Rogaway,
+//! Vizár: "Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance", CRYPTO 2015), with
+//! [`FrameReader::associated`] as associated data. Decryption therefore fails if a chunk is missing, repeated,
+//! reordered or taken from another file.
 
 use std::io::{self, Read, Write};
 
@@ -27,48 +28,48 @@ use crate::{
     time::Millis,
 };
 
-/// Opens every backup.
+/// The magic bytes at the start of every backup file.
 pub const MAGIC: [u8; 8] = *b"WNDLBKUP";
-/// Version of the format that this build writes, and the newest that it reads.
+/// The backup format version that this build writes, and the newest that it can read.
 pub const VERSION: u8 = 1;
-/// Content of one chunk in bytes: what a writer or a reader holds in memory.
+/// The maximum plaintext size of a chunk in bytes, which bounds the memory use of readers and writers.
 pub const CHUNK_BYTES: usize = 256 * 1024;
-/// Bytes that sealing adds to a chunk.
+/// The size of the authentication tag that encryption adds to each chunk.
 pub const TAG_BYTES: usize = 16;
-/// Ends the name of every backup.
+/// The file name extension of backups.
 pub const SUFFIX: &str = ".windlass-backup";
-/// Bytes of a header; a real one has a few hundred.
+/// The maximum header size in bytes. A typical header has a few hundred.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 const SUM_BYTES: usize = 32;
 const MORE: u8 = 0;
 const LAST: u8 = 1;
 
-/// What a backup says about itself, in clear: nothing that a name of a cluster in a certificate does not say too.
+/// The unencrypted metadata of a backup. It is no more sensitive than the cluster name in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Header {
-    /// Wall time at which it was begun.
+    /// The wall-clock time at which the backup started.
     pub created_at: Millis,
-    /// Id of the group.
+    /// The ID of the hub cluster that was backed up.
     pub cluster_id: String,
-    /// Trust domain of its certificates.
+    /// The trust domain of the hub cluster's certificates.
     pub trust_domain: String,
-    /// Epoch of the state.
+    /// The epoch of the hub state, which each restore increases.
     pub epoch: Epoch,
-    /// Revision of the state: the backup holds exactly what was true then.
+    /// The revision of the hub state. The backup is a consistent snapshot at this revision.
     pub revision: StateRevision,
-    /// Envelopes that had been applied.
+    /// The number of commands that had been applied to the state.
     pub applied: u64,
-    /// Version of the state's meaning.
+    /// The state version, which determines how the state is interpreted.
     pub state_version: u32,
     pub state_hash: Digest,
-    /// Release that wrote it.
+    /// The Windlass version that wrote the backup.
     pub software: String,
-    /// Id of the operator key that opens it.
+    /// The ID of the operator key that decrypts the backup.
     pub key_id: String,
-    /// With the operator key it makes this file's own key.
+    /// The salt from which, together with the operator key, this file's encryption key is derived.
     pub salt: Digest,
-    /// How the content was compressed before it was sealed.
+    /// The compression that was applied before encryption.
     pub compression: Compression,
 }
 
@@ -76,54 +77,56 @@ pub struct Header {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Compression {
-    /// RFC 1951.
+    /// DEFLATE (RFC 1951).
     Deflate,
 }
 
-/// Why a backup cannot be read. Each says what to do.
+/// The reason why a backup file cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Something else.
-    #[error("this is no backup of Windlass (it starts differently): name a file that `windlass admin backup` wrote")]
+    /// The file does not start with the backup magic bytes.
+    #[error("the file is not a Windlass backup: specify a file that was created by `windlass admin backup`")]
     NotABackup,
-    /// The end is missing.
+    /// The file is truncated.
     #[error(
-        "the backup is cut off after {bytes} bytes: the copy or upload was not finished; fetch it again, or take the one before"
+        "the backup is cut off after {bytes} bytes, probably by an incomplete copy or upload: copy it again, or \
+         use an earlier backup"
     )]
     Cut {
-        /// Bytes that are there.
+        /// The number of bytes that could be read.
         bytes: u64,
     },
-    /// Some byte is not what was written.
-    #[error("the backup is damaged ({reason}): fetch it again, or take the one before")]
+    /// The file is corrupted.
+    #[error("the backup is damaged ({reason}): copy it again, or use an earlier backup")]
     Damaged {
-        /// What does not fit.
+        /// A description of the check that failed.
         reason: String,
     },
-    /// Written by a later release.
+    /// The backup was written in a newer format.
     #[error(
-        "the backup has format {found}, this release reads up to {VERSION}: use the release that wrote it, or a newer one"
+        "the backup has format {found}, but this Windlass version supports only up to format {VERSION}: use the \
+         Windlass version that wrote it, or a newer one"
     )]
     Newer { found: u8 },
     /// Reading or writing failed.
-    #[error("{0}")]
+    #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// What a look from outside has found: the file is whole.
+/// The summary of a backup file that passed the integrity check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outside {
-    /// What it says about itself.
+    /// The backup's unencrypted metadata.
     pub header: Header,
-    /// Bytes of the file.
+    /// The file size in bytes.
     pub bytes: u64,
     pub chunks: u64,
 }
 
-/// Checks mark, header, frames, and the hash over all of it. Needs no key.
+/// Checks the structure and checksum of a backup file without decrypting it.
 ///
 /// # Errors
-/// [`BackupError`]: what is wrong with it.
+/// Fails if the file is not a backup, is truncated or corrupted, or has a newer format.
 pub fn check(input: impl Read) -> Result<Outside, BackupError> {
     let mut frames = FrameReader::start(input)?;
     let (mut chunk, mut chunks) = (Vec::new(), 0);
@@ -133,14 +136,14 @@ pub fn check(input: impl Read) -> Result<Outside, BackupError> {
     Ok(Outside { bytes: frames.bytes(), header: frames.header, chunks })
 }
 
-/// `20260102-030405.windlass-backup`: the name of a backup that was begun at this time, in UTC.
+/// Returns the file name for a backup that started at `created_at`, in UTC: `20260102-030405.windlass-backup`.
 #[must_use]
 pub fn file_name(created_at: Millis) -> String {
     let digits: String = created_at.rfc3339().chars().filter(|char| char.is_ascii_digit() || *char == 'T').collect();
     format!("{}{SUFFIX}", digits.replace('T', "-"))
 }
 
-/// Whether a name is one of [`file_name`]: nothing else is ever removed.
+/// Returns whether `name` has the form that [`file_name`] produces. Backup retention deletes only such files.
 #[must_use]
 pub fn is_file_name(name: &str) -> bool {
     let Some(stamp) = name.strip_suffix(SUFFIX) else { return false };
@@ -148,7 +151,7 @@ pub fn is_file_name(name: &str) -> bool {
     stamp.len() == 15 && stamp.bytes().enumerate().all(form)
 }
 
-/// Writes mark, header and chunks, and hashes what passes.
+/// A writer for the backup container format, which computes the checksum as it writes.
 #[derive(Debug)]
 pub struct FrameWriter<W: Write> {
     out: W,
@@ -158,10 +161,10 @@ pub struct FrameWriter<W: Write> {
 }
 
 impl<W: Write> FrameWriter<W> {
-    /// Writes mark and header.
+    /// Writes the magic, the format version and the header.
     ///
     /// # Errors
-    /// [`BackupError::Io`].
+    /// Fails if writing fails.
     pub fn start(out: W, header: &Header) -> Result<Self, BackupError> {
         let header = serde_json::to_vec(header).map_err(io::Error::other)?;
         let length = u32::try_from(header.len()).map_err(io::Error::other)?;
@@ -174,16 +177,17 @@ impl<W: Write> FrameWriter<W> {
         Ok(this)
     }
 
-    /// What every chunk is bound to.
+    /// Returns the hash of the file's preamble and header. Chunks are encrypted with it as associated data, which binds
+    /// them to this file.
     #[must_use]
     pub const fn associated(&self) -> Digest {
         self.associated
     }
 
-    /// Writes one sealed chunk.
+    /// Writes one encrypted chunk.
     ///
     /// # Errors
-    /// [`BackupError::Io`].
+    /// Fails if writing fails.
     pub fn chunk(&mut self, sealed: &[u8], last: bool) -> Result<(), BackupError> {
         let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;
         self.put(&[if last { LAST } else { MORE }])?;
@@ -191,10 +195,10 @@ impl<W: Write> FrameWriter<W> {
         self.put(sealed)
     }
 
-    /// Writes the hash; gives the output back, and the number of bytes.
+    /// Writes the final checksum, and returns the output and the total number of bytes written.
     ///
     /// # Errors
-    /// [`BackupError::Io`].
+    /// Fails if writing fails.
     pub fn finish(mut self) -> Result<(W, u64), BackupError> {
         let sum = self.hasher.finalize();
         self.put(sum.as_bytes())?;
@@ -210,7 +214,7 @@ impl<W: Write> FrameWriter<W> {
     }
 }
 
-/// Reads what a [`FrameWriter`] wrote, and trusts nothing.
+/// A reader for the format that [`FrameWriter`] writes. It treats its input as untrusted.
 #[derive(Debug)]
 pub struct FrameReader<R: Read> {
     input: Counted<R>,
@@ -220,17 +224,17 @@ pub struct FrameReader<R: Read> {
 }
 
 impl<R: Read> FrameReader<R> {
-    /// Reads mark and header.
+    /// Reads the magic, the format version and the header.
     ///
     /// # Errors
-    /// [`BackupError`]: not a backup, of a newer format, cut, or damaged.
+    /// Fails if the file is not a backup, is truncated or corrupted, or has a newer format.
     pub fn start(input: R) -> Result<Self, BackupError> {
         let mut input = Counted { input, hasher: blake3::Hasher::new(), bytes: 0 };
         let mut magic = [0; MAGIC.len()];
         match input.fill(&mut magic) {
             Ok(()) if magic == MAGIC => {}
             Ok(()) => return Err(BackupError::NotABackup),
-            // The beginning of a backup, or something short.
+            // Distinguish a truncated backup from an unrelated short file.
             Err(BackupError::Cut { bytes }) if bytes > 0 && magic.starts_with(&MAGIC[..1]) => {
                 return Err(BackupError::Cut { bytes });
             }
@@ -248,43 +252,46 @@ impl<R: Read> FrameReader<R> {
         input.fill(&mut length)?;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if length > HEADER_BYTES_MAX {
-            return Err(damaged("the header is longer than any header"));
+            return Err(damaged("its header is too large"));
         }
         let mut header = vec![0; length];
         input.fill(&mut header)?;
-        let header = serde_json::from_slice(&header).map_err(|error| damaged(&format!("its header: {error}")))?;
+        let header = serde_json::from_slice(&header)
+            .map_err(|error| damaged(&format!("its header cannot be parsed: {error}")))?;
         let associated = Digest(*input.hasher.finalize().as_bytes());
         Ok(Self { input, header, associated, ended: false })
     }
 
-    /// What the backup says about itself. Not proven before a chunk has been opened, or the end was reached.
+    /// Returns the backup's metadata. It is unverified until a chunk has been decrypted or the final checksum has been
+    /// checked.
     #[must_use]
     pub const fn header(&self) -> &Header {
         &self.header
     }
 
-    /// What every chunk is bound to.
+    /// Returns the hash of the file's preamble and header, which is the associated data for decrypting chunks.
     #[must_use]
     pub const fn associated(&self) -> Digest {
         self.associated
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.input.bytes
     }
 
-    /// Whether the last chunk was read and the hash was right.
+    /// Returns whether the last chunk has been read and the checksum matched.
     #[must_use]
     pub const fn ended(&self) -> bool {
         self.ended
     }
 
-    /// The next sealed chunk, `false` when there is none; after the last one the hash is checked.
+    /// Reads the next encrypted chunk into `sealed`, or returns `false` if none is left. Reading the last chunk also
+    /// verifies the checksum.
     ///
     /// # Errors
-    /// [`BackupError`]: cut or damaged.
+    /// Fails if the file is truncated or corrupted.
     pub fn next(&mut self, sealed: &mut Vec<u8>) -> Result<bool, BackupError> {
         sealed.clear();
         if self.ended {
@@ -295,14 +302,14 @@ impl<R: Read> FrameReader<R> {
         let [kind, length @ ..] = head;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if !(TAG_BYTES..=CHUNK_BYTES + TAG_BYTES).contains(&length) {
-            return Err(damaged("a chunk has a length that no chunk has"));
+            return Err(damaged("a chunk has an invalid length"));
         }
         sealed.resize(length, 0);
         self.input.fill(sealed)?;
         match kind {
             MORE => Ok(true),
             LAST => self.end().map(|()| true),
-            _ => Err(damaged("a chunk is of no known kind")),
+            _ => Err(damaged("a chunk has an unknown type")),
         }
     }
 
@@ -314,7 +321,7 @@ impl<R: Read> FrameReader<R> {
             return Err(damaged("its checksum does not match"));
         }
         if self.input.input.read(&mut [0])? > 0 {
-            return Err(damaged("something follows its end"));
+            return Err(damaged("it has trailing data after the checksum"));
         }
         self.ended = true;
         Ok(())
@@ -325,7 +332,7 @@ fn damaged(reason: &str) -> BackupError {
     BackupError::Damaged { reason: reason.to_owned() }
 }
 
-/// Counts and hashes what is read.
+/// A reader that counts and hashes the bytes that it reads.
 #[derive(Debug)]
 struct Counted<R: Read> {
     input: R,
@@ -352,9 +359,9 @@ impl<R: Read> Counted<R> {
         Ok(())
     }
 
-    /// A format that is not known: newer, unless the hash at the end says that a bit was flipped.
+    /// Returns the error for an unknown format version: `Newer` if the file's checksum is valid, otherwise `Damaged`.
     fn of_version(&mut self, found: u8) -> BackupError {
-        // The last bytes may be the hash, so they are held back.
+        // Do not hash the last bytes yet, because they may be the checksum.
         let (mut held, mut block) = (Vec::new(), vec![0; CHUNK_BYTES]);
         loop {
             match self.input.read(&mut block) {
@@ -401,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_whole() {
+    fn a_written_backup_passes_the_check() {
         let file = file();
         let outside = check(file.as_slice()).unwrap();
         assert_eq!((outside.header, outside.bytes, outside.chunks), (header(), file.len() as u64, 2));
@@ -412,19 +419,25 @@ mod tests {
         let file = file();
         for length in 0..file.len() {
             let error = check(&file[..length]).unwrap_err();
-            let expected = if length == 0 { "no backup" } else { "cut off" };
-            assert!(error.to_string().contains(expected), "{length}: {error}");
+            let is_expected = match error {
+                BackupError::NotABackup => length == 0,
+                BackupError::Cut { .. } => length > 0,
+                _ => false,
+            };
+            assert!(is_expected, "{length}: {error}");
         }
         for at in 0..file.len() {
             let mut flipped = file.clone();
             flipped[at] ^= 0x10;
             let error = check(flipped.as_slice()).unwrap_err();
             let newer = matches!(error, BackupError::Newer { .. });
-            assert!(!newer, "{at}: a flipped bit is not a newer release: {error}");
+            assert!(!newer, "{at}: a flipped bit must not be reported as a newer format: {error}");
         }
         let mut longer = file;
         longer.push(0);
-        assert!(check(longer.as_slice()).unwrap_err().to_string().contains("follows"));
+        assert!(
+            matches!(check(longer.as_slice()), Err(BackupError::Damaged { reason }) if reason.contains("trailing"))
+        );
     }
 
     #[test]
@@ -434,12 +447,12 @@ mod tests {
         file.truncate(file.len() - SUM_BYTES);
         let sum = blake3::hash(&file);
         file.extend_from_slice(sum.as_bytes());
-        assert!(check(file.as_slice()).unwrap_err().to_string().contains("format 9"));
+        assert!(matches!(check(file.as_slice()), Err(BackupError::Newer { found: 9 })));
         assert!(matches!(check(&b"apiVersion: v1"[..]), Err(BackupError::NotABackup)));
     }
 
     #[test]
-    fn only_our_names_are_ours() {
+    fn only_generated_file_names_are_recognized() {
         let name = file_name(Millis::from_secs(1_767_323_045));
         assert_eq!(name, "20260102-030405.windlass-backup");
         assert!(is_file_name(&name));

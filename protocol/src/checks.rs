@@ -1,6 +1,6 @@
-//! Checks that agents make in their own clusters while a step of a Rollout soaks: what the hub has asked, and what is answered.
+//! Rollout checks: Prometheus queries and HTTP probes that agents run in their clusters while a rollout step soaks.
 //!
-//! An agent only asks and tells. Whether a value is within its limits, and what follows, the hub's state decides.
+//! Agents only report the results. The hub compares them with the limits and decides what happens next.
 
 use std::fmt;
 
@@ -8,61 +8,64 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ids::Ordinal, time::Millis};
 
-/// Says that a hub takes [`Receipt::Checked`](crate::message::Receipt::Checked).
+/// The handshake capability of hubs that accept [`Receipt::Checked`](crate::message::Receipt::Checked).
 pub const CHECKS_CAPABILITY: &str = "checks";
 /// The capability of an agent that rejects partial query results and NaN series.
 pub const COMPLETE_RESULTS_CAPABILITY: &str = "complete-check-results";
-/// Between two answers of one check.
+/// The interval at which an agent repeats each check.
 pub const CHECK_INTERVAL: Millis = Millis::from_secs(15);
-/// Characters of what an agent says where it has no answer: a receipt has little room.
+/// The maximum number of characters of an error message or value in a check result, so that it fits into a status
+/// report.
 pub const CHECK_WORDS_MAX: usize = 120;
-/// The endpoint that queries go to where nothing else is said.
+/// The name of the default endpoint for queries.
 pub const PROMETHEUS: &str = "prometheus";
 
-/// One thing to ask: a query of Prometheus, or a path that must answer.
+/// The definition of a check that an agent runs: a Prometheus query, or an HTTP path to probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Question {
-    /// Of the check, unique in its step.
+    /// The name of the check, which is unique within its step.
     pub name: String,
     /// Name of the endpoint in the agent's configuration.
     pub endpoint: String,
-    /// In PromQL; empty for a path.
+    /// The PromQL query. Empty for an HTTP probe.
     pub query: String,
-    /// Empty for a query.
+    /// The HTTP path to probe. Empty for a Prometheus query.
     pub path: String,
 }
 
-/// What an agent has to ask for one Application.
+/// The checks that an agent must run for one Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Asked {
-    /// Names the questions in [`ClusterRules::checks`](crate::rules::ClusterRules::checks), since many Applications have the same.
+    /// The key of the list of checks in [`ClusterRules::checks`](crate::rules::ClusterRules::checks). Many Applications
+    /// share one list.
     pub questions: String,
-    /// The release that they are about; answers name it.
+    /// The release ordinal that is being checked. The agent includes it in each result.
     pub ordinal: Ordinal,
 }
 
-/// What came of one question.
+/// The result of running one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckAnswer {
-    /// The lowest and the highest value of a query, as Prometheus writes numbers: the same for one value.
+    /// The lowest and highest value that a query returned, in Prometheus' number format. They are equal for a single
+    /// series.
     Values { lowest: String, highest: String },
-    /// The status of a path.
+    /// The HTTP status code of a probe.
     Status(u16),
-    /// The query has no value at present.
+    /// The query returned no data.
     NoData,
-    /// Nobody has answered, or not with an answer; why.
+    /// The endpoint was unreachable or its response was unusable. Contains the error message.
     Unanswered(String),
 }
 
 impl CheckAnswer {
-    /// Why there is no answer, cut to what a receipt takes.
+    /// Creates a failed result, truncating the error message to [`CHECK_WORDS_MAX`] characters.
     #[must_use]
     pub fn unanswered(why: &str) -> Self {
         Self::Unanswered(why.chars().take(CHECK_WORDS_MAX).collect())
     }
 
-    /// Whether it is as short as an agent may say it.
+    /// Returns whether the strings in the result are within [`CHECK_WORDS_MAX`].
     #[must_use]
     pub fn is_short(&self) -> bool {
         match self {

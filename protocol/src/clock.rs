@@ -2,14 +2,15 @@
 
 use crate::time::Millis;
 
-/// The capability of a peer that knows [`HubControl::Time`](crate::message::HubControl::Time).
+/// The handshake capability of peers that support [`HubControl::Time`](crate::message::HubControl::Time).
 pub const TIME_CAPABILITY: &str = "time";
 
-/// The fact of a cluster that gives the seconds by which its agent's system clock is ahead of the hub's; negative if it is behind.
-/// Present only beyond [`SKEW_TOLERATED`].
+/// The key in a Cluster's `status.facts` for the seconds by which the agent's clock is ahead of the hub's (negative if
+/// behind). It is present only if the skew exceeds [`SKEW_TOLERATED`].
 pub const CLOCK_SKEW: &str = "clockSkewSeconds";
 
-/// The largest difference between an agent's clock and the hub's that is ignored. A message in transit can look like that much.
+/// The largest clock skew between agent and hub that is ignored. Message delays alone can cause this much apparent
+/// skew.
 pub const SKEW_TOLERATED: Millis = Millis::from_secs(30);
 
 /// The signed difference between two clocks, in milliseconds.

@@ -1,7 +1,7 @@
-//! Frames and records: the only file that names bincode.
+//! Binary encoding of frames and records. This is the only module that uses bincode directly.
 //!
-//! A *frame* is what travels on a stream: a fixed header, then one bincode value. A *record* is the same bincode
-//! value without a header, for the log and for stores, which keep a checksum of their own.
+//! A *frame* is the unit sent on a stream: a fixed header and one bincode value. A *record* is the bincode value alone,
+//! used in the Raft log and in stores, which have their own checksums.
 //!
 //! ```text
 //! offset  size  field
@@ -12,49 +12,50 @@
 //!     18     n  payload
 //! ```
 //!
-//! Integers inside a payload are bincode varints (a variant tag of an enum is one byte): receipts are many and
-//! small. bincode is not self-describing, so every type that passes here is an append-only, versioned enum; golden
-//! bytes in the tests of those types hold them still. Nothing here trusts a length before it is checked, and
-//! nothing here panics on input. Message types must not be recursive: bincode has no depth limit.
+//! Integers in a payload are varints, and an enum tag takes one byte, which keeps the many small status reports
+//! compact. bincode is not self-describing, so every encoded type is an append-only, versioned enum whose bytes are
+//! pinned by golden tests. The decoder validates every length before using it and never panics on input. Message types
+//! must not be recursive, because bincode has no depth limit.
 
 use bincode::Options;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Opens every frame. A peer that speaks something else is found out by its first byte.
+/// The magic bytes at the start of every frame. They let the decoder reject another protocol at its first byte.
 pub const MAGIC: [u8; 4] = *b"WNDL";
 
-/// Version of the frame layout (not of the messages inside, which version themselves).
+/// The version of the frame layout. The messages inside frames are versioned separately.
 pub const FRAME_VERSION: u16 = 1;
 
-/// Bytes before the payload.
+/// The size of a frame header in bytes.
 pub const HEADER_LEN: usize = 18;
 
-/// Default limit of a payload in bytes. A larger value would let one peer pin that
-/// much memory per stream; blobs are cut into chunks far below it.
+/// The default payload limit in bytes. It bounds the memory that a peer can occupy per stream; blobs are split into
+/// much smaller chunks.
 pub const MAX_FRAME: usize = 1024 * 1024;
 
-/// Bytes of the header that the checksum covers, besides the payload.
+/// The number of header bytes that the checksum covers, in addition to the payload.
 const CHECKED_HEADER: usize = 10;
 
-/// First allocation for a payload: a length is only a claim until its bytes have arrived.
+/// The largest initial allocation for a payload. The declared length is untrusted, so the buffer grows only as bytes
+/// arrive.
 const FIRST_RESERVE: usize = 64 * 1024;
 
-/// Why bytes were refused, or a value could not become bytes.
+/// The reason why encoding or decoding failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The stream does not carry frames of Windlass.
-    #[error("not a frame: starts with {found:02x?} instead of {MAGIC:02x?}")]
+    /// The stream does not contain Windlass frames.
+    #[error("not a Windlass frame: it starts with the bytes {found:02x?} instead of {MAGIC:02x?}")]
     WrongMagic {
-        /// The bytes seen, at most four.
+        /// The first bytes received, at most four.
         found: Vec<u8>,
     },
-    /// The frame layout is of another version.
-    #[error("frame version {found} is not supported (this side speaks {FRAME_VERSION})")]
+    /// The frame has an unsupported layout version.
+    #[error("frame version {found} is not supported: this Windlass version supports only version {FRAME_VERSION}")]
     UnsupportedVersion {
         /// The version announced by the frame.
         found: u16,
     },
-    /// The payload would exceed the limit `frame`.
+    /// The payload exceeds the size limit.
     #[error("payload of {length} bytes exceeds the frame limit of {limit} bytes")]
     TooLong {
         /// Announced or actual payload length in bytes.
@@ -68,7 +69,7 @@ pub enum CodecError {
     /// The input ended inside a frame.
     #[error("input ended inside a frame: {missing} more bytes expected")]
     Truncated {
-        /// Bytes that were still missing; a lower bound when the header itself was cut.
+        /// The number of missing bytes. It is a lower bound if the header itself is incomplete.
         missing: usize,
     },
     /// The payload is not a value of the expected type, or has bytes left over.
@@ -76,15 +77,15 @@ pub enum CodecError {
     Malformed {
         /// The Rust type that was expected.
         type_name: &'static str,
-        /// What the decoder said.
+        /// The decoder's error message.
         reason: String,
     },
-    /// The value cannot be written.
+    /// The value cannot be encoded.
     #[error("{type_name} cannot be encoded: {reason}")]
     Unencodable {
-        /// The Rust type that was to be written.
+        /// The Rust type that was being encoded.
         type_name: &'static str,
-        /// What the encoder said.
+        /// The encoder's error message.
         reason: String,
     },
 }
@@ -96,7 +97,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u8>,
     fill_header(frame, limit)
 }
 
-/// Puts a header before a payload that is already encoded.
+/// Builds a frame from a payload that is already encoded.
 pub fn frame_payload(payload: &[u8], limit: usize) -> Result<Vec<u8>, CodecError> {
     if payload.len() > limit {
         return Err(too_long(payload.len(), limit));
@@ -130,10 +131,10 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, 
         .map_err(|error| CodecError::Malformed { type_name: std::any::type_name::<T>(), reason: error.to_string() })
 }
 
-/// Cuts a byte stream into payloads. Holds at most one frame, whatever is pushed.
+/// An incremental decoder that splits a byte stream into frame payloads. It buffers at most one frame.
 ///
-/// Call [`push`](Self::push) with what arrived, and [`pop`](Self::pop) whenever it stops short of the end of its
-/// input. After an error the decoder stays failed: a stream that lost its framing cannot be picked up again.
+/// Call [`push`](Self::push) with the received bytes, and [`pop`](Self::pop) whenever it consumes only part of them.
+/// After an error the decoder stays failed, because frame boundaries cannot be recovered.
 #[derive(Debug)]
 pub struct FrameDecoder {
     limit: usize,
@@ -145,16 +146,16 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// A decoder that refuses payloads above `limit` bytes as soon as their header is seen.
+    /// Creates a decoder that rejects a payload larger than `limit` bytes as soon as it has read the header.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         Self { limit, header: Vec::with_capacity(HEADER_LEN), length: None, payload: Vec::new(), failed: None }
     }
 
-    /// Takes bytes up to the end of the current frame and returns how many were taken.
+    /// Consumes bytes up to the end of the current frame and returns how many it consumed.
     ///
-    /// Fewer than given means: a frame is complete, [`pop`](Self::pop) it and push the rest. Refuses a wrong magic
-    /// at its first wrong byte and a long payload before storing any of it.
+    /// If that is less than `input.len()`, a frame is complete: [`pop`](Self::pop) it and push the rest. A wrong magic
+    /// is rejected at its first wrong byte, and an oversized payload before any of it is stored.
     pub fn push(&mut self, input: &[u8]) -> Result<usize, CodecError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -165,7 +166,7 @@ impl FrameDecoder {
         })
     }
 
-    /// The payload of the completed frame, or `None` while bytes are missing.
+    /// Returns the payload of the completed frame, or `None` if the frame is incomplete.
     pub fn pop(&mut self) -> Option<Vec<u8>> {
         if self.failed.is_some() || self.length != Some(self.payload.len()) {
             return None;
@@ -175,8 +176,8 @@ impl FrameDecoder {
         Some(std::mem::take(&mut self.payload))
     }
 
-    /// Bytes wanted before the next step (header or frame) is complete; 0 when a frame waits in
-    /// [`pop`](Self::pop). Reading no more than this never takes bytes of the next frame.
+    /// Returns the number of bytes needed to complete the current header or payload, or 0 if a frame is ready for
+    /// [`pop`](Self::pop). Reading at most this many never consumes bytes of the next frame.
     #[must_use]
     pub fn wanted(&self) -> usize {
         match self.length {
@@ -185,13 +186,13 @@ impl FrameDecoder {
         }
     }
 
-    /// True between the first byte of a frame and its `pop`.
+    /// Returns whether a frame has been started and not yet popped.
     #[must_use]
     pub fn mid_frame(&self) -> bool {
         !self.header.is_empty()
     }
 
-    /// To be called at the end of the input: an error if it came inside a frame.
+    /// Checks, at the end of the input, that the stream did not end inside a frame.
     pub fn finish(&self) -> Result<(), CodecError> {
         match &self.failed {
             Some(error) => Err(error.clone()),
@@ -254,10 +255,10 @@ impl FrameDecoder {
     }
 }
 
-/// Serialises a `Vec<u8>` field as one run of bytes: `#[serde(with = "windlass_protocol::codec::as_bytes")]`.
+/// Serde helpers that encode a `Vec<u8>` as one byte string: `#[serde(with = "windlass_protocol::codec::as_bytes")]`.
 ///
-/// What is written is the same as without it; serde alone passes every byte as an element, which is slow for blobs
-/// and manifests.
+/// The encoded bytes are the same as without them. By default serde handles each byte separately, which is slow for
+/// blobs and manifests.
 pub mod as_bytes {
     use std::fmt;
 
@@ -292,7 +293,7 @@ pub mod as_bytes {
     }
 }
 
-/// Encodes `value` into the empty `out`, behind `gap` zero bytes.
+/// Encodes `value` into the empty buffer `out`, after `gap` zero bytes.
 fn encode_behind<T: Serialize + ?Sized>(
     out: &mut Vec<u8>,
     gap: usize,
@@ -303,7 +304,7 @@ fn encode_behind<T: Serialize + ?Sized>(
         type_name: std::any::type_name::<T>(),
         reason: error.to_string(),
     };
-    // The size is counted first, so that a value over the limit costs no allocation and is named with its size.
+    // Compute the size first, so that an oversized value allocates nothing and the error can report its size.
     let length = encoding().serialized_size(value).map_err(unencodable)?;
     let size =
         usize::try_from(length).ok().filter(|size| *size <= limit).ok_or(CodecError::TooLong { length, limit })?;
@@ -312,7 +313,7 @@ fn encode_behind<T: Serialize + ?Sized>(
     encoding().serialize_into(out, value).map_err(unencodable)
 }
 
-/// Writes the header into the first [`HEADER_LEN`] bytes of `frame`; the payload stands behind them.
+/// Writes the header into the first [`HEADER_LEN`] bytes of `frame`, which already contains the payload after them.
 fn fill_header(mut frame: Vec<u8>, limit: usize) -> Result<Vec<u8>, CodecError> {
     let payload = frame.get(HEADER_LEN..).unwrap_or_default();
     let length = u32::try_from(payload.len()).map_err(|_| too_long(payload.len(), limit))?;
@@ -343,7 +344,7 @@ fn checksum(header: &[u8], payload: &[u8]) -> [u8; 8] {
     field(hasher.finalize().as_bytes(), 0)
 }
 
-/// `N` bytes at `offset`; zeros where the input is too short, which no caller lets happen.
+/// Returns the `N` bytes at `offset`, padded with zeros if the input is too short.
 fn field<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     let mut out = [0; N];
     for (to, from) in out.iter_mut().zip(bytes.iter().skip(offset)) {

@@ -1,4 +1,4 @@
-//! Globs in the dialects that Argo CD's rules are written in, in one matcher.
+//! One glob matcher for all glob dialects that Argo CD uses.
 //!
 //! | where | library in Argo CD | dialect | `*` crosses `/` |
 //! |---|---|---|---|
@@ -9,56 +9,57 @@
 //! | ApplicationSet `git.directories[].path` | `path.Match` | [`Dialect::GoPath`] | no |
 //! | ApplicationSet `git.files[].path` | `git ls-files` pathspec | [`Dialect::Pathspec`] | yes |
 //!
-//! A leading `!` is not part of a glob: the rule that uses the glob gives it its meaning. A pattern becomes a small automaton, so
-//! that matching costs pattern × text at worst and no pattern can make it hang.
+//! A leading `!` is not part of the glob; the calling rule interprets it. Patterns are compiled to a finite automaton,
+//! so matching takes at most (pattern length × text length) steps and no pattern can make it hang.
 
-/// How a pattern is read; see the table above.
+/// A glob syntax. The module documentation lists where Argo CD uses each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// `*` is any text, `?` any character, `[a-z]` one range, `[abc]` a list, `[!a-z]` neither, `{a,b}` alternatives, which may
-    /// hold others, `\` escapes. A brace or an escape that nothing follows ends with the pattern.
+    /// gobwas/glob without a separator. `*` matches any string, `?` any character, `[a-z]` a range, `[abc]` a list and
+    /// `[!a-z]` a negation. `{a,b}` lists alternatives, which can nest, and `\` escapes. An unclosed brace or a
+    /// trailing backslash is tolerated.
     Text,
-    /// As [`Dialect::Text`], but `*` and `?` stop at `/`; `**` does not.
+    /// Like [`Dialect::Text`], but `*` and `?` do not match `/`, while `**` does.
     Url,
-    /// Go's `path.Match`: `*` and `?` stop at `/`, `[^a-z]` negates, no alternatives and no `**`.
+    /// Go's `path.Match`: `*` and `?` do not match `/`, `[^a-z]` negates, and there are no alternatives or `**`.
     GoPath,
-    /// Git's pathspec without magic: `*` and `?` cross `/`; a pattern without wildcards also names everything below it.
+    /// A Git pathspec without magic: `*` and `?` also match `/`, and a directory name matches everything under it.
     Pathspec,
 }
 
-/// Bytes of a pattern. Longer ones are refused: no URL, name or path needs more.
+/// The maximum pattern length in bytes, which is enough for any URL, name or path.
 pub const PATTERN_BYTES_MAX: usize = 4096;
 
-/// Alternatives inside of alternatives. People write two; each level costs a part of the stack.
+/// The maximum nesting depth of `{a,b}` alternatives, which bounds stack use.
 const NESTING_MAX: usize = 16;
 
-/// A pattern that cannot be read. Argo CD treats it as matching nothing.
+/// The error for an invalid glob pattern. Argo CD treats such a pattern as matching nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the glob {pattern:?} {problem}")]
 pub struct GlobError {
-    /// The pattern, shortened.
+    /// The pattern, truncated to 80 characters.
     pub pattern: String,
-    /// What is wrong with it.
+    /// A description of the syntax error.
     pub problem: &'static str,
 }
 
-/// A pattern that was read.
+/// A compiled glob pattern.
 #[derive(Clone, Debug)]
 pub struct Glob {
     program: Vec<Op>,
-    /// For [`Dialect::Pathspec`]: the pattern as text.
+    /// The literal pattern, which [`Dialect::Pathspec`] also matches as a directory prefix.
     prefix: Option<String>,
 }
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// One character of the set.
+    /// Consumes one character that is in the set.
     One(Set),
-    /// Go on at both places.
+    /// Continues at both of these instruction indices.
     Fork(usize, usize),
-    /// Go on there.
+    /// Continues at this instruction index.
     Jump(usize),
-    /// The text must end here.
+    /// Matches if the input ends here.
     End,
 }
 
@@ -82,10 +83,10 @@ impl Set {
 }
 
 impl Glob {
-    /// Reads a pattern.
+    /// Compiles a pattern.
     ///
     /// # Errors
-    /// [`GlobError`] for what the dialect cannot read, alternatives nested too deeply, or a pattern over [`PATTERN_BYTES_MAX`].
+    /// Fails if the pattern is invalid in the dialect, nests alternatives too deeply, or exceeds [`PATTERN_BYTES_MAX`].
     pub fn new(pattern: &str, dialect: Dialect) -> Result<Self, GlobError> {
         let error = |problem| GlobError { pattern: pattern.chars().take(80).collect(), problem };
         if pattern.len() > PATTERN_BYTES_MAX {
@@ -98,7 +99,7 @@ impl Glob {
         Ok(Self { program: compiler.program, prefix })
     }
 
-    /// Whether the whole text matches.
+    /// Returns whether the pattern matches the whole of `text`.
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {
         if let Some(prefix) = &self.prefix
@@ -125,9 +126,9 @@ impl Glob {
         now.take().into_iter().any(|state| matches!(self.program.get(state), Some(Op::End)))
     }
 
-    /// The same for a short program: its states are the bits of a number.
+    /// Matches with the state set stored in a `u64`, as a fast path for short patterns.
     fn short_matches(&self, text: &str) -> bool {
-        // Most texts that do not match show it at their end.
+        // Most mismatches can be detected from the last character alone.
         if let Some([Op::One(Set::Is(last)), Op::End]) = self.program.last_chunk()
             && !text.ends_with(*last)
         {
@@ -156,7 +157,7 @@ impl Glob {
         false
     }
 
-    /// A state and all that it leads to before the next character.
+    /// Returns the bit set of the states that are reachable from `start` without consuming a character.
     fn reached(&self, start: usize) -> u64 {
         let mut open = 1 << start;
         let mut seen = 0;
@@ -186,23 +187,23 @@ impl Glob {
     }
 }
 
-/// The longest program whose states fit a number.
+/// The maximum number of instructions for which the state set fits into a `u64`.
 const SHORT: usize = 64;
 
-/// Takes the lowest bit out of a number.
+/// Clears the lowest set bit and returns its index.
 fn take_lowest(bits: &mut u64) -> Option<usize> {
     let lowest = usize::try_from(bits.trailing_zeros()).ok().filter(|bit| *bit < SHORT)?;
     *bits &= *bits - 1;
     Some(lowest)
 }
 
-/// Reads and matches at once; a pattern that cannot be read matches nothing, as in Argo CD.
+/// Compiles `pattern` and matches it against `text`. An invalid pattern matches nothing, as in Argo CD.
 #[must_use]
 pub fn matches(pattern: &str, text: &str, dialect: Dialect) -> bool {
     Glob::new(pattern, dialect).is_ok_and(|glob| glob.matches(text))
 }
 
-/// The literal rule of a pathspec: the path itself, or a directory above it.
+/// Returns whether `path` equals `prefix` or is under that directory.
 fn is_below(prefix: &str, path: &str) -> bool {
     match path.strip_prefix(prefix) {
         Some(rest) => rest.is_empty() || rest.starts_with('/') || prefix.ends_with('/'),
@@ -210,7 +211,7 @@ fn is_below(prefix: &str, path: &str) -> bool {
     }
 }
 
-/// A set of states, each at most once.
+/// A set of active automaton states.
 struct States {
     seen: Vec<bool>,
     list: Vec<usize>,
@@ -268,7 +269,7 @@ impl Compiler {
         if matches!(self.dialect, Dialect::Url | Dialect::GoPath) { Set::NotSlash } else { Set::Any }
     }
 
-    /// Compiles up to the end, or up to `,` or `}` inside of alternatives, which are as deep as `nesting`.
+    /// Compiles to the end of the pattern or, if `nesting` is above zero, to the next `,` or `}`.
     fn sequence(&mut self, nesting: usize) -> Result<(), &'static str> {
         while let Some(c) = self.peek() {
             if nesting > 0 && matches!(c, ',' | '}') {
@@ -333,7 +334,7 @@ impl Compiler {
         Ok(())
     }
 
-    /// A class may hold `/`, and it matches there in every dialect.
+    /// Compiles a character class. In every dialect, a class can match `/`.
     fn class(&mut self) -> Result<(), &'static str> {
         let negated = match self.peek() {
             Some('!') => self.dialect != Dialect::GoPath,
@@ -346,7 +347,7 @@ impl Compiler {
         Ok(())
     }
 
-    /// gobwas/glob reads one range, or a list of characters in which a dash stands for itself.
+    /// Parses a gobwas/glob class: either one range, or a list of characters in which `-` is literal.
     fn range_or_list(&mut self) -> Result<Vec<(char, char)>, &'static str> {
         let low = self.next().ok_or(UNCLOSED)?;
         if self.peek() == Some('-') {
@@ -355,7 +356,7 @@ impl Compiler {
             return match self.next() {
                 Some(']') if low <= high => Ok(vec![(low, high)]),
                 Some(']') => Err("has a range that ends before it begins"),
-                Some(_) => Err("has more than a range between brackets"),
+                Some(_) => Err("has extra characters after a range in brackets"),
                 None => Err(UNCLOSED),
             };
         }
@@ -363,7 +364,7 @@ impl Compiler {
         let mut list = Vec::new();
         loop {
             let one = match self.next().ok_or(UNCLOSED)? {
-                ']' if list.is_empty() => return Err("has nothing between brackets"),
+                ']' if list.is_empty() => return Err("has empty brackets"),
                 ']' => return Ok(list),
                 '\\' => self.next().ok_or(UNCLOSED)?,
                 other => other,
@@ -372,7 +373,7 @@ impl Compiler {
         }
     }
 
-    /// Go's `path.Match` and git read any number of ranges and characters.
+    /// Parses a class as Go's `path.Match` and Git do: any number of ranges and characters.
     fn ranges(&mut self) -> Result<Vec<(char, char)>, &'static str> {
         let mut ranges = Vec::new();
         loop {
@@ -420,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn each_dialect_has_its_stars() {
+    fn wildcards_follow_each_dialect() {
         check(Dialect::Text, "https://*.example.com", &["https://a/b.example.com"], &["https://example.com"]);
         check(Dialect::Url, "https://h/org/*", &["https://h/org/a", "https://h/org/"], &["https://h/org/a/b"]);
         check(Dialect::Url, "https://h/**", &["https://h/org/a/b"], &["https://i/org"]);

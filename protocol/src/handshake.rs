@@ -1,4 +1,5 @@
-//! Version and capability negotiation, pure: both sides say what they speak, both compute the same answer.
+//! Negotiation of the protocol version and capabilities. Each side announces what it supports, and both compute the
+//! same result.
 
 use crate::{
     ask,
@@ -10,7 +11,7 @@ use crate::{
     },
 };
 
-/// Capabilities that this build offers; each gates messages that older peers do not know.
+/// The capabilities that this build offers. Each enables messages that older peers do not support.
 pub const CAPABILITIES: &[&str] = &[
     ask::CAPABILITY,
     ask::SCOPE_CAPABILITY,
@@ -22,7 +23,7 @@ pub const CAPABILITIES: &[&str] = &[
     DISMISSAL_CAPABILITY,
 ];
 
-/// The hello of this build.
+/// Returns the hello message of this build, with its protocol versions and capabilities.
 #[must_use]
 pub fn hello(software: &str) -> Hello {
     Hello {
@@ -33,17 +34,17 @@ pub fn hello(software: &str) -> Hello {
     }
 }
 
-/// What both sides speak.
+/// The negotiated protocol version and capabilities.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Agreed {
-    /// The newest version of both.
+    /// The newest protocol version that both sides support.
     pub version: u16,
-    /// Capabilities of both, sorted.
+    /// The capabilities that both sides offer, sorted.
     pub capabilities: Vec<String>,
 }
 
 impl Agreed {
-    /// Whether both sides know a capability.
+    /// Returns whether both sides offer `capability`.
     #[must_use]
     pub fn knows(&self, capability: &str) -> bool {
         self.capabilities.iter().any(|known| known == capability)
@@ -53,7 +54,8 @@ impl Agreed {
 /// The peers have no version in common.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this side speaks protocol versions {ours_min} to {ours_max}, the other {theirs_min} to {theirs_max} ({software}): upgrade the older side"
+    "incompatible protocol versions: this process supports {ours_min} to {ours_max}, but the peer ({software}) \
+     supports {theirs_min} to {theirs_max}; upgrade the older side"
 )]
 pub struct Incompatible {
     ours_min: u16,
@@ -63,10 +65,10 @@ pub struct Incompatible {
     software: String,
 }
 
-/// The newest common version and the common capabilities.
+/// Returns the newest common protocol version and the common capabilities.
 ///
 /// # Errors
-/// [`Incompatible`] when the version ranges do not meet.
+/// Returns [`Incompatible`] if the version ranges do not overlap.
 pub fn agree(ours: &Hello, theirs: &Hello) -> Result<Agreed, Incompatible> {
     let version = ours.version_max.min(theirs.version_max);
     if version < ours.version_min.max(theirs.version_min) {
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_do_not_meet_are_refused() {
+    fn disjoint_version_ranges_are_rejected() {
         let error = agree(&peer(1, 1, &[]), &peer(2, 2, &[])).unwrap_err();
         assert!(error.to_string().contains("upgrade the older side"));
     }

@@ -1,8 +1,9 @@
-//! Newtypes for every identity and counter that crosses between binaries.
+//! Newtypes for the identifiers and counters that Windlass binaries exchange.
 //!
-//! One word, one meaning: a [`Generation`] orders delivery to one cluster, an [`Ordinal`] is raised at each change of what one
-//! assignment may apply, a [`StateRevision`] is Kubernetes' `resourceVersion`, and an [`Epoch`] is raised by restore and forced
-//! recovery. None of them is ever made here from a clock or from randomness; proposers supply uids and nonces.
+//! A [`Generation`] orders the desired state that is delivered to one cluster. An [`Ordinal`] increases whenever the
+//! bundle that an assignment may apply changes. A [`StateRevision`] is Kubernetes' `resourceVersion`. An [`Epoch`]
+//! increases with each restore or forced recovery. This module uses no clock or randomness; callers supply UIDs and
+//! nonces.
 
 use std::{fmt, str::FromStr};
 
@@ -16,10 +17,10 @@ macro_rules! counter {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The value before anything has happened.
+            /// The initial value.
             pub const ZERO: Self = Self(0);
 
-            /// The next value; saturates, so that it can never go back.
+            /// Returns the next value. It saturates, so the counter never wraps around.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -35,54 +36,55 @@ macro_rules! counter {
 }
 
 counter! {
-    /// Orders delivery of desired state to one cluster, within one [`Epoch`].
+    /// The version number of one cluster's desired state, which increases with each change within an [`Epoch`].
     Generation
 }
 counter! {
-    /// Raised by a restore or a forced recovery; desired state is ordered by (epoch, generation).
+    /// A counter that increases with each restore or forced recovery of the hubs. Desired state is ordered by (epoch,
+    /// generation).
     Epoch
 }
 counter! {
-    /// Raised at each change of an assignment's released digest.
+    /// A per-Application counter that increases whenever the bundle that the agent may apply changes.
     Ordinal
 }
 counter! {
-    /// `resourceVersion` of the hub's API: raised once per changed object inside `apply`.
+    /// The `resourceVersion` of the hub API, which increases by one for each changed object.
     StateRevision
 }
 counter! {
-    /// Tells the processes of one cluster's agent apart; the newer one wins.
+    /// A counter that distinguishes successive processes of one cluster's agent. A higher value supersedes a lower one.
     Incarnation
 }
 counter! {
-    /// Numbers the operations of one assignment; an operation runs once.
+    /// The sequence number of a requested operation within its Application. It ensures that each operation runs once.
     OperationId
 }
 counter! {
-    /// Numbers receipts of one incarnation, for acknowledgement after commit.
+    /// The sequence number of a status report from one agent process. The hub acknowledges it after the commit.
     ReceiptSeq
 }
 
-/// A content address: BLAKE3 of the content, or a keyed BLAKE3 for content that must not be guessable (Secrets).
+/// A content address: the BLAKE3 hash of the content, or a keyed hash for content that must not be guessable (Secrets).
 ///
-/// Text form: 64 lower-case hexadecimal digits.
+/// Its string form is 64 lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// The address of public content.
+    /// Returns the unkeyed BLAKE3 digest of `content`.
     #[must_use]
     pub fn of(content: &[u8]) -> Self {
         Self(*blake3::hash(content).as_bytes())
     }
 
-    /// The address of content that must not be guessed from its name: BLAKE3 keyed with a secret of the hub.
+    /// Returns the BLAKE3 digest keyed with a hub secret, so that the content cannot be guessed from its digest.
     #[must_use]
     pub fn keyed(key: &[u8; 32], content: &[u8]) -> Self {
         Self(*blake3::keyed_hash(key, content).as_bytes())
     }
 
-    /// The first 12 digits, for people.
+    /// Returns the first 12 hexadecimal digits, for display.
     #[must_use]
     pub fn short(&self) -> String {
         let mut text = self.to_string();
@@ -106,9 +108,9 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// A text is not a digest.
+/// The error for a string that is not a valid digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a digest is 64 hexadecimal digits, not {0:?}")]
+#[error("invalid digest {0:?}: expected 64 hexadecimal digits")]
 pub struct DigestError(String);
 
 impl FromStr for Digest {
@@ -144,10 +146,10 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// Namespace and name of an object of the hub's API, in the order in which they sort.
+/// The namespace and name of an object in the hub API. Values sort by namespace, then by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NamespacedName {
-    /// Empty for cluster-scoped kinds.
+    /// The namespace. Empty for cluster-scoped kinds.
     pub namespace: String,
     /// `metadata.name`.
     pub name: String,
@@ -166,7 +168,8 @@ impl fmt::Display for NamespacedName {
     }
 }
 
-/// A request is applied at most once within the memory of the state (10 minutes): made by the proposer.
+/// The idempotency key of a command, chosen by its proposer. The state remembers it for 10 minutes and applies the
+/// command only once in that time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RequestId(pub [u8; 16]);
@@ -177,7 +180,7 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// A random nonce as a version 4 UUID text, as Kubernetes prints `metadata.uid` (RFC 9562, section 5.4).
+/// Formats random bytes as a version 4 UUID (RFC 9562, section 5.4), the format of `metadata.uid`.
 #[must_use]
 pub fn uuid_v4(random: [u8; 16]) -> String {
     let mut value = u128::from_be_bytes(random);

@@ -1,14 +1,14 @@
-//! JSON inside binary records, and small lenses over it.
+//! A JSON value that can be embedded in binary records, and helpers that access JSON by path.
 //!
-//! bincode cannot read back a self-describing value, so [`Json`] travels as its text. Maps are sorted, so equal values are equal
-//! bytes: this text is also the canonical form that digests are taken of.
+//! bincode cannot decode a self-describing value, so [`Json`] is encoded as a JSON string. Map keys are sorted, so
+//! equal values have equal bytes. Digests are computed from this canonical form.
 
 use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::Value;
 
-/// A JSON value that serialises as text in binary formats and as itself in text formats.
+/// A JSON value that is serialized as a JSON string in binary formats, and inline in human-readable formats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Json(pub Value);
 
@@ -49,19 +49,19 @@ impl<'de> Deserialize<'de> for Json {
     }
 }
 
-/// The text at a path of map keys, or "" where the path or a text is missing.
+/// Returns the string at a path of object keys, or `""` if the value is missing or not a string.
 #[must_use]
 pub fn text<'a>(value: &'a Value, path: &[&str]) -> &'a str {
     at(value, path).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The value at a path of map keys.
+/// Returns the value at a path of object keys.
 #[must_use]
 pub fn at<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
     path.iter().try_fold(value, |value, key| value.get(key))
 }
 
-/// Sets the value at a path of map keys; makes the maps on the way, and replaces what is not a map.
+/// Sets the value at a path of object keys. Parents that are missing or are not objects become objects.
 pub fn set(value: &mut Value, path: &[&str], new: Value) {
     let mut place = value;
     for key in path {
@@ -74,7 +74,7 @@ pub fn set(value: &mut Value, path: &[&str], new: Value) {
     *place = new;
 }
 
-/// Removes the value at a path of map keys and gives it back.
+/// Removes and returns the value at a path of object keys.
 pub fn remove(value: &mut Value, path: &[&str]) -> Option<Value> {
     let (last, parents) = path.split_last()?;
     let parent = parents.iter().try_fold(value, |value, key| value.get_mut(*key))?;

@@ -1,5 +1,7 @@
-//! Between the renderer, which has the files, and whoever evaluates Jsonnet for it: an evaluation can only be ended with its process, and
-//! the renderer starts none.
+//! The interface between the renderer, which provides files, and the Jsonnet evaluator.
+//!
+//! An evaluation can be stopped only by killing its process. The renderer starts no processes, so the caller supplies
+//! the evaluator.
 
 use std::{
     collections::BTreeMap,
@@ -10,41 +12,41 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Evaluates Jsonnet.
+/// A Jsonnet evaluator.
 pub trait Evaluator: Debug + Sync {
-    /// The value of a file.
+    /// Evaluates a Jsonnet file and returns its JSON value.
     ///
     /// # Errors
-    /// It is wrong, or takes more than it may.
+    /// Fails if the code has an error or exceeds a resource limit.
     fn evaluate(&self, file: &File, inputs: &Inputs, imports: &mut dyn Imports) -> Result<Value, Failure>;
 }
 
-/// All that an evaluation sees of the world.
+/// The file access and cancellation signal of a Jsonnet evaluation, which has no other access to its environment.
 pub trait Imports {
-    /// What `import path` means in the file `from`.
+    /// Resolves `import path` relative to the file `from`.
     ///
     /// # Errors
-    /// Why there is no such file.
+    /// Returns a message if the file cannot be found or read.
     fn import(&mut self, from: &str, path: &str) -> Result<File, String>;
 
-    /// Set by whoever does not wait for the result any more.
+    /// Returns the cancellation flag, which is set when the caller no longer needs the result.
     fn given_up(&self) -> Option<Arc<AtomicBool>>;
 }
 
 /// A file of a repository.
 #[derive(Clone, Debug)]
 pub struct File {
-    /// From the root of the repository.
+    /// The path relative to the repository root.
     pub path: String,
     pub content: Arc<[u8]>,
 }
 
-/// What a file is given, by name.
+/// The external variables and top-level arguments of a Jsonnet evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inputs {
-    /// For `std.extVar`.
+    /// The external variables, which `std.extVar` reads.
     pub variables: BTreeMap<String, Input>,
-    /// For a file that is a function.
+    /// The top-level arguments, which are passed to a file that evaluates to a function.
     pub arguments: BTreeMap<String, Input>,
 }
 
@@ -55,11 +57,11 @@ pub enum Input {
     Code(String),
 }
 
-/// Why a file has no value.
+/// The error of a failed Jsonnet evaluation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// File and line, where they are known.
+    /// The file and line of the error, if known.
     pub place: Option<(String, u32)>,
     pub message: String,
 }

@@ -1,6 +1,6 @@
-//! A Kubernetes object as desired or live state: its key, and the parts of it that every crate asks for.
+//! Helpers for Kubernetes objects in JSON form: resource keys and commonly used fields.
 //!
-//! Manifests are JSON values with sorted keys. This module never validates against a schema and never reaches a cluster.
+//! Manifests are JSON values with sorted keys. This module does no schema validation and never contacts a cluster.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -9,28 +9,28 @@ use serde_json::Value;
 
 use crate::json;
 
-/// Annotation that says which application applied an object (Argo CD's annotation tracking).
+/// Argo CD's tracking annotation, which names the Application that applied a resource.
 pub const TRACKING_ANNOTATION: &str = "argocd.argoproj.io/tracking-id";
-/// Label for cheap filtered watches; never a proof of ownership.
+/// The label that lets agents filter their watches cheaply. It never proves that an Application owns a resource.
 pub const OWNER_LABEL: &str = "windlass.io/owner";
-/// Field manager of all server-side applies.
+/// The field manager name that Windlass uses for server-side apply.
 pub const FIELD_MANAGER: &str = "windlass";
 
-/// Names one object of a cluster, whatever its API version.
+/// Identifies a resource in a cluster by group, kind, namespace and name, independent of the API version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ResourceKey {
     /// API group; empty for the core group.
     pub group: String,
     /// Kind, as in the manifest.
     pub kind: String,
-    /// Empty for cluster-scoped objects.
+    /// The namespace. Empty for cluster-scoped resources.
     pub namespace: String,
     /// `metadata.name`.
     pub name: String,
 }
 
 impl ResourceKey {
-    /// The key of a manifest, with the namespace exactly as it stands there.
+    /// Returns the key of a manifest. A missing namespace stays empty.
     #[must_use]
     pub fn of(manifest: &Value) -> Self {
         let (group, _) = group_version(manifest);
@@ -42,7 +42,7 @@ impl ResourceKey {
         }
     }
 
-    /// The value of Argo CD's tracking annotation for this object: `<app>:<group>/<Kind>:<ns>/<name>`.
+    /// Returns the value of Argo CD's tracking annotation for this resource: `<app>:<group>/<Kind>:<ns>/<name>`.
     #[must_use]
     pub fn tracking_id(&self, application: &str) -> String {
         format!("{application}:{}/{}:{}/{}", self.group, self.kind, self.namespace, self.name)
@@ -63,63 +63,63 @@ impl fmt::Display for ResourceKey {
     }
 }
 
-/// `kind`, or "".
+/// Returns `kind`, or `""` if it is missing.
 #[must_use]
 pub fn kind(manifest: &Value) -> &str {
     json::text(manifest, &["kind"])
 }
 
-/// `metadata.name`, or "".
+/// Returns `metadata.name`, or `""` if it is missing.
 #[must_use]
 pub fn name(manifest: &Value) -> &str {
     json::text(manifest, &["metadata", "name"])
 }
 
-/// `metadata.namespace`, or "".
+/// Returns `metadata.namespace`, or `""` if it is missing.
 #[must_use]
 pub fn namespace(manifest: &Value) -> &str {
     json::text(manifest, &["metadata", "namespace"])
 }
 
-/// `apiVersion`, or "".
+/// Returns `apiVersion`, or `""` if it is missing.
 #[must_use]
 pub fn api_version(manifest: &Value) -> &str {
     json::text(manifest, &["apiVersion"])
 }
 
-/// Group and version of `apiVersion`; the group of core objects is "".
+/// Splits `apiVersion` into group and version. The core group is `""`.
 #[must_use]
 pub fn group_version(manifest: &Value) -> (&str, &str) {
     let api_version = api_version(manifest);
     api_version.split_once('/').unwrap_or(("", api_version))
 }
 
-/// An annotation, if present and a text.
+/// Returns the value of an annotation, if it exists and is a string.
 #[must_use]
 pub fn annotation<'a>(manifest: &'a Value, key: &str) -> Option<&'a str> {
     json::at(manifest, &["metadata", "annotations", key])?.as_str()
 }
 
-/// A label, if present and a text.
+/// Returns the value of a label, if it exists and is a string.
 #[must_use]
 pub fn label<'a>(manifest: &'a Value, key: &str) -> Option<&'a str> {
     json::at(manifest, &["metadata", "labels", key])?.as_str()
 }
 
-/// Whether an annotation that holds a comma-separated list has this entry (`argocd.argoproj.io/sync-options` and its kin).
+/// Returns whether a comma-separated annotation, such as `argocd.argoproj.io/sync-options`, contains `entry`.
 #[must_use]
 pub fn annotation_has(manifest: &Value, key: &str, entry: &str) -> bool {
     annotation(manifest, key).is_some_and(|list| list.split(',').any(|item| item.trim() == entry))
 }
 
-/// `metadata.finalizers`.
+/// Returns the entries of `metadata.finalizers`.
 #[must_use]
 pub fn finalizers(manifest: &Value) -> Vec<&str> {
     let list = json::at(manifest, &["metadata", "finalizers"]).and_then(Value::as_array);
     list.into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
-/// Sets `metadata.finalizers`; without any, the field goes.
+/// Sets `metadata.finalizers`, or removes the field if the list is empty.
 pub fn set_finalizers(manifest: &mut Value, finalizers: Vec<String>) {
     if finalizers.is_empty() {
         json::remove(manifest, &["metadata", "finalizers"]);
@@ -128,10 +128,10 @@ pub fn set_finalizers(manifest: &mut Value, finalizers: Vec<String>) {
     }
 }
 
-/// Images listed in `status.summary` of an Application.
+/// The maximum number of images in an Application's `status.summary`.
 const IMAGES_MAX: usize = 100;
 
-/// Images of all pods and pod templates, sorted, for `status.summary` of an Application.
+/// Returns the sorted, distinct container images of all pods and pod templates, for an Application's `status.summary`.
 #[must_use]
 pub fn images<'a>(objects: impl IntoIterator<Item = &'a Value>) -> Vec<String> {
     const PODS: [&[&str]; 3] =
@@ -143,26 +143,29 @@ pub fn images<'a>(objects: impl IntoIterator<Item = &'a Value>) -> Vec<String> {
     images.into_iter().take(IMAGES_MAX).map(str::to_owned).collect()
 }
 
-/// Whether the object is a core Secret, whose content is sealed wherever it is stored.
+/// Returns whether the object is a core/v1 Secret, which Windlass always encrypts at rest.
 #[must_use]
 pub fn is_secret(manifest: &Value) -> bool {
     kind(manifest) == "Secret" && api_version(manifest) == "v1"
 }
 
-/// The field of a Secret that should hold values by their keys and does not, with a sentence about it. Such a Secret must not be
-/// taken for one without values.
+/// Returns the field name and an error message if a Secret's `data` or `stringData` is not a map. Such a Secret must
+/// not be mistaken for an empty one.
 #[must_use]
 pub fn misshapen_values(secret: &Value) -> Option<(&'static str, String)> {
     let is_misshapen = |field: &&str| secret.get(*field).is_some_and(|values| !values.is_object() && !values.is_null());
     let field = ["stringData", "data"].into_iter().find(is_misshapen).filter(|_| is_secret(secret))?;
     Some((
         field,
-        format!("{field} of the Secret '{}' is no map: write `key: value`, with a blank after the colon", name(secret)),
+        format!(
+            "{field} of the Secret '{}' is not a map: write `key: value`, with a space after the colon",
+            name(secret)
+        ),
     ))
 }
 
-/// Takes from a Secret what may hold its values outside of the maps that are masked: fields that are mistyped or of another shape, and
-/// kubectl's copy of the whole.
+/// Hides Secret values outside the regular `data` and `stringData` maps. It masks misspelt or malformed fields and
+/// removes kubectl's last-applied annotation.
 pub fn drop_stray_values(secret: &mut Value) {
     json::remove(secret, &["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"]);
     let Some(fields) = secret.as_object_mut() else { return };
@@ -175,23 +178,22 @@ pub fn drop_stray_values(secret: &mut Value) {
     }
 }
 
-/// The canonical bytes of a manifest: JSON with sorted keys and no blanks. Digests are taken of these.
+/// Returns the canonical bytes of a manifest, from which digests are computed: compact JSON with sorted keys.
 #[must_use]
 pub fn canonical(manifest: &Value) -> Vec<u8> {
     manifest.to_string().into_bytes()
 }
 
-/// Where the objects of a kind live.
+/// Whether a resource kind is namespaced or cluster-scoped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// In a namespace.
     Namespaced,
     Cluster,
 }
 
-/// The scope of a built-in kind; `None` for kinds that are not built in (a discovery must say).
+/// Returns the scope of a built-in kind, or `None` for other kinds, which need API discovery.
 ///
-/// From the API reference of Kubernetes 1.36.
+/// The list is taken from the Kubernetes 1.36 API reference.
 #[must_use]
 pub fn scope(group: &str, kind: &str) -> Option<Scope> {
     let cluster = match group {

@@ -1,15 +1,16 @@
-//! The messages between agent and hub: append-only enums, carried as bincode frames on independent ordered streams.
+//! The messages between agent and hub. They are append-only enums, sent as bincode frames on independent ordered
+//! streams.
 //!
 //! | stream | opened by | agent to hub | hub to agent |
 //! |---|---|---|---|
 //! | control | agent | [`AgentControl`] | [`HubControl`] |
 //! | blobs | agent | [`BlobRequest`] | [`BlobReply`] |
-//! | receipts | agent | [`ReceiptUpload`] | [`ReceiptReply`] |
+//! | status reports | agent | [`ReceiptUpload`] | [`ReceiptReply`] |
 //! | enrolment | agent, without a certificate | [`EnrolRequest`] | [`EnrolReply`] |
-//! | a question | hub | [`crate::ask::AskReply`] | [`crate::ask::AskRequest`], [`crate::ask::AskControl`] |
+//! | on-demand request | hub | [`crate::ask::AskReply`] | [`crate::ask::AskRequest`], [`crate::ask::AskControl`] |
 //!
-//! Rules: a variant is never removed, reordered or changed; a new meaning is a new variant behind a capability of the handshake.
-//! Manifests travel as bytes. Golden bytes are in `protocol/tests/golden.rs`.
+//! Never remove, reorder or change a variant. Add a new variant behind a handshake capability instead. Manifests are
+//! sent as opaque bytes. `protocol/tests/golden.rs` pins the encoding.
 
 mod dismissal;
 mod receipt;
@@ -28,257 +29,266 @@ use crate::{
     time::Millis,
 };
 
-/// The newest protocol version that this build speaks.
+/// The newest protocol version that this build supports.
 pub const PROTOCOL_VERSION: u16 = 1;
-/// The oldest protocol version that this build speaks.
+/// The oldest protocol version that this build supports.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
-/// Bytes of content in one [`BlobReply::Chunk`] or [`ReceiptUpload::Detail`].
+/// The maximum content size in bytes of one [`BlobReply::Chunk`] or [`ReceiptUpload::Detail`].
 pub const CHUNK_BYTES: usize = 256 * 1024;
-/// Digests in one [`BlobRequest`]; keeps the request far below the frame limit.
+/// The maximum number of digests in one [`BlobRequest`], which keeps the request well below the frame limit.
 pub const WANT_MAX: usize = 1024;
-/// Encoded size of one receipt: the longest names, and messages of [`RECEIPT_MESSAGE_MAX`] characters of four bytes.
+/// The maximum encoded size of one status report. It fits the longest names and messages of [`RECEIPT_MESSAGE_MAX`]
+/// four-byte characters.
 pub const RECEIPT_BYTES_MAX: usize = 2048;
-/// Bytes of what an agent may say about its cluster.
+/// The maximum size in bytes of the cluster information (`status.facts`) that an agent reports.
 pub const FACTS_BYTES_MAX: usize = 16 * 1024;
-/// Characters of a message inside a receipt; longer ones are cut, the whole text is in the detail.
+/// The maximum number of characters of a message in a status report. Longer messages are truncated; the [`Detail`] has
+/// the full text.
 pub const RECEIPT_MESSAGE_MAX: usize = 160;
 
-/// First frame on every stream that an agent opens.
+/// The first frame on each stream that an agent opens, which selects the stream's purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamOpen {
-    /// Without a certificate: redeem a join token.
+    /// The enrolment stream, on which an agent without a certificate redeems a join token.
     Enrol,
-    /// Hello, desired state, trust.
+    /// The control stream, for the handshake, desired state and trusted roots.
     Control,
-    /// Content by address.
+    /// The blob stream, on which the agent fetches content by digest.
     Blobs,
-    /// Numbered facts and details.
+    /// The stream for numbered status reports and their details.
     Receipts,
 }
 
-/// What both sides say first on the control stream.
+/// The handshake message that both sides send first on the control stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Oldest version spoken.
+    /// The oldest protocol version that the sender supports.
     pub version_min: u16,
-    /// Newest version spoken.
+    /// The newest protocol version that the sender supports.
     pub version_max: u16,
-    /// Optional features; unknown ones are ignored.
+    /// The optional features that the sender supports. The receiver ignores unknown ones.
     pub capabilities: Vec<String>,
-    /// Release of the program, for people.
+    /// The name and version of the sender's binary, for display.
     pub software: String,
 }
 
-/// Agent to hub, control stream.
+/// A message from agent to hub on the control stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentControl {
-    /// First frame. The incarnation settles clones: the newer one wins.
+    /// The first frame. If two agent processes share an identity, the one with the higher incarnation wins.
     Hello { hello: Hello, incarnation: Incarnation },
-    /// The desired state that is on the agent's disk; asks for what came after it.
+    /// Acknowledges the desired state on the agent's disk and requests any later changes.
     Have { epoch: Epoch, generation: Generation },
-    /// What the agent says about its cluster, as JSON; goes to `status.facts`, no selector reads it.
+    /// Information about the agent's cluster, as JSON. It is shown in the Cluster's `status.facts` and never used by
+    /// selectors.
     Facts { facts: Json },
-    /// Asks for a new certificate for the key of this signing request (DER).
+    /// Requests a new certificate for the key in this DER-encoded signing request.
     Renew { signing_request: Vec<u8> },
 }
 
-/// Hub to agent, control stream.
+/// A message from hub to agent on the control stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HubControl {
-    /// "Connected": nothing before this frame means so.
+    /// The hub has admitted the agent. The agent is not connected until it receives this frame.
     Hello { hello: Hello, hub: u64, epoch: Epoch },
-    /// The agent is not admitted; says why and whether trying again can help.
+    /// The hub refuses the session, with the reason and whether a retry can succeed.
     Refused { reason: String, retry: Retry },
-    /// A change of desired state, whole or in parts.
+    /// A change of the desired state, or one part of such a change.
     Desired(Delta),
-    /// The agent should leave for another hub.
+    /// Tells the agent to reconnect to another hub.
     GoAway { reason: GoAway },
-    /// Answer to [`AgentControl::Renew`]: PEM chain, leaf first.
+    /// The response to [`AgentControl::Renew`]: a PEM certificate chain, leaf first.
     Certificate { chain: String },
-    /// Roots to trust from now on (PEM), and the hubs to dial.
+    /// The root certificates (PEM) to trust from now on, and the hub addresses to connect to.
     Trust { roots: String, hubs: Vec<String> },
-    /// Compare again now; `hard` also forgets cached discovery.
+    /// Tells the agent to compare an Application with the live state now. `hard` also clears the API discovery cache.
     Refresh { application: NamespacedName, hard: bool },
-    /// A part, of at most [`CHUNK_BYTES`], of what the agent has to know beyond its assignments ([`crate::rules`]). Only for agents
-    /// whose hello says which rules they have.
+    /// A part, of at most [`CHUNK_BYTES`], of the cluster's rules document ([`crate::rules`]). It is sent only to
+    /// agents whose hello includes the digest of their current rules.
     Rules { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
-    /// The hub's time of day, sent after its hello and then periodically. Only for agents with
+    /// The hub's wall-clock time, sent after its hello and then periodically. Only for agents with
     /// [`TIME_CAPABILITY`](crate::clock::TIME_CAPABILITY).
     Time { now: Millis },
-    /// The last frame, instead of the hello or at any time after it. Only for agents with [`DISMISSAL_CAPABILITY`].
+    /// Refuses or closes the session with a typed reason. It is always the last frame. Only for agents with
+    /// [`DISMISSAL_CAPABILITY`].
     Dismissed(Dismissal),
 }
 
-/// Whether an attempt may be repeated.
+/// Whether an agent may retry after a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retry {
-    /// Later, with backoff.
+    /// Retry later, with backoff.
     Later,
-    /// Never with this identity: it was revoked or superseded.
+    /// Do not retry with this identity, because it was revoked or superseded.
     Never,
 }
 
-/// Why a hub sends an agent away.
+/// The reason why a hub tells an agent to reconnect to another hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GoAway {
     /// This hub has had no leader for too long.
     NoQuorum,
-    /// This hub shuts down.
+    /// This hub is shutting down.
     Drain,
-    /// Another hub has more room.
+    /// Another hub has fewer agents.
     Rebalance,
 }
 
-/// Changes of desired state after `from`, up to `to`. Parts of one delta are sent in order; only the last is `complete`.
+/// The changes to a cluster's desired state between two generations. A large delta is sent as ordered parts, of which
+/// only the last is `complete`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delta {
-    /// Epoch of both generations.
+    /// The epoch that `from` and `to` belong to.
     pub epoch: Epoch,
-    /// The generation that the agent said it has; zero for everything.
+    /// The generation that the agent last acknowledged, or zero for the full state.
     pub from: Generation,
-    /// The generation that the agent has after all parts.
+    /// The agent's generation after it has stored all parts.
     pub to: Generation,
     /// New and changed assignments.
     pub assignments: Vec<Assignment>,
-    /// Assignments to end. Absence is never deletion.
+    /// The assignments to delete. An assignment is never deleted merely because a delta omits it.
     pub tombstones: Vec<Tombstone>,
-    /// With a full delta: every assignment that this epoch knows. What the agent has beyond them is `Orphaned`: kept and reported.
+    /// In a full delta, the names of all assignments in this epoch. The agent keeps any others that it has and reports
+    /// them as `Orphaned`.
     pub known: Option<Vec<NamespacedName>>,
-    /// No further part follows.
+    /// Whether this is the last part of the delta.
     pub complete: bool,
 }
 
-/// What one cluster should run of one application.
+/// The desired state of one Application on one cluster: its manifest bundles, sync policy and requested operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     /// Namespace and name of the Application in the hub.
     pub application: NamespacedName,
-    /// `metadata.uid` of the Application: tells a new one of the same name from the old.
+    /// The Application's `metadata.uid`, which distinguishes it from an earlier Application with the same name.
     pub uid: String,
-    /// The application's name in the tracking annotation (`<name>`, or `<ns>_<name>` outside of the control namespace).
+    /// The Application's name in the tracking annotation: `<name>`, or `<ns>_<name>` outside the control namespace.
     pub tracking_name: String,
-    /// `spec.destination.namespace`: where namespaced manifests without a namespace go.
+    /// `spec.destination.namespace`, the default for namespaced manifests that specify no namespace.
     pub namespace: String,
-    /// What is compared against: gives the sync status.
+    /// The bundle that the live state is compared with to compute the sync status.
     pub target: Option<BundleRef>,
-    /// What may be applied.
+    /// The bundle that the agent may apply. It lags behind `target` while a rollout has not reached this Application.
     pub released: Option<BundleRef>,
-    /// What last passed its gate.
+    /// The last bundle that a rollout verified as synced and healthy.
     pub last_good: Option<BundleRef>,
-    /// Raised at each change of `released`.
+    /// A counter that increases whenever `released` changes.
     pub ordinal: Ordinal,
-    /// How to apply, heal and prune.
+    /// The settings for syncing, self-healing and pruning.
     pub policy: AssignmentPolicy,
-    /// The current operation asked for by a person or by the hub; runs once.
+    /// The operation that a user or the hub has requested. The agent runs it once.
     pub operation: Option<Operation>,
 }
 
-/// The rendered manifests of one assignment, named by the digest of their index.
+/// A reference to a bundle, which is the set of rendered manifests of one Application.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BundleRef {
-    /// Address of the encoded [`BundleIndex`].
+    /// The digest of the encoded [`BundleIndex`].
     pub digest: Digest,
-    /// Git commit that it was rendered from, for people and for `status.sync.revision`.
+    /// The source revision that the bundle was rendered from, as shown in `status.sync.revision`.
     pub revision: String,
 }
 
-/// The list of resources of a bundle: a blob itself.
+/// The list of resources in a bundle. It is stored and transferred as a blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BundleIndex {
-    /// First form.
+    /// Version 1 of the index format.
     V1 {
-        /// In the order of rendering.
+        /// The resources, in rendering order.
         resources: Vec<ResourceRef>,
     },
 }
 
-/// One manifest of a bundle.
+/// A reference to one manifest in a bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceRef {
-    /// Which object it is, with the namespace as rendered (may be empty).
+    /// The resource's key. Its namespace is as rendered and can be empty.
     pub key: ResourceKey,
-    /// Address of the canonical JSON.
+    /// The digest of the manifest's canonical JSON.
     pub digest: Digest,
-    /// Bytes of the canonical JSON.
+    /// The size of the canonical JSON in bytes.
     pub size: u32,
-    /// The address is keyed: the content is a Secret, stored sealed by the hub.
+    /// Whether the manifest is a Secret, which has a keyed digest and which the hub encrypts at rest.
     pub sealed: bool,
 }
 
-/// The rules under which an assignment is applied.
+/// The sync policy and project restrictions under which an agent applies an Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignmentPolicy {
-    /// `None`: nothing is applied until an operation.
+    /// The automated sync settings. If `None`, the agent applies nothing until an operation is requested.
     pub automated: Option<Automated>,
-    /// `syncPolicy.syncOptions`, as written.
+    /// The unparsed entries of `syncPolicy.syncOptions`.
     pub sync_options: Vec<String>,
-    /// Retries of a failed operation.
+    /// The retry settings for failed syncs.
     pub retry: RetryPolicy,
-    /// `spec.ignoreDifferences[]`, as JSON of the Application.
+    /// The entries of the Application's `spec.ignoreDifferences`, as JSON.
     pub ignore_differences: Vec<Json>,
-    /// Labels of a namespace made by `CreateNamespace=true`.
+    /// The labels for a namespace that `CreateNamespace=true` creates.
     pub namespace_labels: Vec<(String, String)>,
-    /// Annotations of a namespace made by `CreateNamespace=true`.
+    /// The annotations for a namespace that `CreateNamespace=true` creates.
     pub namespace_annotations: Vec<(String, String)>,
-    /// The project's rules on kinds and namespaces: enforced once more where scope is really known.
+    /// The kinds and namespaces that the project permits. The agent checks them again, because only it knows the scope
+    /// of every kind.
     pub permitted: Permitted,
-    /// Reserved: always `None`. What holds syncs is in [`ApplicationRules`](crate::rules::ApplicationRules).
+    /// Reserved and always `None`. The conditions that block syncs are in
+    /// [`ApplicationRules`](crate::rules::ApplicationRules).
     pub held: Option<String>,
-    /// The brake: this digest may be applied although it prunes beyond the budget.
+    /// The digest of a bundle that a user approved although it prunes more than the deletion safeguard allows.
     pub prune_approval: Option<String>,
-    /// Hash of the generation inputs beyond the digest, so that "one attempt per (revision, parameters)" can be told.
+    /// A hash of the Application's source parameters. With the digest, it lets the agent attempt an automated sync only
+    /// once per (revision, parameters).
     pub parameters: u64,
 }
 
-/// `syncPolicy.automated`.
+/// The settings of `syncPolicy.automated`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Automated {
-    /// Delete what is no longer desired.
+    /// Whether to delete resources that are no longer in the source.
     pub prune: bool,
-    /// Undo drift.
+    /// Whether to revert drift in live resources.
     pub self_heal: bool,
-    /// A sync may remove the last resource.
+    /// Whether an automated sync may prune all of the Application's resources.
     pub allow_empty: bool,
 }
 
-/// `syncPolicy.retry`, resolved to numbers.
+/// The settings of `syncPolicy.retry`, with defaults applied and durations parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryPolicy {
-    /// Attempts after the first; negative is forever.
+    /// The maximum number of retries. A negative value means unlimited.
     pub limit: i64,
-    /// Before the first retry.
+    /// The delay before the first retry.
     pub initial: Millis,
-    /// Each wait is this many hundredths of the one before.
+    /// The backoff factor in percent: 200 doubles the delay after each retry.
     pub factor_percent: u32,
-    /// No wait is longer.
+    /// The maximum delay between retries.
     pub max: Millis,
 }
 
 impl Default for RetryPolicy {
-    /// Argo CD's: 5 retries after 5, 10, 20, 40 and 80 s, capped at 3 minutes.
+    /// Returns Argo CD's defaults: 5 retries after 5, 10, 20, 40 and 80 s, with a maximum delay of 3 minutes.
     fn default() -> Self {
         Self { limit: 5, initial: Millis(5_000), factor_percent: 200, max: Millis(180_000) }
     }
 }
 
-/// What a project permits, in Argo CD's shape: white lists and black lists of kinds, and destination namespaces.
+/// The resource kinds and namespaces that an AppProject permits on one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permitted {
-    /// Name of the project, for messages.
+    /// The project name, for error messages.
     pub project: String,
-    /// `clusterResourceWhitelist`.
+    /// The allowed cluster-scoped kinds (`clusterResourceWhitelist`).
     pub cluster_allow: Vec<KindPattern>,
-    /// `clusterResourceBlacklist`.
+    /// The denied cluster-scoped kinds (`clusterResourceBlacklist`).
     pub cluster_deny: Vec<KindPattern>,
-    /// `namespaceResourceWhitelist`; `None` permits all.
+    /// The allowed namespaced kinds (`namespaceResourceWhitelist`). `None` allows all.
     pub namespace_allow: Option<Vec<KindPattern>>,
-    /// `namespaceResourceBlacklist`.
+    /// The denied namespaced kinds (`namespaceResourceBlacklist`).
     pub namespace_deny: Vec<KindPattern>,
-    /// Globs of namespaces of this cluster that the project may write to; a leading `!` denies.
+    /// Glob patterns for the namespaces that the project may write to. A leading `!` denies.
     pub namespaces: Vec<String>,
 }
 
-/// Group and kind, each a glob.
+/// A pair of glob patterns that matches an API group and a kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KindPattern {
     /// API group glob.
@@ -286,45 +296,46 @@ pub struct KindPattern {
     pub kind: String,
 }
 
-/// A numbered sync that was asked for.
+/// A sync, or the termination of a sync, that a user or the hub has requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Raised with each operation of the assignment.
+    /// The sequence number, which increases with each operation of the Application.
     pub id: OperationId,
-    /// What to apply; the released bundle when `None`.
+    /// The bundle to apply. `None` means the assignment's `released` bundle.
     pub bundle: Option<BundleRef>,
-    /// Delete what is no longer desired.
+    /// Whether to delete resources that are no longer in the source.
     pub prune: bool,
-    /// Only say what would happen.
+    /// Whether to only report the result, without changing the cluster.
     pub dry_run: bool,
-    /// Replace or re-create where needed.
+    /// Whether to replace or recreate resources where needed.
     pub force: bool,
-    /// Only these objects; all when empty.
+    /// The resources to sync. Empty means all.
     pub resources: Vec<ResourceKey>,
-    /// Options of this operation, besides the assignment's.
+    /// Sync options for this operation, in addition to those of the Application.
     pub sync_options: Vec<String>,
-    /// Stop the running operation instead of starting one.
+    /// Whether to stop the running operation instead of starting one.
     pub terminate: bool,
-    /// Who asked, for people.
+    /// The user who requested the operation, for display.
     pub initiated_by: String,
 }
 
-/// Says that an agent takes an assignment together with the tombstone of it. One that has lost its memory learns so how the
-/// Application was to be ended; an older one would begin it again.
+/// The capability of agents that accept an assignment together with its tombstone. An agent that lost its disk needs
+/// both to finish the deletion; an older agent would redeploy the Application instead.
 pub const ENDED_CAPABILITY: &str = "ended";
 
-/// Ends an assignment on its cluster.
+/// An explicit instruction to delete an Application from a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
     pub application: NamespacedName,
-    /// Only the assignment of this Application uid ends.
+    /// The UID of the Application to delete. Another Application with the same name is not affected.
     pub uid: String,
-    /// What becomes of its objects.
+    /// Whether and how the Application's resources are deleted.
     pub cascade: Cascade,
 }
 
 impl Tombstone {
-    /// An assignment that has only its end left. What it made was permitted then.
+    /// Returns a placeholder assignment for finishing the deletion. It permits every kind and namespace, because the
+    /// project allowed these resources when they were applied.
     #[must_use]
     pub fn assignment(&self) -> Assignment {
         let everything = KindPattern { group: "*".to_owned(), kind: "*".to_owned() };
@@ -345,7 +356,7 @@ impl Tombstone {
     }
 }
 
-/// Name of an application in tracking annotations: `<ns>_<name>` outside of the control namespace.
+/// Returns an Application's name in tracking annotations: `<name>`, or `<ns>_<name>` outside the control namespace.
 #[must_use]
 pub fn tracking_name(application: &NamespacedName) -> String {
     if application.namespace == CONTROL_NAMESPACE {
@@ -355,70 +366,71 @@ pub fn tracking_name(application: &NamespacedName) -> String {
     }
 }
 
-/// What becomes of the objects of an assignment that ends.
+/// The treatment of an Application's resources when the Application is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cascade {
-    /// They stay, without tracking.
+    /// Keep the resources and remove their tracking metadata.
     Orphan,
-    /// They are deleted, dependents after their owners.
+    /// Delete the resources with background propagation: owners first, then their dependents.
     Background,
-    /// They are deleted, dependents first.
+    /// Delete the resources with foreground propagation: dependents first, then their owners.
     Foreground,
 }
 
-/// Agent to hub, blobs stream.
+/// A message from agent to hub on the blob stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobRequest {
-    /// Asks for content by address; at most [`WANT_MAX`] addresses, only of what the assignments reference.
+    /// Requests up to [`WANT_MAX`] blobs by digest. The agent's assignments must reference them.
     Want { digests: Vec<Digest> },
 }
 
-/// Hub to agent, blobs stream; in the order asked.
+/// A message from hub to agent on the blob stream. Blobs arrive in the order in which they were requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobReply {
-    /// A part of at most [`CHUNK_BYTES`]; the blob is whole when `offset + content` reaches `total`.
+    /// A part of a blob, of at most [`CHUNK_BYTES`]. The blob is complete when `offset + content.len()` equals `total`.
     Chunk { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
-    /// Not referenced by the agent's assignments, or not here.
+    /// The hub does not have the blob, or the agent's assignments do not reference it.
     Unavailable { digest: Digest },
 }
 
-/// Agent to hub, receipts stream.
+/// A message from agent to hub on the status report stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReceiptUpload {
-    /// Numbered receipts, oldest first.
+    /// Status reports with their sequence numbers, oldest first.
     Receipts { receipts: Vec<(ReceiptSeq, Receipt)> },
-    /// Content that a later receipt's `detail` names; in parts of at most [`CHUNK_BYTES`].
+    /// A part, of at most [`CHUNK_BYTES`], of a [`Detail`] blob that a later status report references.
     Detail { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
 }
 
-/// Hub to agent, receipts stream.
+/// A message from hub to agent on the status report stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReceiptReply {
-    /// Everything up to this number is committed.
+    /// All status reports up to and including `up_to` are committed.
     Committed { up_to: ReceiptSeq },
-    /// The hub cannot commit now; keep the receipts and send them again later.
+    /// The hub cannot commit now. The agent must keep its status reports and resend them later.
     Busy,
 }
 
-/// Resource tree and messages of an assignment; a JSON blob, its digest enters Raft at most once per 10 s.
+/// The per-resource status of an Application, which is too large for a status report. It is sent as a JSON blob, and
+/// only its digest enters the Raft log, at most once per 10 s.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Detail {
-    /// `status.resources[]`.
+    /// The entries of `status.resources`.
     pub resources: Vec<crate::status::ResourceStatus>,
-    /// `status.operationState.syncResult.resources[]` of the newest operation.
+    /// The entries of `status.operationState.syncResult.resources` for the latest operation.
     pub sync_result: Vec<SyncResultResource>,
-    /// When that operation began, as the status shows it. Empty from agents that do not tell.
+    /// The start time of the operation in `sync_result`, formatted as in the status. Older agents leave it empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sync_started_at: String,
-    /// `status.conditions[]` seen by the agent.
+    /// The entries of `status.conditions` that the agent detected.
     pub conditions: Vec<crate::status::Condition>,
-    /// `status.summary.images[]`: of what runs. `None` from agents that do not tell.
+    /// The images of the live resources, for `status.summary.images`. Older agents omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub images: Option<Vec<String>>,
 }
 
-/// What an operation did to one object.
+/// The result of a sync for one resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncResultResource {
@@ -431,7 +443,7 @@ pub struct SyncResultResource {
     pub name: String,
     /// `Synced`, `SyncFailed`, `Pruned` or `PruneSkipped`.
     pub status: String,
-    /// The API server's own words.
+    /// The message from the API server, unchanged.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// `PreSync`, `Sync`, `PostSync` or `SyncFail`.
@@ -441,28 +453,28 @@ pub struct SyncResultResource {
     pub hook_phase: String,
 }
 
-/// What a peer without a certificate may ask for. The same token and key may ask again.
+/// A request from an agent that has no valid certificate. It can be repeated with the same token and key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EnrolRequest {
-    /// First form: the secret and a PKCS#10 signing request (DER) of the agent's own key.
+    /// Redeems a join token, with a PKCS#10 signing request (DER) for the agent's key.
     V1 { token: String, signing_request: Vec<u8>, software: String },
-    /// An agent whose certificate is not accepted any more (expired while it was offline, or issued below a root that is gone)
-    /// asks for a new one: the signing request proves the key, the state knows whose it is. It may do nothing else.
+    /// Requests a new certificate when the old one has expired or its root CA was removed. The signing request proves
+    /// possession of the key that the hub has on record for the cluster.
     Renew { cluster_uid: String, signing_request: Vec<u8>, software: String },
 }
 
-/// Answer to [`EnrolRequest`].
+/// The hub's response to an [`EnrolRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EnrolReply {
     Accepted(Enrolled),
-    /// Not accepted; the reason never says which part of a wrong token is wrong.
+    /// The request was refused. The reason never reveals which part of an invalid token is wrong.
     Refused {
         reason: String,
         retry: Retry,
     },
 }
 
-/// An agent's identity, and what it needs to come back.
+/// The identity that a hub issues to an agent, with the data that it needs to connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrolled {
     /// Name of the Cluster object.
@@ -470,8 +482,8 @@ pub struct Enrolled {
     pub cluster_uid: String,
     /// Certificate chain (PEM), leaf first.
     pub chain: String,
-    /// Roots to trust (PEM).
+    /// The root certificates to trust (PEM).
     pub roots: String,
-    /// Hubs to dial, `host:port`.
+    /// The hub addresses to connect to, as `host:port`.
     pub hubs: Vec<String>,
 }

@@ -2,23 +2,23 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-/// Everything but what the RFC calls unreserved (section 2.3).
+/// All ASCII characters except the unreserved ones of RFC 3986, section 2.3.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 
-/// Encodes one segment of a path, a value of a query, or a user's name or password.
+/// Percent-encodes a path segment, query value, user name or password.
 #[must_use]
 pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-/// Encodes a path, but for its slashes.
+/// Percent-encodes a path, keeping its slashes.
 #[must_use]
 pub fn encode_path(path: &str) -> String {
     utf8_percent_encode(path, RESERVED_IN_PATH).to_string()
 }
 
-/// Decodes a text. What is no escape stays as it is written, and bytes that are no UTF-8 become U+FFFD.
+/// Decodes percent-encoding. Invalid escapes are kept as they are, and invalid UTF-8 becomes U+FFFD.
 #[must_use]
 pub fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_escapes_from_its_part_of_a_url() {
+    fn url_delimiters_are_encoded() {
         let text = "../a b?c&d=2026-01-01T00:00:00+01:00~é";
         let encoded = "..%2Fa%20b%3Fc%26d%3D2026-01-01T00%3A00%3A00%2B01%3A00~%C3%A9";
         assert_eq!(encode(text), encoded);
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_escape_stays() {
+    fn invalid_escapes_are_kept() {
         assert_eq!(decode("100%"), "100%");
         assert_eq!(decode("%zz%2f+%"), "%zz/+%");
         assert_eq!(decode("%ff"), "\u{fffd}");

@@ -1,7 +1,7 @@
-//! What a project permits inside one cluster: the rule that the hub's policy and the agent's engine both enforce.
+//! Checks resources against an AppProject's permitted kinds and namespaces. The hub and the agent both use it.
 //!
-//! The hub asks when it renders, with the scope of built-in kinds; the agent asks again before it applies, when discovery has said
-//! which kinds are cluster-scoped. Neither ever widens the rule.
+//! The hub checks at render time, when it knows only the scope of built-in kinds. The agent checks again before
+//! applying, with the scopes from API discovery. Neither ever relaxes the rule.
 
 use crate::{
     glob::{self, Dialect},
@@ -9,10 +9,10 @@ use crate::{
     message::{KindPattern, Permitted},
 };
 
-/// An object that the project does not permit, in Argo CD's words.
+/// The error for a resource that the project does not permit. The messages match Argo CD's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotPermitted {
-    /// The kind is not on the white list, or is on the black list.
+    /// The kind is missing from the project's allow list, or is on its deny list.
     #[error("resource {group}:{kind} is not permitted in project {project}")]
     Kind {
         /// API group; empty for core.
@@ -32,10 +32,10 @@ pub enum NotPermitted {
 }
 
 impl Permitted {
-    /// Checks one object: its kind, and for a namespaced one its namespace.
+    /// Checks that the project permits a resource's kind and, if it is namespaced, its namespace.
     ///
     /// # Errors
-    /// [`NotPermitted`] with the first rule that denies: the kind before the namespace, as Argo CD asks.
+    /// Returns the first violation. The kind is checked before the namespace, as in Argo CD.
     pub fn check(&self, group: &str, kind: &str, scope: Scope, namespace: &str) -> Result<(), NotPermitted> {
         if !self.permits_kind(group, kind, scope) {
             let project = self.project.clone();
@@ -47,16 +47,17 @@ impl Permitted {
         Ok(())
     }
 
-    /// Checks an object that was placed in a cluster or read from one: it has no namespace exactly if it is cluster-scoped.
+    /// Checks a resource whose namespace is already resolved, so that an empty namespace means cluster-scoped.
     ///
     /// # Errors
-    /// As [`Self::check`].
+    /// Same as [`Self::check`].
     pub fn check_key(&self, key: &ResourceKey) -> Result<(), NotPermitted> {
         let scope = if key.namespace.is_empty() { Scope::Cluster } else { Scope::Namespaced };
         self.check(&key.group, &key.kind, scope, &key.namespace)
     }
 
-    /// Cluster-scoped kinds must be on the white list; namespaced kinds only if there is one. The black lists win.
+    /// Returns whether a kind is permitted. Cluster-scoped kinds must be on the allow list, and namespaced kinds only
+    /// if that list is set. Deny lists take precedence.
     #[must_use]
     pub fn permits_kind(&self, group: &str, kind: &str, scope: Scope) -> bool {
         let listed = |list: &[KindPattern]| list.iter().any(|pattern| pattern.matches(group, kind));
@@ -66,7 +67,7 @@ impl Permitted {
         }
     }
 
-    /// Some pattern matches, and none with a leading `!` does.
+    /// Returns whether `namespace` matches an allow pattern and no deny pattern (one with a leading `!`).
     #[must_use]
     pub fn permits_namespace(&self, namespace: &str) -> bool {
         let is_match = |pattern: &str| pattern == "*" || glob::matches(pattern, namespace, Dialect::Text);
@@ -77,7 +78,7 @@ impl Permitted {
 }
 
 impl KindPattern {
-    /// Whether the pattern names this kind; both parts are globs (Go's `filepath.Match`).
+    /// Returns whether both globs match, using the syntax of Go's `filepath.Match`.
     #[must_use]
     pub fn matches(&self, group: &str, kind: &str) -> bool {
         glob::matches(&self.kind, kind, Dialect::GoPath) && glob::matches(&self.group, group, Dialect::GoPath)
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn argos_sentences() {
+    fn messages_match_argo_cd() {
         let rule = permitted();
         assert_eq!(rule.check("", "Namespace", Scope::Cluster, ""), Ok(()));
         assert_eq!(rule.check("apps", "Deployment", Scope::Namespaced, "team-a"), Ok(()));

@@ -1,9 +1,9 @@
-//! Resource types of the hub's API, as lenses over JSON objects.
+//! Typed views of the objects in the hub API.
 //!
-//! The hub stores objects as JSON, exactly as they were accepted. A type here reads the fields that Windlass acts on; reading
-//! reports unknown fields as paths (a warning or an error is the caller's choice) and a wrong type as an error that names the
-//! field. `argoproj.io` types carry the fields of Argo CD 3 and nothing else: our extensions are kinds or annotations of
-//! `windlass.io`.
+//! The hub stores objects as JSON, exactly as it accepted them. These types parse only the fields that Windlass uses.
+//! Parsing returns the paths of unknown fields, which the caller can treat as warnings or errors, and fails with the
+//! field's path on a wrong type. The `argoproj.io` types have only the fields of Argo CD 3; Windlass extensions are
+//! `windlass.io` kinds or annotations.
 
 mod application;
 mod applicationset;
@@ -19,21 +19,22 @@ use serde_json::Value;
 
 pub use self::{application::*, applicationset::*, brake::*, cluster::*, kinds::*, policy::*, project::*, rollout::*};
 
-/// The name of the entry in `operation.info` that holds the ID of the history entry to roll back to.
+/// The name of the `operation.info` entry that contains the ID of the history entry to roll back to.
 pub const HISTORY_ID_INFO: &str = "windlass.io/history-id";
-/// The namespace of the hub's own configuration and, by default, of Applications: Argo CD's control namespace.
+/// The namespace that contains the hub's configuration and, by default, Applications, as in Argo CD.
 pub const CONTROL_NAMESPACE: &str = "argocd";
-/// The finalizer of Argo CD that makes the deletion of an Application delete what it deployed.
+/// Argo CD's finalizer that makes deleting an Application also delete its resources.
 pub const RESOURCES_FINALIZER: &str = "resources-finalizer.argocd.argoproj.io";
-/// The same, explicitly in the background.
+/// The variant of [`RESOURCES_FINALIZER`] that selects background deletion.
 pub const RESOURCES_FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
-/// The same, in the foreground.
+/// The variant of [`RESOURCES_FINALIZER`] that selects foreground deletion.
 pub const RESOURCES_FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreground";
-/// Annotation that asks for a fresh comparison: `normal` or `hard`; removed once done.
+/// The annotation that requests a refresh of an Application (`normal` or `hard`). The hub removes it afterwards.
 pub const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/refresh";
-/// Annotation of an Application that is left alone while it says `true`.
+/// The annotation that stops all reconciliation of an Application while it is `true`.
 pub const SKIP_RECONCILE_ANNOTATION: &str = "argocd.argoproj.io/skip-reconcile";
-/// Annotation of an Application, or of an object that it deployed: when a person agreed to the deletions that ask for it.
+/// The annotation, on an Application or one of its resources, with the time at which a user approved deletions that
+/// require confirmation.
 pub const DELETION_APPROVED_ANNOTATION: &str = "argocd.argoproj.io/deletion-approved";
 
 /// Annotation of an Application, or of one of its resources, that permits SOPS ciphertext and argocd-vault-plugin placeholders.
@@ -45,40 +46,41 @@ pub fn allows_unresolved_secrets(object: &Value) -> bool {
     crate::json::text(object, &["metadata", "annotations", ALLOW_UNRESOLVED_SECRETS_ANNOTATION]) == "true"
 }
 
-/// Name of the entry in `status.operationState.operation.info` that numbers operations a person asked for.
+/// The name of the entry in `status.operationState.operation.info` that contains the ID of a user-requested operation.
 pub const OPERATION_INFO: &str = "windlass.io/operation";
 
-/// A typed view of an object, and what the view did not know.
+/// A parsed object and the fields that the parser did not recognize.
 #[derive(Clone, Debug)]
 pub struct Parsed<T> {
     /// The typed view.
     pub value: T,
-    /// Paths of fields that the type does not have, such as `spec.source.kustomize.buildOption`.
+    /// The paths of unknown fields, such as `spec.source.kustomize.buildOption`.
     pub unknown: Vec<String>,
 }
 
-/// A field has the wrong type or a value out of its range.
+/// The error for a field that has the wrong type or an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {message}")]
 pub struct FieldError {
     /// Path of the field, from the root of the object.
     pub path: String,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub message: String,
 }
 
 impl FieldError {
-    /// An error at a path.
+    /// Creates an error for the field at `path`.
     #[must_use]
     pub fn new(path: impl Into<String>, message: impl Into<String>) -> Self {
         Self { path: path.into(), message: message.into() }
     }
 }
 
-/// Reads a typed view of a JSON value; `prefix` is the path of the value inside its object, such as `spec`.
+/// Parses a JSON value into `T`. `prefix` is the value's path in its object, such as `spec`, and is prepended to
+/// reported paths.
 ///
 /// # Errors
-/// [`FieldError`] with the path of the first field whose type is wrong.
+/// Returns a [`FieldError`] for the first field that has the wrong type.
 pub fn parse<T: DeserializeOwned>(prefix: &str, value: &Value) -> Result<Parsed<T>, FieldError> {
     let join = |path: &str| match (prefix, path) {
         ("", path) => path.to_owned(),
@@ -96,7 +98,7 @@ pub fn parse<T: DeserializeOwned>(prefix: &str, value: &Value) -> Result<Parsed<
     }
 }
 
-/// `serde_ignored` writes `?` for an option on the way; people do not.
+/// Removes the `?` segments that `serde_ignored` inserts into a path for `Option` fields.
 fn plain(path: &str) -> String {
     path.split('.').filter(|part| *part != "?").collect::<Vec<_>>().join(".")
 }

@@ -1,32 +1,32 @@
-//! How an operation that somebody asked for is tried again. It travels to the agent as one of the operation's options: agents that do not
-//! know it yet go by the rules of the application.
+//! Retry settings for one requested operation. They are sent to the agent as a sync option, which older agents ignore
+//! in favour of the Application's retry policy.
 
 use serde::{Deserialize, Serialize};
 
 use crate::message::RetryPolicy;
 
-/// Name of the option.
+/// The prefix of the sync option that contains the retry settings as JSON.
 const OPTION: &str = "windlass.io/retry=";
 
-/// Retries of one operation.
+/// The retry settings of one operation, which override those of the Application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationRetry {
-    /// How often, and when.
+    /// The retry limit and backoff.
     pub policy: RetryPolicy,
-    /// Each attempt takes what is released by then (`retry.refresh`).
+    /// Whether each retry uses the latest released bundle (`retry.refresh`).
     #[serde(default)]
     pub refresh: bool,
 }
 
 impl OperationRetry {
-    /// As one of `syncOptions`.
+    /// Encodes the settings as a sync option.
     #[must_use]
     pub fn to_option(self) -> String {
-        // Numbers always have a text.
+        // Serializing numbers and booleans cannot fail.
         format!("{OPTION}{}", serde_json::to_string(&self).unwrap_or_default())
     }
 
-    /// From the options of an operation; `None` where nothing is said, or nothing that can be read.
+    /// Decodes the settings from an operation's sync options. Returns `None` if the option is missing or invalid.
     #[must_use]
     pub fn of_options(options: &[String]) -> Option<Self> {
         let text = options.iter().rev().find_map(|option| option.strip_prefix(OPTION))?;

@@ -1,8 +1,9 @@
-//! What an agent has to know beyond its assignments: one self-describing document for each cluster.
+//! The rules document: the settings, sync windows and per-Application flags that an agent needs in addition to its
+//! assignments.
 //!
-//! The hub computes it from its state and sends it before the assignments that it concerns; the agent keeps it on its disk. It is
-//! JSON in which every field is optional and unknown ones are ignored, so it grows without a version: a new fact is a new field whose
-//! default means what agents did without it.
+//! The hub computes one document per cluster and sends it before the assignments that it affects. The agent stores it
+//! on disk. It is JSON in which all fields are optional and unknown ones are ignored, so it needs no version. The
+//! default of a new field must preserve the previous agent behaviour.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,137 +16,144 @@ use crate::{
     time::Millis,
 };
 
-/// Largest encoded document. The settings come from one object of the API (1 MiB), and 1,000 Applications with everything that can
-/// be said of them need half a MiB. Whoever adds a field keeps the sum below, and refuses what is too much where it is written.
+/// The maximum size of an encoded rules document. Settings take up to 1 MiB, and 1,000 Applications about 0.5 MiB. A
+/// new field must keep the total below this limit, by rejecting oversized input when it is written to the API.
 pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What the agent of one cluster has to know.
+/// The settings and per-Application rules that the agent of one cluster must follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterRules {
-    /// Those keys of the ConfigMap `argocd-cm` that say how objects of clusters are treated, as written.
+    /// The unparsed entries of the `argocd-cm` ConfigMap that control how resources are handled.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
-    /// By `namespace/name`; only Applications of which there is something to say, those that are being deleted included.
+    /// The rules of each Application that has any, including Applications that are being deleted, keyed by
+    /// `namespace/name`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub applications: BTreeMap<String, ApplicationRules>,
-    /// What projects permit by now, where an Application of theirs is being deleted.
+    /// The current permissions of each project that has an Application being deleted, keyed by project name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<String, Permitted>,
-    /// Applications, with their namespaces, that are to come to this cluster, while something is being deleted there: it may be
-    /// theirs. Named until the agent has said a word of them.
+    /// The Applications that are about to arrive on this cluster during a deletion, with their destination namespaces.
+    /// They may take over resources that would otherwise be deleted. Each is listed until the agent first reports on
+    /// it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub newcomers: BTreeMap<String, String>,
-    /// What is to be asked, by the name that [`ApplicationRules::asked`] has for it.
+    /// The lists of rollout checks, keyed by the name that [`ApplicationRules::asked`] refers to.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, Vec<Question>>,
 }
 
-/// What holds for one Application.
+/// The rules that the agent must follow for one Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ApplicationRules {
-    /// `metadata.uid`: nothing here is said of another Application of the same name.
+    /// The Application's `metadata.uid`. The rules do not apply to another Application with the same name.
     pub uid: String,
-    /// Nothing is compared, applied, healed, pruned or deleted for it.
+    /// Whether reconciliation is skipped entirely: no comparison, sync, self-heal, prune or deletion.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skip_reconcile: bool,
-    /// It is being deleted, and can still be brought back: nothing is synced or healed by itself, since another Application may have
-    /// its objects by now.
+    /// Whether the Application is being deleted but can still be restored. Automated sync and self-heal are suspended,
+    /// because another Application may have taken over its resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
-    /// Its newest commit cannot be rendered: nobody knows what it wants.
+    /// Whether the Application's latest commit failed to render, so that its desired resources are unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unread: bool,
-    /// Its signatures do not hold: what was released before, and is not applied yet, may be by a key that was withdrawn.
+    /// Whether signature verification failed. The agent then applies no new bundle, because it may have been signed
+    /// with a key that was since revoked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unverified: bool,
-    /// An Application that reads the same repository, of which nobody knows what it wants: what leaves this one may have moved there.
+    /// The name of another Application from the same repository whose desired resources are unknown. Resources that
+    /// disappear from this Application may have moved to that one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unread_beside: String,
-    /// When a person agreed to deletions that ask for it. Of an Application that is being deleted, only if that was afterwards.
+    /// The time at which a user approved deletions that require confirmation. For an Application that is being deleted,
+    /// it is set only if the approval came after the deletion request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_approved: Option<Millis>,
-    /// When the project's sync windows hold syncs; `None` where none concerns the Application.
+    /// The periods in which the project's sync windows block syncs, or `None` if no window applies to the Application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub windows: Option<Timetable>,
-    /// Whom its syncs act as; the agent itself when `None`.
+    /// The identity that syncs impersonate, or `None` to use the agent's own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acts_as: Option<ActsAs>,
-    /// Its project; only of one that is being deleted, whose assignment is that of before.
+    /// The Application's current project. It is set only during deletion, when the agent's assignment is no longer
+    /// updated.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub project: String,
-    /// What that permits by now, from [`ClusterRules::projects`].
+    /// The current permissions of `project`, filled in from [`ClusterRules::projects`].
     #[serde(skip)]
     pub permitted: Option<Permitted>,
-    /// What the hub last heard of it; only for an agent that asks for everything, as one does that has lost its disk.
+    /// The last status that the hub has for the Application. It is sent only to an agent that requests the full state,
+    /// for example after losing its disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<Box<LastWord>>,
-    /// The checks of its step, while that soaks.
+    /// The rollout checks to run while the Application's step soaks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked: Option<Asked>,
-    /// The bundle to which its rollout can still go back, or has gone back. No mere flag: rules arrive before the assignment that they
-    /// are meant for, and have to be true of the one before, too.
+    /// The digest of the bundle that a rollback would restore, or has restored. It is a digest and not a flag, because
+    /// rules arrive before their assignment and must also be correct for the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub way_back: Option<Digest>,
 }
 
-/// What an agent had said of an Application before it lost its memory.
+/// The last status that an agent reported for an Application, which the hub sends back after the agent loses its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LastWord {
-    /// The bundle of its last successful whole sync.
+    /// The digest of the bundle of the last successful full sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied: Option<Digest>,
-    /// Its newest operation.
+    /// The Application's latest operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationReport>,
-    /// All that was sick had been so before that bundle.
+    /// Whether all unhealthy resources were already unhealthy before `applied` was synced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_sick_before: bool,
 }
 
-/// Whom syncs act as.
+/// The identity that an Application's syncs impersonate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ActsAs {
-    /// A user of the cluster, such as `system:serviceaccount:NAMESPACE:NAME`.
+    /// A Kubernetes user name, such as `system:serviceaccount:NAMESPACE:NAME`.
     User(String),
-    /// Nobody is named: nothing may be done. Why.
+    /// Impersonation is required but no identity could be determined, so syncs are blocked. Contains the reason.
     Nobody(String),
 }
 
-/// When syncs are held, as far as it is known.
+/// The periods in which sync windows block an Application's syncs, precomputed by the hub.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Timetable {
-    /// One after the other, without a gap where only the exceptions change.
+    /// The blocked periods, in order. Two periods are adjacent where only their exceptions differ.
     pub closed: Vec<Closed>,
-    /// Nothing is known of later times, so syncs are held then.
+    /// The end of the precomputed range. Syncs are blocked after it, because the windows are unknown.
     pub until: Millis,
-    /// Why nothing is known at all.
+    /// The error that prevented the hub from evaluating the sync windows. Empty if there was none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
 }
 
-/// A time during which nothing is synced by itself.
+/// A period in which sync windows block automated syncs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Closed {
-    /// From here on.
+    /// The start of the period, inclusive.
     pub from: Millis,
-    /// Until here.
+    /// The end of the period, exclusive.
     pub until: Millis,
-    /// A person may sync all the same.
+    /// Whether manual syncs are still allowed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub by_hand: bool,
-    /// What runs when it begins, may end.
+    /// Whether a sync that is running when the period starts may finish.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_end: bool,
 }
 
 impl Timetable {
-    /// What holds syncs at a time. After the last that is known, syncs are held without exception.
+    /// Returns the blocked period that contains `now`, if any. After the precomputed range, all syncs are blocked.
     #[must_use]
     pub fn at(&self, now: Millis) -> Option<Closed> {
         if now >= self.until {
@@ -154,7 +162,8 @@ impl Timetable {
         self.closed.iter().find(|closed| closed.from <= now && now < closed.until).copied()
     }
 
-    /// When syncs are held no longer, if that is known.
+    /// Returns the earliest time from `now` on at which syncs are allowed, or `None` if that is beyond the precomputed
+    /// range.
     #[must_use]
     pub fn opens_at(&self, now: Millis) -> Option<Millis> {
         let mut at = now;
@@ -167,7 +176,7 @@ impl Timetable {
         Some(at)
     }
 
-    /// A sentence for whom a closed time holds up.
+    /// Returns the message that explains why, and until when, a sync window blocks a sync.
     #[must_use]
     pub fn sentence(&self, now: Millis) -> String {
         if !self.problem.is_empty() {
@@ -175,33 +184,38 @@ impl Timetable {
         }
         match self.opens_at(now) {
             Some(at) => format!("{BLOCKED} until {}", at.rfc3339()),
-            None if now >= self.until => format!("{BLOCKED}: no hub has told the windows of this time yet"),
+            None if now >= self.until => {
+                format!("{BLOCKED}: the cached sync window schedule has expired and no hub has sent a new one")
+            }
             None => format!("{BLOCKED} until {} at least", self.until.rfc3339()),
         }
     }
 }
 
-/// Argo CD's words.
+/// Argo CD's message for a sync that a sync window blocks.
 const BLOCKED: &str = "blocked by sync window";
 
-/// A document as it is sent and kept.
+/// An encoded [`ClusterRules`], as it is sent to the agent and stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RulesDocument {
-    /// Names the content.
+    /// The digest of `content`.
     pub digest: Digest,
-    /// JSON.
+    /// The rules, encoded as JSON.
     pub content: Arc<[u8]>,
 }
 
-/// The document would be larger than agents take.
+/// The error for a rules document that exceeds [`RULES_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rules of the cluster take {size} bytes; the limit is {RULES_BYTES_MAX}")]
+#[error(
+    "the settings and Application rules for the cluster's agent take {size} bytes, which exceeds the limit of \
+     {RULES_BYTES_MAX} bytes"
+)]
 pub struct RulesTooLarge {
     size: usize,
 }
 
 impl ClusterRules {
-    /// What is said of an Application; nothing of another one with its name.
+    /// Returns the rules for the Application with this name and UID, or the defaults if there are none.
     #[must_use]
     pub fn of(&self, application: &NamespacedName, uid: &str) -> ApplicationRules {
         let rules = self.applications.get(&application.to_string()).filter(|rules| rules.uid == uid);
@@ -209,12 +223,12 @@ impl ClusterRules {
         ApplicationRules { permitted: self.projects.get(&rules.project).cloned(), ..rules }
     }
 
-    /// Encodes the document. Equal rules have equal bytes.
+    /// Encodes the rules. Equal rules produce equal bytes.
     ///
     /// # Errors
-    /// [`RulesTooLarge`] beyond [`RULES_BYTES_MAX`].
+    /// Fails if the document exceeds [`RULES_BYTES_MAX`].
     pub fn document(&self) -> Result<RulesDocument, RulesTooLarge> {
-        // Maps of texts with text keys always have a JSON form.
+        // Serializing maps with string keys cannot fail.
         let content = serde_json::to_vec(self).unwrap_or_default();
         if content.len() > RULES_BYTES_MAX {
             return Err(RulesTooLarge { size: content.len() });
@@ -224,7 +238,7 @@ impl ClusterRules {
 }
 
 impl Default for RulesDocument {
-    /// That there is nothing to know.
+    /// Returns the document with no rules.
     fn default() -> Self {
         let content = b"{}";
         Self { digest: Digest::of(content), content: Arc::from(content.as_slice()) }
@@ -232,16 +246,16 @@ impl Default for RulesDocument {
 }
 
 impl RulesDocument {
-    /// The content of a document that was sent or kept.
+    /// Wraps encoded rules that were received or read from disk, and computes their digest.
     #[must_use]
     pub fn new(content: Vec<u8>) -> Self {
         Self { digest: Digest::of(&content), content: content.into() }
     }
 
-    /// Reads the document.
+    /// Decodes the rules.
     ///
     /// # Errors
-    /// The content is no JSON, or a field has another type.
+    /// Fails if the content is not JSON or a field has the wrong type.
     pub fn rules(&self) -> Result<ClusterRules, serde_json::Error> {
         serde_json::from_slice(&self.content)
     }
@@ -259,22 +273,25 @@ mod tests {
         assert_eq!(rules.settings["a"], "b");
         let shop = NamespacedName::new("argocd", "shop");
         assert!(rules.of(&shop, "u").skip_reconcile);
-        assert!(!rules.of(&shop, "another").skip_reconcile, "a new Application of the same name is another one");
+        assert!(
+            !rules.of(&shop, "another").skip_reconcile,
+            "rules must not apply to another Application with the same name"
+        );
     }
 
     #[test]
-    fn nothing_to_know_is_one_document() {
+    fn empty_rules_encode_to_the_default_document() {
         assert_eq!(ClusterRules::default().document().unwrap(), RulesDocument::default());
     }
 
     #[test]
-    fn what_is_too_large_is_refused_whole() {
+    fn an_oversized_document_is_rejected() {
         let settings = BTreeMap::from([("key".to_owned(), "x".repeat(RULES_BYTES_MAX))]);
         let error = ClusterRules { settings, ..ClusterRules::default() }.document().unwrap_err();
         assert!(error.to_string().contains("4194304"), "{error}");
     }
 
-    /// What the API and the limits of a cluster let through always fits.
+    /// Checks that the largest input that the API and the per-cluster limits allow fits into a document.
     #[test]
     fn the_largest_inputs_fit() {
         let mut rules = ClusterRules::default();

@@ -1,8 +1,8 @@
-//! Structural schemas of every kind that the hub's API serves: what fields there are, what they mean, how lists and maps merge.
+//! The structural schemas of all kinds that the hub API serves: fields, descriptions and merge behaviour.
 //!
-//! OpenAPI documents, validation, pruning of unknown fields and field management are all read from here, so they cannot
-//! disagree. The schemas of `argoproj.io` are made from Argo CD's own CRDs (`argo.json`, by `tests/tools/schemas`), the others are
-//! written by hand (`native.json`); both are parsed once, at first use. This module describes: it never judges an object.
+//! OpenAPI documents, validation, pruning of unknown fields and field management all use these schemas, so they cannot
+//! disagree. `tests/tools/schemas` generates the `argoproj.io` schemas (`argo.json`) from Argo CD's CRDs; the others
+//! (`native.json`) are maintained manually. Both are parsed on first use. This module does not validate objects.
 
 mod load;
 
@@ -16,19 +16,19 @@ use serde_json::Value;
 
 use crate::resource::Kind;
 
-/// The Argo CD whose kinds these are.
+/// The Argo CD version whose CRDs the schemas were generated from.
 pub const ARGO_VERSION: &str = "v3.6.1";
 
 /// Name prefix of the shared types of Kubernetes, such as `ObjectMeta` and `Status`.
 pub const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 
-/// The schema of a kind's objects.
+/// Returns the schema of a kind.
 #[must_use]
 pub fn of(kind: Kind) -> &'static Schema {
     definition(&definition_name(kind)).unwrap_or(&NOTHING)
 }
 
-/// Name of a kind's definition, such as `io.argoproj.v1alpha1.Application`.
+/// Returns the OpenAPI definition name of a kind, such as `io.argoproj.v1alpha1.Application`.
 #[must_use]
 pub fn definition_name(kind: Kind) -> String {
     let info = kind.info();
@@ -41,7 +41,7 @@ pub fn definition_name(kind: Kind) -> String {
     format!("{prefix}.{}", info.name)
 }
 
-/// A named type, such as `io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta`.
+/// Returns the schema with this definition name, such as `io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta`.
 #[must_use]
 pub fn definition(name: &str) -> Option<&'static Schema> {
     DEFINITIONS.get(name)
@@ -50,18 +50,18 @@ pub fn definition(name: &str) -> Option<&'static Schema> {
 static DEFINITIONS: LazyLock<BTreeMap<String, Schema>> = LazyLock::new(load::definitions);
 static NOTHING: LazyLock<Schema> = LazyLock::new(<Schema as Default>::default);
 
-/// A node of a schema: cheap to clone, since equal types are shared.
+/// The schema of one field or type. It is cheap to clone, because type definitions are shared.
 #[derive(Clone, Default)]
 pub struct Schema {
-    /// What this use of the type means; empty where the type itself says it.
+    /// The description of this particular field. If empty, the type's description applies.
     description: Arc<str>,
     shape: Arc<Shape>,
 }
 
-/// What a node is, wherever it is used.
+/// A type definition, shared by all fields of that type.
 #[derive(Debug, Default)]
 struct Shape {
-    /// Name of the definition, empty for what has none.
+    /// The definition name. Empty for an inline type.
     name: String,
     description: String,
     kind: SchemaKind,
@@ -80,7 +80,7 @@ struct Shape {
     merge_key: String,
 }
 
-/// Bounds of a text, in characters.
+/// The minimum and maximum length of a string, in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Length {
     pub least: Option<usize>,
@@ -95,26 +95,24 @@ enum Lists {
     Map(Vec<String>),
 }
 
-/// The type of a node.
+/// The JSON type that a schema requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SchemaKind {
-    /// Fields, or a map of texts to values.
+    /// An object with fixed fields, or a map with string keys.
     Object,
     Array,
     String,
-    /// A whole number.
     Integer,
     Number,
-    /// `true` or `false`.
     Boolean,
-    /// A whole number or a text.
+    /// An integer or a string.
     IntOrString,
     #[default]
     Any,
 }
 
 impl SchemaKind {
-    /// Name in OpenAPI; `None` for what has no single type.
+    /// Returns the OpenAPI type name, or `None` if more than one type is allowed.
     #[must_use]
     pub const fn as_str(self) -> Option<&'static str> {
         match self {
@@ -129,40 +127,40 @@ impl SchemaKind {
     }
 }
 
-/// How a list merges and what makes its items equal.
+/// The merge behaviour of a list (`x-kubernetes-list-type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListType<'a> {
-    /// Replaced as a whole.
+    /// The list is replaced as a whole.
     Atomic,
-    /// Items are values, each at most once.
+    /// The list is merged as a set of unique values.
     Set,
-    /// Items are objects, named by the values of these fields.
+    /// The list's items are objects that are identified by the values of these fields.
     Map(&'a [String]),
 }
 
-/// How a map or an object merges.
+/// The merge behaviour of a map or object (`x-kubernetes-map-type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MapType {
-    /// Field by field.
+    /// Each field is merged separately.
     Granular,
-    /// Replaced as a whole.
+    /// The map is replaced as a whole.
     Atomic,
 }
 
 impl Schema {
-    /// What the field or the type means, for people; may have several lines.
+    /// Returns the description of the field, or else of its type. It can have several lines.
     #[must_use]
     pub fn description(&self) -> &str {
         if self.description.is_empty() { &self.shape.description } else { &self.description }
     }
 
-    /// The description of the type, without regard to this use of it.
+    /// Returns the description of the type, ignoring any description of the field.
     #[must_use]
     pub fn type_description(&self) -> &str {
         &self.shape.description
     }
 
-    /// Name of the type; `None` for what has no name.
+    /// Returns the definition name, or `None` for an inline type.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         Some(self.shape.name.as_str()).filter(|name| !name.is_empty())
@@ -173,36 +171,36 @@ impl Schema {
         self.shape.kind
     }
 
-    /// `date-time`, `int64`, `byte`...; empty when there is none.
+    /// Returns the OpenAPI format, such as `date-time`, `int64` or `byte`, or an empty string.
     #[must_use]
     pub fn format(&self) -> &str {
         &self.shape.format
     }
 
-    /// A field of an object.
+    /// Returns the schema of an object's field.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&Self> {
         self.shape.fields.get(name)
     }
 
-    /// The fields of an object, by name.
+    /// Returns the names and schemas of an object's fields, sorted by name.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &Self)> {
         self.shape.fields.iter().map(|(name, field)| (name.as_str(), field))
     }
 
-    /// The items of a list.
+    /// Returns the schema of a list's items.
     #[must_use]
     pub fn items(&self) -> Option<&Self> {
         self.shape.items.as_ref()
     }
 
-    /// The values of a map, whose keys are free.
+    /// Returns the schema of a map's values (`additionalProperties`).
     #[must_use]
     pub fn values(&self) -> Option<&Self> {
         self.shape.values.as_ref()
     }
 
-    /// How a list merges; lists that say nothing are atomic, as in Kubernetes.
+    /// Returns the merge behaviour of a list. The default is atomic, as in Kubernetes.
     #[must_use]
     pub fn list_type(&self) -> ListType<'_> {
         match &self.shape.lists {
@@ -212,49 +210,49 @@ impl Schema {
         }
     }
 
-    /// How a map or an object merges.
+    /// Returns the merge behaviour of a map or object.
     #[must_use]
     pub fn map_type(&self) -> MapType {
         if self.shape.atomic_map { MapType::Atomic } else { MapType::Granular }
     }
 
-    /// Key of a strategic merge patch; empty when the list is replaced.
+    /// Returns the list's merge key for strategic merge patches, or an empty string if such a patch replaces the list.
     #[must_use]
     pub fn merge_key(&self) -> &str {
         &self.shape.merge_key
     }
 
-    /// Fields that an object must have.
+    /// Returns the names of an object's required fields.
     #[must_use]
     pub fn required(&self) -> &[String] {
         &self.shape.required
     }
 
-    /// The value of a field that is not given.
+    /// Returns the field's default value.
     #[must_use]
     pub fn default(&self) -> Option<&Value> {
         self.shape.default.as_ref()
     }
 
-    /// The allowed values; empty when all are.
+    /// Returns the allowed values. An empty slice allows any value.
     #[must_use]
     pub fn enumeration(&self) -> &[Value] {
         &self.shape.enumeration
     }
 
-    /// Regular expression that a text must match somewhere; empty when there is none.
+    /// Returns the unanchored regular expression that a string must match, or an empty string.
     #[must_use]
     pub fn pattern(&self) -> &str {
         &self.shape.pattern
     }
 
-    /// Bounds of a text.
+    /// Returns the length limits of a string.
     #[must_use]
     pub fn length(&self) -> Length {
         self.shape.length
     }
 
-    /// Whether fields that the schema does not name are kept.
+    /// Returns whether unknown fields are preserved instead of pruned.
     #[must_use]
     pub fn preserves_unknown(&self) -> bool {
         self.shape.preserves_unknown
@@ -262,7 +260,7 @@ impl Schema {
 }
 
 impl fmt::Debug for Schema {
-    /// One level: whole schemas are thousands of nodes.
+    /// Prints only one level, because a full schema has thousands of nodes.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fields: Vec<&str> = self.fields().map(|(name, _)| name).collect();
         out.debug_struct("Schema")

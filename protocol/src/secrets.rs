@@ -20,9 +20,10 @@ pub const CHANGED_MASK: &str = "********";
 /// The key of `argocd-cm` that lists the annotations of Secrets whose values are secret too.
 pub const MASKED_ANNOTATIONS_KEY: &str = "resource.sensitive.mask.annotations";
 
-/// Shorter values are not searched for in messages: they would match indexes and line numbers.
+/// The minimum length of a secret value that is redacted from messages. Shorter values would match indexes and line
+/// numbers.
 const SEARCHED_CHARS_MIN: usize = 3;
-/// Shorter values are replaced only as whole words, because they also occur inside ordinary words.
+/// The minimum length of a secret value that is redacted inside words. Shorter values are redacted only as whole words.
 const SUBSTRING_CHARS_MIN: usize = 8;
 /// Top-level fields of a Secret that never contain its values.
 const PUBLIC_FIELDS: [&str; 5] = ["apiVersion", "kind", "metadata", "type", "immutable"];
@@ -45,10 +46,10 @@ pub fn mask(object: &mut Value, annotations: &[String]) {
     mask_with(object, annotations, |_, _| MASK);
 }
 
-/// Masks every state of a Secret. A desired value gets [`CHANGED_MASK`] if it differs from the live value.
+/// Masks a Secret's desired and live states. A desired value gets [`CHANGED_MASK`] if it differs from the live value.
 ///
-/// If the Application does not manage the live Secret (`is_managed` is false), every desired value counts as different. Otherwise a user
-/// could commit a guess and learn from the diff whether it is right. Masking a masked object again keeps the result.
+/// If the Application does not manage the live Secret (`is_managed` is false), every desired value is shown as
+/// different. Otherwise a user could commit a guess and learn from the diff whether it is right. Masking is idempotent.
 pub fn mask_states(object: &mut LiveObject, is_managed: bool, annotations: &[String]) {
     if !is_secret_key(&object.key) {
         return;

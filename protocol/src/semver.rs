@@ -1,58 +1,59 @@
-//! Semantic versions and constraints on them, read as Masterminds/semver v3.4 reads them: the library of Argo CD, Helm and sprig.
+//! Semantic versions and version constraints, compatible with Masterminds/semver v3.4, which Argo CD, Helm and sprig
+//! use.
 //!
-//! `v1.2` is the version 1.2.0. `>=1.2 <2 || ~3.1` is a constraint: blanks and commas stand for "and". `1.2.x`, `1.2` and `~1.2`
-//! ask for the same, `1.2 - 2.0` for both ends and what is between them. A pre-release is allowed only by comparisons of which at
-//! least one names a pre-release itself.
+//! `v1.2` parses as 1.2.0. In a constraint such as `>=1.2 <2 || ~3.1`, spaces and commas mean "and". `1.2.x`, `1.2` and
+//! `~1.2` are equivalent, and `1.2 - 2.0` is an inclusive range. A pre-release matches only a group of comparisons in
+//! which at least one has a pre-release.
 
 use std::{cmp::Ordering, fmt};
 
-/// Bytes of a constraint or a version. Longer ones are refused: people write a few comparisons.
+/// The maximum length of a version or constraint, in bytes.
 pub const TEXT_BYTES_MAX: usize = 4096;
 
-/// A version; what was left out of its numbers is 0.
+/// A semantic version. Omitted minor and patch numbers are 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     /// Major, minor and patch.
     pub numbers: [u64; 3],
-    /// What follows the dash; empty for a release.
+    /// The pre-release identifiers after the `-`. Empty for a stable version.
     pub prerelease: String,
-    /// What follows the plus sign. It does not count when versions are compared.
+    /// The build metadata after the `+`. It is ignored when versions are compared.
     pub metadata: String,
 }
 
-/// Why a text is no version, in the library's words.
+/// The reason why a string is not a valid version. The messages match Masterminds/semver.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
-    /// It has another form.
+    /// The string does not have the syntax of a version.
     #[error("invalid semantic version")]
     Form,
-    /// A number of the pre-release begins with 0.
+    /// A numeric pre-release identifier has a leading zero.
     #[error("version segment starts with 0")]
     LeadingZero,
-    /// A number is larger than 64 bits hold.
+    /// A number does not fit into 64 bits.
     #[error("error parsing version segment: strconv.ParseUint: parsing {0:?}: value out of range")]
     TooLarge(String),
 }
 
-/// Why a text is no constraint, in the library's words.
+/// The reason why a string is not a valid constraint. The messages match Masterminds/semver.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
-    /// This part, between two `||`, has another form.
+    /// This `||`-separated part of the constraint has invalid syntax.
     #[error("improper constraint: {0}")]
     Form(String),
-    /// It compares with something that is no version.
+    /// A comparison contains an invalid version.
     #[error("constraint parser error")]
     Version,
-    /// It is longer than [`TEXT_BYTES_MAX`].
+    /// The constraint is longer than [`TEXT_BYTES_MAX`].
     #[error("the constraint is longer than {TEXT_BYTES_MAX} bytes")]
     TooLong,
 }
 
 impl Version {
-    /// Reads a version.
+    /// Parses a version.
     ///
     /// # Errors
-    /// [`VersionError`] where the library refuses it, and for a text over [`TEXT_BYTES_MAX`].
+    /// Fails if Masterminds/semver would reject the string, or if it exceeds [`TEXT_BYTES_MAX`].
     pub fn parse(text: &str) -> Result<Self, VersionError> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(VersionError::Form);
@@ -73,7 +74,7 @@ impl Version {
         Ok(Self { numbers, prerelease: written.prerelease.to_owned(), metadata: written.metadata.to_owned() })
     }
 
-    /// Which of two versions comes later, after section 11 of Semantic Versioning 2.0: a release after its pre-releases.
+    /// Compares two versions by precedence, as defined in section 11 of Semantic Versioning 2.0.
     #[must_use]
     pub fn precedence(&self, other: &Self) -> Ordering {
         self.numbers.cmp(&other.numbers).then_with(|| match (&*self.prerelease, &*other.prerelease) {
@@ -119,7 +120,7 @@ fn compare_prereleases(own: &str, others: &str) -> Ordering {
     }
 }
 
-/// The text of a version, in which numbers may be missing or be `x`, `X` or `*`.
+/// The unparsed parts of a version. Numbers can be missing or be the wildcards `x`, `X` or `*`.
 struct Written<'t> {
     numbers: [Option<&'t str>; 3],
     prerelease: &'t str,
@@ -127,7 +128,7 @@ struct Written<'t> {
 }
 
 impl<'t> Written<'t> {
-    /// A version at the beginning of a text, and what follows it.
+    /// Splits a version off the start of `text` and returns it with the rest.
     fn read(text: &'t str) -> Option<(Self, &'t str)> {
         let (major, mut rest) = run(text.strip_prefix('v').unwrap_or(text), is_of_number)?;
         let mut numbers = [Some(major), None, None];
@@ -142,18 +143,19 @@ impl<'t> Written<'t> {
     }
 }
 
-/// The library takes a bar for part of a number as well, and refuses the number later.
+/// Returns whether a character can be part of a version number. Masterminds/semver also accepts `|` here and rejects it
+/// later.
 fn is_of_number(next: char) -> bool {
     next.is_ascii_digit() || matches!(next, 'x' | 'X' | '*' | '|')
 }
 
-/// The characters at the beginning of a text that fit, at least one, and the rest.
+/// Splits off the longest non-empty prefix whose characters satisfy `fits`, and returns it with the rest.
 fn run(text: &str, fits: fn(char) -> bool) -> Option<(&str, &str)> {
     let (run, rest) = text.split_at(text.find(|next| !fits(next)).unwrap_or(text.len()));
     Some((run, rest)).filter(|_| !run.is_empty())
 }
 
-/// What follows a sign: words with dots between them. Empty where there are none.
+/// Splits off the dot-separated identifiers that follow `sign`, and returns them (empty if none) with the rest.
 fn extra(text: &str, sign: char) -> (&str, &str) {
     let word = |text| run(text, |next| next.is_ascii_alphanumeric() || next == '-');
     let Some(whole) = text.strip_prefix(sign) else { return ("", text) };
@@ -164,7 +166,7 @@ fn extra(text: &str, sign: char) -> (&str, &str) {
     whole.split_at_checked(whole.len() - rest.len()).unwrap_or(("", text))
 }
 
-/// What versions are allowed: all comparisons of one of the groups have to hold.
+/// A version constraint: alternatives separated by `||`, each a group of comparisons that must all match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Constraint(Vec<Vec<Comparison>>);
 
@@ -172,7 +174,7 @@ pub struct Constraint(Vec<Vec<Comparison>>);
 struct Comparison {
     operator: Operator,
     version: Version,
-    /// Numbers that were given: 0 for `*`, 2 for `1.2`.
+    /// The number of version components that were specified: 0 for `*`, 2 for `1.2`.
     given: usize,
 }
 
@@ -189,9 +191,9 @@ enum Operator {
 }
 
 impl Operator {
-    /// The operator at the beginning of a text, and what follows it.
+    /// Splits an operator off the start of `text` and returns it with the rest. The default is `Equal`.
     fn read(text: &str) -> (Self, &str) {
-        // A sign stands before those that it begins with.
+        // Longer operators come before their prefixes.
         const SIGNS: [(&str, Operator); 11] = [
             ("!=", Operator::NotEqual),
             (">=", Operator::GreaterEqual),
@@ -211,10 +213,10 @@ impl Operator {
 }
 
 impl Constraint {
-    /// Reads a constraint. A plain version is one, too: it allows itself, or what begins with it if it is short.
+    /// Parses a constraint. A bare version matches itself, and a partial one such as `1.2` matches all `1.2.x`.
     ///
     /// # Errors
-    /// [`ConstraintError`] where the library refuses it, and for a text over [`TEXT_BYTES_MAX`].
+    /// Fails if Masterminds/semver would reject the string, or if it exceeds [`TEXT_BYTES_MAX`].
     pub fn parse(text: &str) -> Result<Self, ConstraintError> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(ConstraintError::TooLong);
@@ -222,7 +224,7 @@ impl Constraint {
         without_ranges(text).split("||").map(group).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether the version is one of those that are asked for.
+    /// Returns whether `version` satisfies the constraint.
     #[must_use]
     pub fn allows(&self, version: &Version) -> bool {
         self.0.iter().any(|group| {
@@ -252,7 +254,7 @@ fn group(text: &str) -> Result<Vec<Comparison>, ConstraintError> {
     }
 }
 
-/// `1.2 - 2.0` is `>= 1.2, <= 2.0`; the blanks tell the dash from that of a pre-release.
+/// Rewrites ranges such as `1.2 - 2.0` to `>= 1.2, <= 2.0`. The spaces distinguish a range from a pre-release.
 fn without_ranges(text: &str) -> String {
     let mut output = String::new();
     let mut rest = text;
@@ -267,7 +269,7 @@ fn without_ranges(text: &str) -> String {
     output + rest
 }
 
-/// What stands before and behind the first dash that has blanks on both sides, without these.
+/// Splits `text` at the first dash that has whitespace on both sides, and trims that whitespace.
 fn split_at_dash(text: &str) -> Option<(&str, &str)> {
     text.match_indices('-').find_map(|(at, _)| {
         let (before, after) = (text.get(..at)?, text.get(at + 1..)?);
@@ -319,7 +321,8 @@ impl Comparison {
         }
     }
 
-    /// At least this version, with the same major and, if it is given, minor number. `~0.0.0` allows everything from there on.
+    /// Evaluates `~`: at least this version, with the same major number and, if specified, the same minor number.
+    /// `~0.0.0` matches any version.
     fn tilde(&self, at_least: bool, same: &dyn Fn(usize) -> bool) -> bool {
         let anything = self.version.numbers == [0, 0, 0] && matches!(self.given, 0 | 3);
         at_least && (anything || same(self.given.clamp(1, 2)))
@@ -345,7 +348,7 @@ mod tests {
         "3.1.0",
     ];
 
-    /// The lowest and the highest version that a constraint allows.
+    /// Checks the lowest and highest of `VERSIONS` that a constraint allows.
     #[track_caller]
     fn check(constraint: &str, expect: &str) {
         let parsed = Constraint::parse(constraint).unwrap_or_else(|error| panic!("{constraint}: {error}"));
@@ -390,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_constraint_is_told() {
+    fn invalid_constraints_are_rejected() {
         for text in ["", "main", "release-1.x", "feature/x", "^", ">= ", "1.x,", "1 ||", ">1<2", "1 - ", "1.2.3.4 - 5"]
         {
             assert!(matches!(Constraint::parse(text), Err(ConstraintError::Form(_))), "{text}");

@@ -1,15 +1,15 @@
-//! The session between one agent and one hub as two sans-io state machines: [`AgentSession`] and [`HubSession`].
+//! The session between an agent and a hub, as two sans-IO state machines: [`AgentSession`] and [`HubSession`].
 //!
-//! Each machine takes what arrived (`handle_*`) and hands out what to do next (`poll`), until `None`. The shell owns streams,
-//! disks and clocks; a machine owns the order of things and every limit. Call order: construct, then after each `handle_*` poll
-//! until `None`.
+//! A state machine receives input through its `handle_*` methods and returns actions from `poll`. The caller does all
+//! IO and supplies the time; the state machine enforces message order and limits. After construction and after each
+//! `handle_*` call, call `poll` until it returns `None`.
 //!
 //! ```text
 //! agent                                   hub
 //!   Hello(incarnation) ------------------>  admitted? Hello, or Refused or Dismissed
 //!   <------------------------------ Time(now)            at once, then periodically
 //!   Have(epoch, generation) ------------->
-//!   <------------------------------ Rules(parts)         only when the agent has others
+//!   <------------------------------ Rules(parts)         only if they differ from the agent's
 //!   <------------------------- Desired(delta, parts)     one delta in flight; the next after the next Have
 //!   Want(digests) ----------------------->  only what the assignments reference
 //!   <---------------------------- Chunk*
@@ -30,12 +30,14 @@ pub use self::{
 };
 use crate::{handshake::Incompatible, ids::Digest, message::Hello, rules::RulesDocument};
 
-/// Capability by which an agent says which roots and hubs it has, so that a hub does not send them again.
+/// The prefix of the capability in which an agent sends the digest of its trusted roots and hub addresses, so that the
+/// hub need not resend them.
 const TRUST_CAPABILITY: &str = "trust=";
-/// Capability by which an agent says which rules it has. An agent without it takes none.
+/// The prefix of the capability in which an agent sends the digest of its rules document. An agent without it does not
+/// support rules.
 const RULES_CAPABILITY: &str = "rules=";
 
-/// Names a set of roots (PEM) and hub addresses.
+/// Returns the digest of a set of root certificates (PEM) and hub addresses.
 #[must_use]
 pub fn trust_digest(roots: &str, hubs: &[String]) -> Digest {
     let mut text = roots.trim().to_owned();
@@ -46,51 +48,51 @@ pub fn trust_digest(roots: &str, hubs: &[String]) -> Digest {
     Digest::of(text.as_bytes())
 }
 
-/// The capability of an agent that has these roots and hubs. Hubs that do not know it ignore it.
+/// Returns the capability string that announces the agent's current roots and hub addresses. Older hubs ignore it.
 #[must_use]
 pub fn trust_capability(roots: &str, hubs: &[String]) -> String {
     format!("{TRUST_CAPABILITY}{}", trust_digest(roots, hubs))
 }
 
-/// The capability of an agent that has these rules. Hubs that do not know it ignore it.
+/// Returns the capability string that announces the agent's current rules document. Older hubs ignore it.
 #[must_use]
 pub fn rules_capability(rules: &RulesDocument) -> String {
     format!("{RULES_CAPABILITY}{}", rules.digest)
 }
 
-/// Returns whether the agent with this hello takes rules.
+/// Returns whether an agent's hello shows that it supports rules documents.
 pub(crate) fn takes_rules(hello: &Hello) -> bool {
     stated(hello, RULES_CAPABILITY).is_some()
 }
 
-/// The digest that an agent states with a capability of this prefix.
+/// Returns the digest in the capability that starts with `prefix`, if the hello has one.
 fn stated(hello: &Hello, prefix: &str) -> Option<Digest> {
     hello.capabilities.iter().find_map(|capability| capability.strip_prefix(prefix)?.parse().ok())
 }
 
-/// The peer broke the protocol; the connection is closed with this reason.
+/// A protocol violation by the peer. The connection is closed with this error as the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// A message came where it has no meaning.
+    /// A message arrived that is not valid in the current state.
     #[error("unexpected {message} while {phase}")]
     Unexpected {
         message: &'static str,
-        /// What was expected instead.
+        /// The session state in which the message arrived.
         phase: &'static str,
     },
-    /// No common version.
+    /// The peers have no protocol version in common.
     #[error(transparent)]
     Incompatible(#[from] Incompatible),
-    /// Content does not have the address under which it came.
-    #[error("content does not match its address {0}")]
+    /// Received content does not match its digest.
+    #[error("the received content does not match its digest {0}")]
     WrongContent(Digest),
-    /// Something is larger than its limit.
-    #[error("{what} of {size} exceeds the limit {limit}")]
+    /// A message or blob exceeds its size limit.
+    #[error("the size of the {what} ({size}) exceeds the limit {limit}")]
     TooLarge { what: &'static str, size: u64, limit: u64 },
-    /// Parts of a blob or a delta do not follow each other.
-    #[error("part of {what} out of order")]
+    /// The parts of a blob or delta arrived out of order.
+    #[error("the parts of a {what} arrived out of order")]
     OutOfOrder { what: &'static str },
-    /// An index of a bundle cannot be read.
+    /// A bundle index cannot be decoded.
     #[error("index {digest}: {message}")]
     BadIndex { digest: Digest, message: String },
 }

@@ -1,65 +1,67 @@
-//! The sources of an Application, and their revisions as one text.
+//! Access to an Application's sources, and the encoding of their revisions as one string.
 //!
-//! A bundle, a Rollout and an entry of the history each have one revision. Of several sources it is all of theirs, in their order, with
-//! commas between them: no commit, version or digest holds one.
+//! A bundle, a Rollout and a history entry each store one revision string. For several sources it lists their revisions
+//! in order, separated by commas, which no commit, version or digest contains.
 
 use serde_json::Value;
 
 const SEPARATOR: &str = ",";
 
-/// More or fewer revisions than sources.
+/// The error for a request whose number of revisions differs from the number of sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "revisions: {given} given, {sources} needed, one for each source: say which source is meant (--revisions with --source-positions)"
+    "expected one revision per source ({sources}), but got {given}: use --revisions with --source-positions to \
+     select the sources"
 )]
 pub struct RevisionCount {
     pub given: usize,
     pub sources: usize,
 }
 
-/// `sources` of a spec, an operation or an entry of the history, unless that is absent or empty.
+/// Returns the `sources` list of a spec, operation or history entry, or `None` if it is missing or empty.
 #[must_use]
 pub fn listed(holder: &Value) -> Option<&[Value]> {
     holder.get("sources")?.as_array().map(Vec::as_slice).filter(|sources| !sources.is_empty())
 }
 
-/// All of its sources: `sources` wins over `source`, as in Argo CD.
+/// Returns the sources of a spec, operation or history entry. `sources` takes precedence over `source`, as in Argo CD.
 #[must_use]
 pub fn of(holder: &Value) -> &[Value] {
     listed(holder).or_else(|| holder.get("source").map(std::slice::from_ref)).unwrap_or_default()
 }
 
-/// All sources of an Application's spec.
+/// Returns all sources in an Application's spec.
 #[must_use]
 pub fn of_application(application: &Value) -> &[Value] {
     application.get("spec").map(of).unwrap_or_default()
 }
 
-/// One text for what each source has.
+/// Joins one value per source into a comma-separated string.
 #[must_use]
 pub fn join<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
     parts.into_iter().collect::<Vec<_>>().join(SEPARATOR)
 }
 
-/// The same for revisions that people ask for. In a range of versions a blank says what a comma says.
+/// Joins the revisions that a user requested. Commas inside a version range become spaces, which mean the same there.
 #[must_use]
 pub fn join_asked(revisions: &[String]) -> String {
     revisions.iter().map(|revision| revision.replace(SEPARATOR, " ")).collect::<Vec<_>>().join(SEPARATOR)
 }
 
-/// What was joined; nothing of an empty text.
+/// Splits a string that [`join`] produced. An empty string has no parts.
 #[must_use]
 pub fn split(text: &str) -> Vec<&str> {
     text.split(SEPARATOR).filter(|_| !text.is_empty()).collect()
 }
 
-/// What `revision` and `revisions` of a request ask of each source; an empty text where it is left to follow its own.
+/// Returns the requested revision for each source, from a request's `revision` and `revisions`. An empty string means
+/// the source's own target revision.
 ///
 /// # Errors
-/// They are not as many as the sources.
+/// Fails if the number of revisions differs from the number of sources.
 pub fn asked<'a>(sources: usize, revision: &'a str, revisions: &'a [String]) -> Result<Vec<&'a str>, RevisionCount> {
     let asked = match revisions {
-        // A range of versions may hold commas.
+        // Do not split the revision of a single source, because a version range can contain commas.
         [] if sources == 1 || revision.is_empty() => vec![revision; sources],
         [] => split(revision),
         revisions => revisions.iter().map(String::as_str).collect(),
@@ -67,13 +69,13 @@ pub fn asked<'a>(sources: usize, revision: &'a str, revisions: &'a [String]) -> 
     if asked.len() == sources { Ok(asked) } else { Err(RevisionCount { given: asked.len(), sources }) }
 }
 
-/// `$name/path` of a chart's value file: the `ref` of a source, and the path in it.
+/// Splits a Helm value file reference of the form `$name/path` into the source's `ref` name and the path.
 #[must_use]
 pub fn referred(file: &str) -> Option<(&str, &str)> {
     file.strip_prefix('$')?.split_once('/').filter(|(name, _)| is_ref_name(name))
 }
 
-/// Whether Argo CD takes a text as `ref`.
+/// Returns whether `name` is a valid source `ref` in Argo CD.
 #[must_use]
 pub fn is_ref_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))

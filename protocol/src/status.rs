@@ -1,4 +1,4 @@
-//! The status vocabulary of Argo CD: sync, health, operation phase, and the report of one resource.
+//! Argo CD's status types: sync status, health, operation phase and per-resource status.
 
 pub mod conditions;
 
@@ -6,83 +6,87 @@ use serde::{Deserialize, Serialize, Serializer, ser::SerializeStruct as _};
 
 use crate::manifest::ResourceKey;
 
-/// Among the facts of a cluster: why its agent cannot reach the API server, while that is so.
+/// The key in a Cluster's `status.facts` for the error that prevents its agent from reaching the API server. Absent if
+/// there is none.
 pub const API_SERVER_ERROR: &str = "apiServerError";
 
-/// Among the facts of a cluster: why its agent cannot keep what it is to deploy, while that is so.
+/// The key in a Cluster's `status.facts` for the error that prevents its agent from storing the desired state on disk.
+/// Absent if there is none.
 pub const DISK_ERROR: &str = "diskError";
 
-/// The fact of a cluster that explains why its connected agent may not write. Absent while the agent may write.
+/// The key in a Cluster's `status.facts` that explains why its connected agent may not write to the cluster. Absent
+/// while it may write.
 pub const WRITES_BLOCKED: &str = "writesBlocked";
 
-/// The fact of a cluster that explains why its agent works without a Lease. Absent while the agent has one.
+/// The key in a Cluster's `status.facts` that explains why its agent runs without a Lease. Absent while it has one.
 pub const LEASE_WARNING: &str = "leaseWarning";
 
-/// What an operation says that has nothing left but a hook: Argo CD's words.
+/// Argo CD's operation message for a sync that is only waiting for a hook. Code matches on this text.
 pub const HOOK_AWAITED: &str = "waiting for completion of hook";
-/// The same of one that waits for a person's consent to a deletion.
+/// Argo CD's operation message for a sync that is waiting for a user to confirm a prune. Code matches on this text.
 pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
 
-/// In what is said of a dry run: nothing was changed.
+/// The marker in the operation message of a dry run.
 pub const DRY_RUN: &str = "(dry run)";
 
-/// What is said where the operation that is shown tells nothing of the last sync: it was a dry run, or on another commit.
+/// The message for a failed or incomplete sync that the displayed operation hides, because that operation is a dry run
+/// or for another commit. Code matches on this text.
 pub const UNFINISHED: &str = "the last sync of these manifests has not succeeded";
 
-/// What is said of a source that cannot be read now: nobody knows what Git holds until it can.
+/// The phrase that marks a source error as one that the hub keeps retrying. Code matches on this text.
 pub const UNREAD: &str = "the hub goes on trying";
 
-/// What follows where that hook has not begun and never will, such as one with a misspelt image. The next operation may be asked for
-/// then.
+/// The phrase that follows [`HOOK_AWAITED`] if the hook can never start, for example because of a misspelt image. A new
+/// sync may then replace the operation.
 pub const HOOK_STUCK: &str = ", which cannot start";
 
-/// Whether live state equals the target.
+/// Whether an Application's live state matches its target manifests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SyncStatus {
-    /// Live equals target.
+    /// The live state matches the target.
     Synced,
-    /// Live differs from target.
+    /// The live state differs from the target.
     OutOfSync,
     /// Not yet compared, or the comparison failed.
     #[default]
     Unknown,
 }
 
-/// Health in worst-of order: a later variant is worse. Places are stored and sent, so none may change: a new variant goes to the end, and
-/// if it is not the worst, the order has to be written out.
+/// The health of a resource or Application, ordered from best to worst. The variant indices are stored and sent, so add
+/// variants only at the end. If a new one is not the worst, implement `Ord` manually.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HealthStatus {
-    /// Works.
+    /// The resource is working as intended.
     Healthy,
-    /// Paused on purpose.
+    /// The resource is deliberately paused.
     Suspended,
-    /// On its way; may still become Healthy.
+    /// The resource is not healthy yet but may become so.
     Progressing,
-    /// Desired but not there.
+    /// The resource is desired but does not exist in the cluster.
     Missing,
-    /// Failed, or did not become Healthy within its time.
+    /// The resource has failed or did not become healthy in time.
     Degraded,
-    /// Could not be assessed.
+    /// The health could not be assessed.
     #[default]
     Unknown,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OperationPhase {
-    /// Under way.
+    /// The operation is in progress.
     Running,
-    /// Asked to stop.
+    /// The operation is stopping after a termination request.
     Terminating,
     /// A resource could not be applied or became Degraded.
     Failed,
     /// The operation itself could not run.
     Error,
-    /// Done.
+    /// The operation completed successfully.
     Succeeded,
 }
 
 impl OperationPhase {
-    /// Whether nothing more will happen in this operation.
+    /// Returns whether the operation has finished.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Failed | Self::Error | Self::Succeeded)
@@ -92,7 +96,7 @@ impl OperationPhase {
 macro_rules! as_str {
     ($type:ident: $($variant:ident),+) => {
         impl $type {
-            /// The name, as Argo CD writes it.
+            /// Returns the name that Argo CD uses for this value.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => stringify!($variant)),+ }
@@ -122,7 +126,7 @@ as_str!(SyncStatus: Synced, OutOfSync, Unknown);
 as_str!(HealthStatus: Healthy, Suspended, Progressing, Missing, Degraded, Unknown);
 as_str!(OperationPhase: Running, Terminating, Failed, Error, Succeeded);
 
-/// A text is not a name of this vocabulary.
+/// The error for a string that is not a valid sync status, health status or operation phase.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is no {kind}")]
 pub struct UnknownName {
@@ -130,24 +134,24 @@ pub struct UnknownName {
     text: String,
 }
 
-/// Health of one object, with the reason in words.
+/// The health status of one resource, with an explanation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     pub status: HealthStatus,
-    /// Why; empty when there is nothing to add.
+    /// The explanation of the status. It can be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
 impl Health {
-    /// A verdict with a reason.
+    /// Creates a health status with an explanation.
     #[must_use]
     pub fn new(status: HealthStatus, message: impl Into<String>) -> Self {
         Self { status, message: message.into() }
     }
 }
 
-/// One line of `status.resources[]`. Travels as JSON inside a detail blob.
+/// An entry of an Application's `status.resources`. Agents send it as JSON in a detail blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResourceStatus {
@@ -160,26 +164,26 @@ pub struct ResourceStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
     pub name: String,
-    /// Compared with the target.
+    /// The result of comparing the resource with its target manifest.
     pub status: SyncStatus,
-    /// Health, for kinds that have a rule.
+    /// The resource's health, or `None` if its kind has no health check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// Live but no longer desired.
+    /// Whether the resource exists in the cluster but is no longer in the source.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub requires_pruning: bool,
-    /// Runs as a hook, is not part of the comparison.
+    /// Whether the resource is a hook, which is excluded from the comparison.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hook: bool,
     #[serde(skip_serializing_if = "is_zero")]
     pub sync_wave: i64,
-    /// What the last operation said about the object: the API server's own words on an error.
+    /// The last operation's message for the resource. For an error, it is the API server's message.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
 impl ResourceStatus {
-    /// The object that the line is about.
+    /// Returns the key of the resource.
     #[must_use]
     pub fn key(&self) -> ResourceKey {
         ResourceKey {
@@ -191,7 +195,7 @@ impl ResourceStatus {
     }
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "the shape that serde asks for")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if passes a reference")]
 const fn is_zero(value: &i64) -> bool {
     *value == 0
 }
@@ -200,18 +204,18 @@ const fn is_zero(value: &i64) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// Argo CD's condition types, and some of our own.
+    /// The condition type: one of Argo CD's, or one that Windlass adds (see [`conditions`]).
     #[serde(rename = "type")]
     pub kind: String,
-    /// What is wrong and what to do.
+    /// A description of the problem and how to resolve it.
     pub message: String,
-    /// RFC 3339, by the clock on the wall.
+    /// The wall-clock time at which the condition last changed, in RFC 3339 format.
     #[serde(default)]
     pub last_transition_time: Option<String>,
 }
 
 impl Serialize for Condition {
-    /// As JSON without a time that is not set; in binary records every field is there, or they could not be read back.
+    /// Omits an unset time in JSON. Binary formats always include it, because they are positional.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let timeless = serializer.is_human_readable() && self.last_transition_time.is_none();
         let mut fields = serializer.serialize_struct("Condition", if timeless { 2 } else { 3 })?;
@@ -225,7 +229,7 @@ impl Serialize for Condition {
 }
 
 impl Condition {
-    /// A condition whose time is set when it enters the state.
+    /// Creates a condition without a timestamp. The hub sets the timestamp when it stores the condition.
     #[must_use]
     pub fn new(kind: impl Into<String>, message: impl Into<String>) -> Self {
         Self { kind: kind.into(), message: message.into(), last_transition_time: None }

@@ -1,12 +1,12 @@
-//! Strategic merge patch (`k8s.io/apimachinery/pkg/util/strategicpatch`) for the core kinds that the hub serves, and for
-//! Applications, whose own lists have no merge keys.
+//! Strategic merge patch (`k8s.io/apimachinery/pkg/util/strategicpatch`) for the core kinds that the hub serves, and
+//! for Applications, whose own lists have no merge keys.
 //!
-//! Maps merge, `null` deletes, lists are replaced unless Kubernetes gives them a merge key; the directives `$patch`,
-//! `$retainKeys`, `$deleteFromPrimitiveList/…` and `$setElementOrder/…` are honoured.
+//! Maps are merged, `null` deletes a field, and lists are replaced unless Kubernetes defines a merge key for them. The
+//! directives `$patch`, `$retainKeys`, `$deleteFromPrimitiveList/…` and `$setElementOrder/…` are supported.
 
 use serde_json::{Map, Value};
 
-/// The patch has a directive that nobody defined.
+/// The error for an unknown `$patch` directive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown strategic merge directive $patch: {0}")]
 pub struct UnknownDirective(pub String);
@@ -14,15 +14,16 @@ pub struct UnknownDirective(pub String);
 /// How a list at a path is merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ListMerge {
-    /// Objects with the same value of this field are one element.
+    /// Items are matched by the value of this field and merged.
     ByKey(&'static str),
-    /// A set of texts.
+    /// The list is merged as a set of strings.
     Primitive,
-    /// The patch's list counts.
+    /// The patch's list replaces the existing one.
     Replace,
 }
 
-/// Merge keys of `ObjectMeta`, `NamespaceSpec` and `NamespaceStatus`; every other list of the core kinds is atomic.
+/// Returns the merge behaviour of the list at `path`. In the core kinds, only lists in `ObjectMeta` and the status
+/// conditions are merged.
 fn list_merge(path: &[&str]) -> ListMerge {
     match path {
         ["metadata", "ownerReferences"] => ListMerge::ByKey("uid"),
@@ -32,10 +33,10 @@ fn list_merge(path: &[&str]) -> ListMerge {
     }
 }
 
-/// Merges a patch into a value.
+/// Applies a strategic merge patch to `value`.
 ///
 /// # Errors
-/// [`UnknownDirective`]; the value may then be half merged.
+/// Fails on an unknown directive. `value` may then be partly patched.
 pub fn merge(value: &mut Value, patch: &Value) -> Result<(), UnknownDirective> {
     merge_value(value, patch, &mut Vec::new())
 }
@@ -146,7 +147,7 @@ fn merge_list(old: &mut Value, list: &[Value], how: ListMerge) {
     }
 }
 
-/// Elements of the lists that have a merge key are flat objects.
+/// Merges one level of fields, which is enough because the items of keyed lists have no nested objects.
 fn merge_flat(found: &mut Map<String, Value>, entry: &Map<String, Value>) {
     for (key, value) in entry {
         if value.is_null() {
@@ -168,7 +169,7 @@ fn delete_primitives(map: &mut Map<String, Value>, key: &str, gone: &Value) {
     list.retain(|entry| !gone.contains(entry));
 }
 
-/// Elements that the order names come in its order; the others keep their place at the end.
+/// Applies `$setElementOrder`. Items that it does not list move to the end and keep their relative order.
 fn set_order(map: &mut Map<String, Value>, key: &str, order: &Value, how: ListMerge) {
     let (Some(Value::Array(list)), Value::Array(order)) = (map.get_mut(key), order) else { return };
     let position = |entry: &Value| {
@@ -183,7 +184,7 @@ fn set_order(map: &mut Map<String, Value>, key: &str, order: &Value, how: ListMe
     }
 }
 
-/// A patch without its directives.
+/// Returns the patch's fields without its `$` directives.
 fn plain(patch: &Map<String, Value>) -> Map<String, Value> {
     patch.iter().filter(|(key, _)| !key.starts_with('$')).map(|(key, value)| (key.clone(), value.clone())).collect()
 }

@@ -1,40 +1,41 @@
-//! Time as a value: milliseconds since the Unix epoch, and its RFC 3339 text. Never reads a clock.
+//! A millisecond time type with RFC 3339 and Go duration formats. This module never reads a clock.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds since 1970-01-01T00:00:00Z; where a component's own time is meant (`state.now`), since that component's zero.
+/// A time or duration in milliseconds. Wall-clock times are relative to the Unix epoch; logical clocks such as
+/// `state.now` have their own origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Millis(pub u64);
 
 impl Millis {
-    /// From whole seconds.
+    /// Converts whole seconds to milliseconds.
     #[must_use]
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1000))
     }
 
-    /// Later by a duration; saturates.
+    /// Adds a duration, saturating on overflow.
     #[must_use]
     pub const fn plus(self, duration: Self) -> Self {
         Self(self.0.saturating_add(duration.0))
     }
 
-    /// How long since an earlier time; zero if it is not earlier.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Self {
         Self(self.0.saturating_sub(earlier.0))
     }
 
-    /// Whole seconds, rounded down.
+    /// Returns the number of whole seconds, rounded down.
     #[must_use]
     pub const fn as_secs(self) -> u64 {
         self.0 / 1000
     }
 
-    /// A duration as kubectl prints it (`k8s.io/apimachinery/pkg/util/duration`, HumanDuration).
+    /// Formats a duration as kubectl does, such as `3m5s` (`HumanDuration` in `k8s.io/apimachinery/pkg/util/duration`).
     #[must_use]
     pub fn for_people(self) -> String {
         let seconds = self.as_secs();
@@ -55,7 +56,7 @@ impl Millis {
         }
     }
 
-    /// `2026-01-02T03:04:05Z`, as Kubernetes prints `metav1.Time`.
+    /// Formats the time as Kubernetes formats `metav1.Time`, such as `2026-01-02T03:04:05Z`.
     #[must_use]
     pub fn rfc3339(self) -> String {
         let seconds = self.as_secs();
@@ -64,7 +65,7 @@ impl Millis {
         format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", rest / 3600, rest / 60 % 60, rest % 60)
     }
 
-    /// Reads a duration as Go prints it: `1h30m`, `5s`, `1.5m`, `250ms`; a bare number is seconds, as in Argo CD.
+    /// Parses a Go duration such as `1h30m`, `1.5m` or `250ms`. A bare number means seconds, as in Argo CD.
     #[must_use]
     pub fn parse_duration(text: &str) -> Option<Self> {
         let text = text.trim();
@@ -97,7 +98,7 @@ impl Millis {
         (!text.is_empty()).then_some(Self(total))
     }
 
-    /// Reads what [`Self::rfc3339`] prints, and times with an offset (`+02:00`); fractions of a second are dropped.
+    /// Parses an RFC 3339 time in UTC or with an offset such as `+02:00`. Fractional seconds are dropped.
     #[must_use]
     pub fn parse_rfc3339(text: &str) -> Option<Self> {
         if let Some(text) = text.strip_suffix('Z') {
@@ -141,7 +142,8 @@ impl fmt::Display for Millis {
     }
 }
 
-/// Year, month and day of a day number since 1970-01-01 (Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms").
+/// Converts days since 1970-01-01 to (year, month, day), following Howard Hinnant, "chrono-Compatible Low-Level Date
+/// Algorithms".
 const fn civil(days: u64) -> (u64, u64, u64) {
     let z = days + 719_468;
     let era = z / 146_097;
@@ -155,7 +157,7 @@ const fn civil(days: u64) -> (u64, u64, u64) {
     (year, month, day)
 }
 
-/// The inverse of [`civil`]; `None` before 1970.
+/// Converts a date to days since 1970-01-01, or returns `None` for an earlier date.
 fn days_from_civil(year: u64, month: u64, day: u64) -> Option<u64> {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year / 400;

@@ -1,16 +1,16 @@
-//! The one door through which YAML enters and leaves Windlass.
+//! All YAML parsing and printing in Windlass.
 //!
-//! The event parser comes from a crate (plain texts take a shorter way to the same nodes); what a scalar *means* and how a value is *printed* is ours, because
-//! Kubernetes tools read and write YAML as Go's `sigs.k8s.io/yaml` does (YAML 1.1 words, octal numbers, its
-//! quoting and its key order), and manifests must come out byte for byte the same.
+//! A third-party crate provides the event parser, and a fast path handles simple documents. Scalar typing and printing
+//! are implemented here, because manifests must match the output of Go's `sigs.k8s.io/yaml` byte for byte, including
+//! its YAML 1.1 booleans, octal numbers, quoting and key order.
 //!
-//! - [`parse_documents`] gives [`Document`]s of [`Node`]s: style, tag and line are kept for the renderer.
-//! - [`values`] and [`value`] give `serde_json` values for everyone else.
-//! - [`outline`] says where each node stands, for tools that point or edit.
-//! - [`to_yaml`] and [`to_yaml_documents`] print.
+//! - [`parse_documents`] returns [`Document`]s of [`Node`]s, which keep style, tag and line for the renderer.
+//! - [`values`] and [`value`] return `serde_json` values.
+//! - [`outline`] returns the source position of each node, for linting and editing.
+//! - [`to_yaml`] and [`to_yaml_documents`] print values.
 //!
-//! Nothing here reads a file, a clock or the environment, and nothing panics on input: text is bounded by
-//! [`Limits`], aliases are expanded under the same bound, and every error names line and column.
+//! This module does no IO and never panics on input. [`Limits`] bounds the input and the expansion of aliases, and
+//! every error has a line and column.
 
 mod emit;
 mod fold;
@@ -35,41 +35,44 @@ pub use self::{
     resolve::{Resolved, resolve},
 };
 
-/// Which Go library the text is read as.
+/// The Go YAML library whose parsing behaviour is reproduced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// `sigs.k8s.io/yaml` (YAML 1.1): `yes`, `on`, `n` are booleans, keys become text. kubectl and Argo CD read so.
+    /// `sigs.k8s.io/yaml` (YAML 1.1), as used by kubectl and Argo CD: `yes`, `on` and `n` are booleans, and keys are
+    /// converted to strings.
     Sigs,
-    /// `kyaml` (yaml.v3): only `true` and `false` are booleans, timestamps are timestamps. Kustomize reads so.
+    /// `kyaml` (yaml.v3), as used by Kustomize: only `true` and `false` are booleans, and dates are parsed as
+    /// timestamps.
     Kyaml,
 }
 
-/// What a mapping key that stands twice means.
+/// The handling of duplicate mapping keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DuplicateKeys {
-    /// An error in every document.
+    /// Duplicate keys are an error.
     Error,
-    /// The two values are merged deeply (lists joined without doubles), with a warning.
+    /// The values are deep-merged with a warning. Lists are concatenated without duplicates.
     Merge,
-    /// The later value counts, with a warning, as in Go where nothing is checked.
+    /// The last value is used, with a warning, as in Go's non-strict parsing.
     LastWins,
-    /// Merged in documents of the API group `argoproj.io`, where people write `syncPolicy` twice and mean both; an error in all
-    /// others.
+    /// Duplicates are merged in `argoproj.io` documents, where users often repeat `syncPolicy` and intend both. They
+    /// are an error in other documents.
     MergeInArgo,
 }
 
-/// Bounds on one text; each error names the limit it met.
+/// Resource limits for parsing one YAML input. An error names the limit that was exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of text.
+    /// The maximum input size in bytes.
     pub bytes: usize,
-    /// Levels of nesting. Everything downstream recurses over the tree, so this bounds stack use too.
+    /// The maximum nesting depth. It also bounds the stack use of code that recurses over the tree.
     pub depth: usize,
-    /// Documents in one text.
+    /// The maximum number of documents.
     pub documents: usize,
-    /// Nodes of all documents together, those copied for aliases included: bounds "billion laughs".
+    /// The maximum number of nodes in all documents, including alias expansions. It prevents "billion laughs" attacks.
     pub nodes: usize,
-    /// Bytes of text that anchors and aliases copy, in all documents together: one long text may have many aliases.
+    /// The maximum number of string bytes that anchors and aliases may copy in all documents. It prevents many aliases
+    /// of one long string from exhausting memory.
     pub copied_bytes: usize,
 }
 
@@ -84,10 +87,10 @@ impl Default for Limits {
     }
 }
 
-/// How to read a text.
+/// The options for parsing YAML.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// The resolver of plain scalars.
+    /// The dialect that determines the types of unquoted scalars.
     pub dialect: Dialect,
     /// The duplicate key policy.
     pub duplicates: DuplicateKeys,
@@ -100,13 +103,13 @@ impl Default for Options {
     }
 }
 
-/// One document of a stream; documents that are empty or null are left out.
+/// One parsed document of a YAML stream. The parser skips empty and null documents.
 #[derive(Debug, Clone)]
 pub struct Document {
     pub node: Node,
-    /// Line of the first token, from 1.
+    /// The one-based line of the document's first token.
     pub line: u32,
-    /// Keys that stood twice, or that a merge key replaced.
+    /// Warnings about duplicate keys and keys that a `<<` merge overwrote.
     pub warnings: Vec<Warning>,
 }
 
@@ -114,41 +117,41 @@ pub struct Document {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ValueDocument {
     pub value: serde_json::Value,
-    /// Line of the first token, from 1.
+    /// The one-based line of the document's first token.
     pub line: u32,
-    /// Keys that stood twice, or that a merge key replaced.
+    /// Warnings about duplicate keys and keys that a `<<` merge overwrote.
     pub warnings: Vec<Warning>,
 }
 
-/// Something that was accepted, but that its author should know.
+/// A warning about YAML that parsed but is probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// Line, from 1.
+    /// The one-based line number.
     pub line: u32,
-    /// What was done.
+    /// A description of the problem and how the parser handled it.
     pub message: String,
 }
 
-/// Why a text was refused, and where.
+/// A YAML parse error with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {kind}")]
 pub struct Error {
-    /// Line, from 1.
+    /// The one-based line number.
     pub line: u32,
-    /// Column in characters, from 1.
+    /// The one-based column, in characters.
     pub column: u32,
     pub kind: ErrorKind,
 }
 
 impl Error {
-    /// The same in the words of go-yaml, for those who compare what its users see.
+    /// Formats the error as go-yaml would, for output that must match the Go tools.
     #[must_use]
     pub fn in_go_words(&self) -> String {
         const UNKNOWN: &str = "found character that cannot start any token";
         let message = self.kind.to_string();
         let told = |text: &str| message.contains(text);
         let (message, line) = if let Some(place) = message.find("did not find expected") {
-            // What its parser finds has the line before.
+            // go-yaml reports parser errors one line earlier.
             (message.get(place..).unwrap_or_default(), self.line.saturating_sub(1))
         } else if told("invalid trailing content") {
             ("did not find expected key", self.line.saturating_sub(1))
@@ -157,7 +160,7 @@ impl Error {
         } else {
             (message.as_str(), self.line)
         };
-        // The first line has no number.
+        // go-yaml omits the line number for the first line.
         if line > 1 { format!("yaml: line {line}: {message}") } else { format!("yaml: {message}") }
     }
 }
@@ -165,26 +168,26 @@ impl Error {
 /// The causes of [`Error`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ErrorKind {
-    /// Not UTF-8.
+    /// The input is not valid UTF-8 or UTF-16.
     #[error("the text is not valid UTF-8")]
     Encoding,
-    /// Not YAML.
+    /// The input has a YAML syntax error.
     #[error("{0}")]
     Syntax(String),
-    /// A key stands twice; worded as Go words it.
+    /// A mapping has a duplicate key. The message matches Go's.
     #[error("mapping key \"{key}\" already defined at line {first_line}")]
     DuplicateKey {
         key: String,
-        /// Where it stood first.
+        /// The line of the key's first occurrence.
         first_line: u32,
     },
     /// A scalar does not fit its explicit tag. The scalar is not quoted, because it may be the value of a Secret.
     #[error("cannot decode the value as {tag}")]
     Tag {
-        /// The tag it carries.
+        /// The scalar's explicit tag.
         tag: String,
     },
-    /// A key that JSON cannot hold.
+    /// A mapping key cannot be converted to a JSON string key.
     #[error("mapping key `{0}` is not a string")]
     Key(String),
     /// Infinity and NaN have no JSON form.
@@ -193,13 +196,13 @@ pub enum ErrorKind {
     /// A merge key with a value that cannot be merged.
     #[error("map merge requires map or sequence of maps as the value")]
     Merge,
-    /// An alias inside its own anchor.
+    /// An alias refers to an anchor that contains it.
     #[error("an anchor contains itself")]
     Cycle,
-    /// One document was wanted.
+    /// The input has several documents where one was expected.
     #[error("expected one document, found {0}")]
     DocumentCount(usize),
-    /// A bound of [`Limits`].
+    /// The input exceeds one of the [`Limits`].
     #[error("exceeds the limit `{name}` of {limit}")]
     Limit {
         /// The limit's name.
@@ -208,26 +211,26 @@ pub enum ErrorKind {
     },
 }
 
-/// Reads every document of `text` as nodes.
+/// Parses all documents in `text` into nodes.
 ///
 /// # Errors
-/// The first syntax error, duplicate key (see [`DuplicateKeys`]) or exceeded limit.
+/// Returns the first syntax error, duplicate key (see [`DuplicateKeys`]) or exceeded limit.
 pub fn parse_documents(text: &str, options: &Options) -> Result<Vec<Document>, Error> {
     load::documents(text, options)
 }
 
-/// Like [`parse_documents`], from bytes as [`text`] reads them.
+/// Like [`parse_documents`], but first decodes `bytes` with [`text`].
 ///
 /// # Errors
-/// As [`parse_documents`] and [`text`].
+/// Same as [`parse_documents`] and [`text`].
 pub fn parse_bytes(bytes: &[u8], options: &Options) -> Result<Vec<Document>, Error> {
     parse_documents(&text(bytes)?, options)
 }
 
-/// Reads every document of `bytes` as a JSON value with sorted keys.
+/// Parses all documents in `bytes` into JSON values with sorted keys.
 ///
 /// # Errors
-/// As [`parse_bytes`], and for content that JSON cannot hold.
+/// Same as [`parse_bytes`]. Also fails for content that JSON cannot represent.
 pub fn values(bytes: &[u8], options: &Options) -> Result<Vec<ValueDocument>, Error> {
     let text = text(bytes)?;
     let documents = if options.dialect == Dialect::Sigs && text.len() <= options.limits.bytes {
@@ -246,8 +249,8 @@ pub fn values(bytes: &[u8], options: &Options) -> Result<Vec<ValueDocument>, Err
     documents.into_iter().map(convert).collect()
 }
 
-/// Reads every document of a text as [`values`] does, but as values of another kind: so it need not be copied. `None` for what
-/// is not plain, wrong texts among it: [`values`] reads that, or says why not.
+/// Parses like [`values`], but builds the caller's value type directly to avoid a copy. Returns `None` if the input is
+/// invalid or too complex for the fast path; call [`values`] in that case.
 #[must_use]
 pub fn plain_values<B: Build>(text: &str, options: &Options) -> Option<Vec<B>> {
     let is_fine = options.dialect == Dialect::Sigs && text.len() <= options.limits.bytes;
@@ -255,10 +258,10 @@ pub fn plain_values<B: Build>(text: &str, options: &Options) -> Option<Vec<B>> {
     Some(documents.into_iter().map(|(value, _)| value).collect())
 }
 
-/// Reads the first document of `bytes` as a JSON value, null if it is empty; what follows is not looked at, as in Go's `Unmarshal`.
+/// Parses the first document into a JSON value (null if empty) and ignores the rest, like Go's `Unmarshal`.
 ///
 /// # Errors
-/// As [`values`], for the first document.
+/// Same as [`values`], for the first document.
 pub fn first_value(bytes: &[u8], options: &Options) -> Result<ValueDocument, Error> {
     let Some(Document { node, line, warnings }) = load::first(&text(bytes)?, options)? else {
         return Ok(ValueDocument { value: serde_json::Value::Null, line: 1, warnings: Vec::new() });
@@ -266,10 +269,10 @@ pub fn first_value(bytes: &[u8], options: &Options) -> Result<ValueDocument, Err
     Ok(ValueDocument { value: node.into_value(options.dialect)?, line, warnings })
 }
 
-/// Reads exactly one document (an empty text is null) as `sigs.k8s.io/yaml` does; duplicate keys are errors.
+/// Parses a single document as `sigs.k8s.io/yaml` does. Empty input is null, and duplicate keys are errors.
 ///
 /// # Errors
-/// As [`values`], and [`ErrorKind::DocumentCount`] for more than one document.
+/// Same as [`values`], or [`ErrorKind::DocumentCount`] if there are several documents.
 pub fn value(text: &str) -> Result<serde_json::Value, Error> {
     let mut all = values(text.as_bytes(), &Options::default())?;
     match (all.pop(), all.len()) {
@@ -279,10 +282,10 @@ pub fn value(text: &str) -> Result<serde_json::Value, Error> {
     }
 }
 
-/// The text of `bytes`: UTF-8, or UTF-16 when they begin with its mark, as Go's parsers read it.
+/// Decodes `bytes` as UTF-8, or as UTF-16 if they start with a byte order mark, as Go's parsers do.
 ///
 /// # Errors
-/// [`ErrorKind::Encoding`] with the line of the first bad byte.
+/// Returns [`ErrorKind::Encoding`] with the line of the first invalid byte.
 pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
     let bad = |lines: usize| {
         let line = u32::try_from(lines.saturating_add(1)).unwrap_or(u32::MAX);
@@ -307,7 +310,7 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
     Ok(Cow::Owned(text))
 }
 
-/// Half of a character: what a byte too many stands for.
+/// An unpaired UTF-16 surrogate. It is substituted for a trailing odd byte so that decoding fails.
 const UNPAIRED: u16 = 0xd800;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! The bytes of every message between agent and hub, as they were when they were first sent. A difference means that agents and
-//! hubs of two releases no longer understand each other: append a variant instead.
+//! Pins the encoded bytes of every message between agent and hub. A difference means that two Windlass versions can no
+//! longer communicate; append a new variant instead.
 //!
-//! `protocol/tests/golden/messages.txt` holds one message a line, name and hexadecimal bytes. A new variant gets a new line
-//! (the failing test prints it); a line is never changed.
+//! `protocol/tests/golden/messages.txt` has one message per line: its name and its bytes in hexadecimal. Add a line for
+//! each new variant (the failing test prints it), and never change a line.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use serde::{Serialize, de::DeserializeOwned};
@@ -26,7 +26,7 @@ use windlass_protocol::{
 
 const LIMIT: usize = 1 << 20;
 
-/// Collects lines, and checks on the way that each message comes back as itself.
+/// A collector of golden lines, which also checks that each message survives a round trip.
 struct Lines(Vec<String>);
 
 impl Lines {
@@ -235,7 +235,7 @@ fn questions(lines: &mut Lines) {
     }
 }
 
-/// Variants that came after the first release.
+/// Adds the variants that were introduced after the first Windlass version.
 fn added(lines: &mut Lines) {
     let part = HubControl::Rules { digest: Digest([5; 32]), offset: 0, total: 2, content: b"{}".to_vec() };
     lines.add("hub.rules", &part);
@@ -299,5 +299,5 @@ fn no_message_has_changed_its_bytes() {
     for (number, line) in lines.0.iter().enumerate() {
         assert_eq!(Some(&line.as_str()), golden.get(number), "line {}:\n{line}", number + 1);
     }
-    assert_eq!(golden.len(), lines.0.len(), "a message that was once sent is gone");
+    assert_eq!(golden.len(), lines.0.len(), "a message in the golden file is no longer tested");
 }

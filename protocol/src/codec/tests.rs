@@ -12,7 +12,7 @@ enum Message {
     Bytes(Vec<u8>),
 }
 
-/// SplitMix64: a seeded source, so that a failure prints a seed which repeats it.
+/// A seeded SplitMix64 generator, which makes failures reproducible.
 struct Seeded(u64);
 
 impl Seeded {
@@ -48,7 +48,7 @@ impl Seeded {
     }
 }
 
-/// Feeds `input` in pieces chosen by `seeded`; what came out, and how it ended.
+/// Feeds `input` to a decoder in random pieces. Returns the decoded frames and the final result.
 fn decode_all(input: &[u8], seeded: &mut Seeded) -> (Vec<Vec<u8>>, Result<(), CodecError>) {
     let mut decoder = FrameDecoder::new(MAX_FRAME);
     let mut frames = Vec::new();
@@ -84,7 +84,7 @@ fn golden_bytes_of_a_record() {
 }
 
 #[test]
-fn bytes_in_one_run_are_written_as_before() {
+fn as_bytes_does_not_change_the_encoding() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Run {
         #[serde(with = "as_bytes")]
@@ -134,7 +134,7 @@ fn garbage_never_panics_and_never_decodes() {
         let mut seeded = Seeded(seed);
         let len = seeded.below(200);
         let mut input = seeded.bytes(len);
-        // Half of the inputs start well, so that the later checks are reached too.
+        // Half of the inputs have a valid start, so that the later checks are reached too.
         if seed % 2 == 0 {
             let mut start = MAGIC.to_vec();
             start.extend_from_slice(&FRAME_VERSION.to_le_bytes());

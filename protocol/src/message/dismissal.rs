@@ -1,16 +1,17 @@
-//! Typed reasons why a hub gives an agent no session, or ends the session that it has.
+//! Typed reasons why a hub refuses or closes an agent's session.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Incarnation;
 
-/// The capability of peers that know [`Dismissal`].
+/// The handshake capability of peers that support [`Dismissal`].
 ///
-/// Between such peers, a hello with [`Incarnation::ZERO`] is a probe: it asks for [`Dismissal::Standby`] and never displaces the
-/// active agent. A hub without the capability refuses a probe as an outdated incarnation, which displaces no agent either.
+/// Between such peers, a hello with [`Incarnation::ZERO`] is a probe: it requests [`Dismissal::Standby`] and never
+/// displaces the active agent. A hub without the capability refuses a probe as an outdated incarnation, which displaces
+/// no agent either.
 pub const DISMISSAL_CAPABILITY: &str = "dismissal";
 
-/// The reason why an agent has no session. The agent branches on it.
+/// The reason why a hub refused or closed an agent's session. It determines how the agent reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dismissal {
     /// Another key has enrolled for the cluster.
@@ -24,7 +25,7 @@ pub enum Dismissal {
         /// The incarnation that a later hello must exceed.
         newest: Incarnation,
     },
-    /// The response to a probe: the identity is valid.
+    /// The response to a standby agent's probe, which confirms that its identity is valid.
     Standby {
         /// The incarnation that a later hello must exceed.
         newest: Incarnation,
@@ -32,7 +33,7 @@ pub enum Dismissal {
     },
 }
 
-/// Whether an agent has the session of a cluster.
+/// Whether another agent process currently has the cluster's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Occupancy {
     /// No hub has a session for the cluster.

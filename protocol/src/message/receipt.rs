@@ -1,4 +1,4 @@
-//! What agents prove, and when one receipt says more than the one before.
+//! The status reports that agents send to hubs, and the rules for when a new report is needed.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,29 +11,35 @@ use crate::{
     time::Millis,
 };
 
-/// Says that a hub takes [`Receipt::V2`].
+/// The handshake capability of hubs that accept [`Receipt::V2`].
 pub const RELEASE_HEALTH_CAPABILITY: &str = "release-health";
 
-/// What an agent proves about one assignment, at most [`RECEIPT_BYTES_MAX`] encoded.
+/// An agent's status report for one Application. Its encoded size is at most [`RECEIPT_BYTES_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::large_enum_variant, reason = "nearly every receipt is the large one: a box would only cost")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "nearly every report is the large variant, so boxing would only add an allocation"
+)]
 pub enum Receipt {
-    /// State of an assignment.
+    /// The Application's sync and health status.
     V1(AssignmentReceipt),
-    /// A tombstone is carried out: the assignment is gone from the cluster.
+    /// The agent has finished deleting the Application from the cluster.
     Ended { application: NamespacedName, uid: String },
-    /// The agent has an assignment that the hub's epoch does not know.
+    /// The agent has an Application that the hub's current epoch does not know, for example after a restore.
     Orphaned { application: NamespacedName, uid: String },
-    /// A tombstone cannot be carried out; why.
+    /// The agent failed to delete the Application, for the reason in `message`.
     EndFailed { application: NamespacedName, uid: String, message: String },
-    /// What came of a check of this release. Only for hubs that know [`CHECKS_CAPABILITY`](crate::checks::CHECKS_CAPABILITY).
+    /// The result of a rollout check for the release `ordinal`. Only for hubs with
+    /// [`CHECKS_CAPABILITY`](crate::checks::CHECKS_CAPABILITY).
     Checked { application: NamespacedName, uid: String, ordinal: Ordinal, check: String, answer: CheckAnswer },
-    /// State of an assignment that had sick objects before its release. Only for hubs that know [`RELEASE_HEALTH_CAPABILITY`].
+    /// The status of an Application that had unhealthy resources before the rollout. Only for hubs with
+    /// [`RELEASE_HEALTH_CAPABILITY`].
     V2(AssignmentReceipt, ReleaseHealth),
 }
 
 impl Receipt {
-    /// The state of an assignment. Beside the longest names and messages, the words about its release find no room.
+    /// Builds a `V2` report if `release` is given, otherwise `V1`. The message in `release` is dropped if the report
+    /// would exceed the size limit.
     #[must_use]
     pub fn of(receipt: AssignmentReceipt, release: Option<ReleaseHealth>) -> Self {
         let Some(release) = release else { return Self::V1(receipt) };
@@ -44,7 +50,7 @@ impl Receipt {
         whole
     }
 
-    /// The state of an assignment, if it tells one.
+    /// Returns the sync and health status, or `None` for other kinds of report.
     #[must_use]
     pub const fn assignment(&self) -> Option<&AssignmentReceipt> {
         match self {
@@ -53,7 +59,7 @@ impl Receipt {
         }
     }
 
-    /// For a hub that knows no [`ReleaseHealth`].
+    /// Converts a `V2` report to `V1`, for a hub that does not support [`ReleaseHealth`].
     #[must_use]
     pub fn without_release_health(self) -> Self {
         match self {
@@ -62,7 +68,8 @@ impl Receipt {
         }
     }
 
-    /// Carries on the worst that a receipt has told which this one replaces before the hub has it.
+    /// Carries over the worst health from `unheard`, an unacknowledged report that this one replaces, so that the hub
+    /// still learns of a brief failure.
     pub fn inherit_worst(&mut self, unheard: &Self) {
         let Some(worst) = unheard.worst() else { return };
         if let Self::V1(receipt) | Self::V2(receipt, _) = self {
@@ -73,7 +80,8 @@ impl Receipt {
         }
     }
 
-    /// Whether it says something that the one before did not. That the worst is over is no news: every receipt says how it is now.
+    /// Returns whether this report must be sent after the previous report `told`: the current status changed, or the
+    /// worst health got worse. An improved worst health alone needs no report.
     #[must_use]
     pub fn is_news_after(&self, told: &Self) -> bool {
         let is_worse = |(new, told): (Worst, Worst)| new.all > told.all || new.of_release > told.of_release;
@@ -86,7 +94,7 @@ impl Receipt {
         Some(Worst { all, of_release })
     }
 
-    /// Without its past and its time.
+    /// Returns a copy without the worst health and the timestamp, for comparing the current status.
     fn of_the_moment(&self) -> Self {
         let mut now = self.clone();
         if let Self::V1(receipt) | Self::V2(receipt, _) = &mut now {
@@ -98,7 +106,7 @@ impl Receipt {
         now
     }
 
-    /// Its size in the log; one that cannot be encoded has none that fits.
+    /// Returns the encoded size in bytes, or `usize::MAX` if the report cannot be encoded within the limit.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         codec::to_bytes(self, RECEIPT_BYTES_MAX).map_or(usize::MAX, |bytes| bytes.len())
@@ -111,61 +119,64 @@ struct Worst {
     of_release: HealthStatus,
 }
 
-/// State of an assignment, bound to exact digests.
+/// The sync and health status of an Application, with the exact bundle digests that it refers to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignmentReceipt {
     /// Namespace and name of the Application.
     pub application: NamespacedName,
     pub uid: String,
-    /// Of what the agent works on.
+    /// The ordinal of the assignment that the agent is working on.
     pub ordinal: Ordinal,
-    /// What it compared against.
+    /// The digest of the bundle that the agent compared the live state with.
     pub target: Option<Digest>,
-    /// The bundle of the last successful sync.
+    /// The digest of the bundle of the last successful sync.
     pub applied: Option<Digest>,
-    /// Compared with `target`.
+    /// The result of comparing the live state with `target`.
     pub sync: SyncStatus,
-    /// Worst of all resources, now.
+    /// The current health, which is the worst of all resources.
     pub health: HealthStatus,
-    /// Worst since the last acknowledged receipt: a short failure still breaks a soak.
+    /// The worst health since the last acknowledged report, so that even a brief failure interrupts a soak.
     pub worst_health: HealthStatus,
-    /// Why the health or the comparison is as it is; cut at [`RECEIPT_MESSAGE_MAX`](super::RECEIPT_MESSAGE_MAX).
+    /// The explanation of the health or sync status, truncated to [`RECEIPT_MESSAGE_MAX`](super::RECEIPT_MESSAGE_MAX)
+    /// characters.
     pub message: String,
-    /// The newest operation.
+    /// The progress of the latest operation.
     pub operation: Option<OperationReport>,
-    /// Address of the detail: [`Detail`](super::Detail) as JSON.
+    /// The digest of the JSON blob with the per-resource [`Detail`](super::Detail).
     pub detail: Option<Digest>,
-    /// When the receipt was sent, by the clock that gave the times of `operation`; zero if unknown. Older agents give the time at
-    /// which they made it.
+    /// The time at which the report was sent, on the same clock as the times in `operation`, or zero if unknown. Older
+    /// agents use the time at which they created it.
     pub observed_at: Millis,
 }
 
-/// How an assignment is but for what was sick before its release.
+/// An Application's health, excluding resources that were already unhealthy before the rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseHealth {
-    /// Worst of what the release answers for: all objects but those that were sick before it, and that it does not touch.
+    /// The worst health that is attributed to the rollout. It ignores resources that were already unhealthy and that
+    /// the rollout does not change.
     pub health: HealthStatus,
-    /// The same since the last acknowledged receipt.
+    /// The worst value of `health` since the last acknowledged report.
     pub worst_health: HealthStatus,
-    /// Worst of the objects that were not sick before; never worse than `health`.
+    /// The worst health of the resources that were not unhealthy before the rollout. It is never worse than `health`.
     pub new_health: HealthStatus,
-    /// Of the newly sick object, else of the one that `health` is of; cut at [`RECEIPT_MESSAGE_MAX`](super::RECEIPT_MESSAGE_MAX).
+    /// The health message of the newly unhealthy resource, or else of the one that determines `health`. It is truncated
+    /// to [`RECEIPT_MESSAGE_MAX`](super::RECEIPT_MESSAGE_MAX) characters.
     pub message: String,
 }
 
-/// How far an operation is.
+/// The progress of a sync operation, as reported by the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationReport {
-    /// The number of the asked operation; `None` for one that the agent started by itself (automated, self-heal).
+    /// The ID of a requested operation, or `None` for an automated sync or self-heal.
     pub id: Option<OperationId>,
-    /// What it applies.
+    /// The digest of the bundle that the operation applies.
     pub bundle: Digest,
     pub phase: OperationPhase,
-    /// Cut at [`RECEIPT_MESSAGE_MAX`](super::RECEIPT_MESSAGE_MAX).
+    /// The operation's message, truncated to [`RECEIPT_MESSAGE_MAX`](super::RECEIPT_MESSAGE_MAX) characters.
     pub message: String,
-    /// The agent's clock, for display only.
+    /// The start time on the agent's clock, for display only.
     pub started_at: Millis,
-    /// Set once the phase is final.
+    /// The finish time, or `None` while the operation is running.
     pub finished_at: Option<Millis>,
     pub retries: u32,
 }

@@ -10,7 +10,7 @@ use crate::{application::project_or_default, json::Json};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ApplicationSpec {
-    /// Name of the AppProject; empty means `default`, with a condition that says so.
+    /// The name of the AppProject. Empty means `default`, which is reported in a condition.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub project: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -20,21 +20,21 @@ pub struct ApplicationSpec {
     pub destination: Destination,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync_policy: Option<SyncPolicy>,
-    /// Fields that are not compared.
+    /// The resource fields to ignore when comparing live and desired state.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignore_differences: Vec<IgnoreDifference>,
-    /// Shown to people.
+    /// Free-form name and value pairs that are shown to users.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub info: Vec<Info>,
-    /// How much history is kept; 10 when unset.
+    /// The number of history entries to keep. The default is 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision_history_limit: Option<u32>,
-    /// Parsed, not run yet.
+    /// Argo CD's source hydrator settings. Windlass parses them but does not support the feature.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_hydrator: Option<Json>,
 }
 
-/// `spec.info[]`.
+/// An entry of `spec.info`: a name and value for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Info {
@@ -42,7 +42,7 @@ pub struct Info {
     pub value: String,
 }
 
-/// `spec.destination`: `server` or `name`, never both.
+/// An Application's `spec.destination`. Set either `server` or `name`, not both.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Destination {
@@ -52,45 +52,45 @@ pub struct Destination {
     /// Name of the cluster.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Namespace of manifests that name none.
+    /// The default namespace for manifests that specify none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
 }
 
-/// `spec.source`. A hash of its JSON is stored for every Application and tells whether the source has changed: the order of the fields
-/// stays, here and in what they hold, and a new one comes with `skip_serializing_if`.
+/// An Application's `spec.source`. The hub stores a hash of its JSON to detect source changes, so never reorder fields
+/// here or in nested types, and give new fields `skip_serializing_if`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ApplicationSource {
     #[serde(rename = "repoURL")]
     pub repo_url: String,
-    /// Directory inside of the repository.
+    /// The directory within the repository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
     /// Branch, tag, SHA, semver range or `HEAD`; empty means `HEAD`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub target_revision: String,
-    /// Only tags with this prefix count for a semver range.
+    /// The prefix that tags must have to match a semver range in `target_revision`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tag_prefix: String,
-    /// Name of a source among several.
+    /// The name of this source in a multi-source Application.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Makes the source referable as `$ref`.
+    /// The name under which other sources refer to this source's files, as `$name/path`.
     #[serde(rename = "ref", skip_serializing_if = "String::is_empty")]
     pub reference: String,
-    /// Helm chart of a chart repository.
+    /// The name of the chart, if `repo_url` is a Helm repository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub chart: String,
     /// Kustomize overrides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kustomize: Option<KustomizeSource>,
-    /// Plain directory options.
+    /// The options for a directory of plain manifests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<DirectorySource>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub helm: Option<Json>,
-    /// Config management plugin: refused with a condition.
+    /// Config management plugin settings. Windlass does not support plugins and reports a condition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plugin: Option<Json>,
 }
@@ -99,73 +99,73 @@ pub struct ApplicationSource {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KustomizeSource {
-    /// `kustomize edit set nameprefix`.
+    /// A prefix for resource names, as with `kustomize edit set nameprefix`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name_prefix: String,
-    /// `kustomize edit set namesuffix`.
+    /// A suffix for resource names, as with `kustomize edit set namesuffix`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name_suffix: String,
-    /// `[old=]name[:tag|@digest]`.
+    /// Image overrides, each in the form `[old=]name[:tag|@digest]`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
-    /// `kustomize edit add label`.
+    /// Labels to add to all resources, as with `kustomize edit add label`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub common_labels: BTreeMap<String, String>,
-    /// Labels are not added to selectors.
+    /// Whether to keep `common_labels` out of selectors.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub label_without_selector: bool,
-    /// With `label_without_selector`: labels are added to pod templates all the same.
+    /// Whether to add `common_labels` to pod templates even if `label_without_selector` is set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub label_include_templates: bool,
-    /// `kustomize edit add annotation`.
+    /// Annotations to add to all resources, as with `kustomize edit add annotation`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub common_annotations: BTreeMap<String, String>,
-    /// Build environment variables are expanded in `common_annotations`.
+    /// Whether to expand build environment variables in `common_annotations`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub common_annotations_envsubst: bool,
-    /// Labels of the overlay are overridden.
+    /// Whether `common_labels` may overwrite labels that the kustomization already sets.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force_common_labels: bool,
-    /// Annotations of the overlay are overridden.
+    /// Whether `common_annotations` may overwrite annotations that the kustomization already sets.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force_common_annotations: bool,
-    /// `kustomize edit set namespace`.
+    /// The namespace to set on all resources, as with `kustomize edit set namespace`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// `kustomize edit set replicas`.
+    /// Replica count overrides, as with `kustomize edit set replicas`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<KustomizeReplica>,
-    /// Appended to the overlay's patches.
+    /// Patches to append to those of the kustomization.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub patches: Vec<KustomizePatch>,
-    /// Appended to the overlay's components.
+    /// Components to append to those of the kustomization.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<String>,
-    /// Components that do not exist are passed over.
+    /// Whether to skip components that do not exist.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_missing_components: bool,
-    /// Version of the kustomize program: accepted, there is one engine.
+    /// The Kustomize version to use. It is accepted but ignored, because Windlass has one built-in implementation.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// For Helm inflation.
+    /// The Kubernetes version that is passed to Helm charts in the kustomization.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kube_version: String,
-    /// For Helm inflation.
+    /// The API versions that are passed to Helm charts in the kustomization.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub api_versions: Vec<String>,
-    /// Not a field of Argo CD, which keeps these options in its settings, but people write it here: accepted, with a condition on
-    /// what was ignored.
+    /// Flags for `kustomize build`. Argo CD has them only as a global setting, but users often put them here, so
+    /// Windlass accepts them and reports ignored flags in a condition.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub build_options: String,
 }
 
-/// `spec.source.kustomize.replicas[]`.
+/// An entry of `spec.source.kustomize.replicas`, which overrides a workload's replica count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KustomizeReplica {
     /// Name of the workload.
     pub name: String,
-    /// A number, or a text of digits.
+    /// The replica count, as a number or a numeric string.
     pub count: Json,
 }
 
@@ -173,21 +173,21 @@ pub struct KustomizeReplica {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KustomizePatch {
-    /// File of the patch.
+    /// The path of a patch file.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// The patch itself.
+    /// An inline patch.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub patch: String,
-    /// What is patched.
+    /// The selector for the resources to patch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<KustomizeSelector>,
-    /// `allowNameChange`, `allowKindChange`.
+    /// The patch options `allowNameChange` and `allowKindChange`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, bool>,
 }
 
-/// Target of a patch; texts are anchored regular expressions.
+/// The target selector of a Kustomize patch. Group, version, kind, name and namespace are anchored regular expressions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KustomizeSelector {
@@ -209,40 +209,41 @@ pub struct KustomizeSelector {
     pub label_selector: String,
 }
 
-/// `spec.source.directory`.
+/// `spec.source.directory`: the options for a directory of plain manifests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DirectorySource {
-    /// Sub-directories are read too.
+    /// Whether to also read subdirectories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub recurse: bool,
-    /// Glob of files to read.
+    /// A glob for the files to include.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub include: String,
-    /// Glob of files to leave out.
+    /// A glob for the files to exclude.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub exclude: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jsonnet: Option<Json>,
-    /// `true` reads files of any name. Of any type here, since hubs that do not know the field store it with any.
+    /// If `true`, files are read regardless of their extension. The type is unconstrained, because older hubs stored
+    /// this field without validation.
     #[serde(rename = "disableExtensionFilter", skip_serializing_if = "Option::is_none")]
     pub disable_extension_filter: Option<Json>,
 }
 
-/// `spec.syncPolicy`.
+/// `spec.syncPolicy`: the settings for when and how an Application is synced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncPolicy {
-    /// Sync without being asked.
+    /// The automated sync settings. If unset, the Application is synced only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub automated: Option<SyncPolicyAutomated>,
-    /// `Name=value` options.
+    /// The sync options, each in the form `Name=value`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sync_options: Vec<String>,
-    /// Retries of a failed operation.
+    /// The retry settings for failed syncs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryStrategy>,
-    /// Metadata of a namespace made by `CreateNamespace=true`.
+    /// The labels and annotations for a namespace that `CreateNamespace=true` creates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub managed_namespace_metadata: Option<ManagedNamespaceMetadata>,
 }
@@ -251,16 +252,16 @@ pub struct SyncPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncPolicyAutomated {
-    /// `false` switches automation off; unset is on.
+    /// Whether automated sync is enabled. The default is `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// Delete what is no longer desired.
+    /// Whether to delete resources that are no longer in the source.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub prune: bool,
-    /// Undo drift.
+    /// Whether to revert drift in live resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub self_heal: bool,
-    /// A sync may remove the last resource.
+    /// Whether an automated sync may prune all of the Application's resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_empty: bool,
 }
@@ -269,13 +270,13 @@ pub struct SyncPolicyAutomated {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RetryStrategy {
-    /// Attempts after the first; negative is forever; 5 when unset.
+    /// The maximum number of retries. A negative value means unlimited, and the default is 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<i64>,
-    /// A new revision replaces the one that is retried.
+    /// Whether a retry uses the latest revision instead of the one that failed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub refresh: bool,
-    /// Waits between attempts.
+    /// The delays between retries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff: Option<RetryBackoff>,
 }
@@ -284,13 +285,13 @@ pub struct RetryStrategy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RetryBackoff {
-    /// First wait, as Go prints durations (`5s`).
+    /// The delay before the first retry, as a Go duration such as `5s`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub duration: String,
-    /// Each wait is this many times the one before; 2 when unset.
+    /// The factor by which the delay grows after each retry. The default is 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub factor: Option<u32>,
-    /// No wait is longer.
+    /// The maximum delay between retries, as a Go duration.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub max_duration: String,
 }
@@ -305,7 +306,7 @@ pub struct ManagedNamespaceMetadata {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// `spec.ignoreDifferences[]`.
+/// An entry of `spec.ignoreDifferences`: fields to ignore when comparing live and desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IgnoreDifference {
@@ -313,34 +314,34 @@ pub struct IgnoreDifference {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub group: String,
     pub kind: String,
-    /// Name; all when empty.
+    /// The resource name to match. Empty matches all.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Namespace; all when empty.
+    /// The namespace to match. Empty matches all.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// RFC 6901 pointers.
+    /// The fields to ignore, as JSON pointers (RFC 6901).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub json_pointers: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub jq_path_expressions: Vec<String>,
-    /// Fields owned by these managers.
+    /// The field managers whose fields are ignored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub managed_fields_managers: Vec<String>,
 }
 
-/// Top-level `operation` of an Application, written by a patch to start a sync.
+/// An Application's top-level `operation` field, which a client sets to request a sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ApplicationOperation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncOperation>,
-    /// Retries of this operation.
+    /// The retry settings for this operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryStrategy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initiated_by: Option<InitiatedBy>,
-    /// Shown to people.
+    /// Free-form name and value pairs that are shown to users.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub info: Vec<Info>,
 }
@@ -351,7 +352,7 @@ pub struct ApplicationOperation {
 pub struct InitiatedBy {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub username: String,
-    /// Started by the controller itself.
+    /// Whether the sync was started automatically and not by a user.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub automated: bool,
 }
@@ -360,34 +361,34 @@ pub struct InitiatedBy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncOperation {
-    /// Revision to sync to; the target revision when empty.
+    /// The revision to sync to. Empty means the source's target revision.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub revision: String,
-    /// Delete what is no longer desired.
+    /// Whether to delete resources that are no longer in the source.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub prune: bool,
-    /// Only say what would happen.
+    /// Whether to only report the result, without changing the cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// `apply` or `hook`, each with `force`.
+    /// The sync strategy: `apply` or `hook`, each with an optional `force` flag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync_strategy: Option<Json>,
-    /// Only these objects.
+    /// The resources to sync. Empty means all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<SyncOperationResource>,
-    /// Options of this operation.
+    /// The sync options for this operation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sync_options: Vec<String>,
-    /// Revisions of several sources.
+    /// The revision of each source, for a multi-source Application.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub revisions: Vec<String>,
-    /// Another source than the spec's.
+    /// A source to use instead of `spec.source`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<ApplicationSource>,
-    /// Other sources than the spec's; read as a spec's are, once they stand in one.
+    /// Sources to use instead of `spec.sources`. They are parsed only after they are substituted into the spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sources: Option<Json>,
-    /// Manifests of a local directory: refused.
+    /// Manifests from a local directory, as sent by `argocd app sync --local`. Windlass rejects such a sync.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub manifests: Vec<String>,
 }
@@ -405,7 +406,7 @@ pub struct SyncOperationResource {
 }
 
 impl ApplicationSource {
-    /// Whether it gives no manifests, and is there for the files that other sources name.
+    /// Returns whether the source produces no manifests and only provides files to other sources through `ref`.
     #[must_use]
     pub const fn is_only_referred(&self) -> bool {
         !self.reference.is_empty() && self.path.is_empty() && self.chart.is_empty()
@@ -413,19 +414,19 @@ impl ApplicationSource {
 }
 
 impl ApplicationSpec {
-    /// Every source: `sources` wins over `source`, as in Argo CD.
+    /// Returns all sources. `sources` takes precedence over `source`, as in Argo CD.
     #[must_use]
     pub fn all_sources(&self) -> &[ApplicationSource] {
         if self.sources.is_empty() { self.source.as_slice() } else { &self.sources }
     }
 
-    /// The project's name: `default` when none is given.
+    /// Returns the project name, or `default` if none is set.
     #[must_use]
     pub fn project_name(&self) -> &str {
         project_or_default(&self.project)
     }
 
-    /// Whether the application syncs by itself.
+    /// Returns the automated sync settings, or `None` if automated sync is disabled.
     #[must_use]
     pub fn automated(&self) -> Option<&SyncPolicyAutomated> {
         let automated = self.sync_policy.as_ref()?.automated.as_ref()?;

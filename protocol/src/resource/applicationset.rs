@@ -13,37 +13,37 @@ use crate::json::Json;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ApplicationSetSpec {
-    /// Go templates instead of fasttemplate.
+    /// Whether to render the template with Go templates instead of fasttemplate.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub go_template: bool,
-    /// `missingkey=error` and its kin.
+    /// Go template options, such as `missingkey=error`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub go_template_options: Vec<String>,
-    /// Where the parameters come from.
+    /// The generators, which produce one set of template parameters per Application.
     pub generators: Vec<Generator>,
-    /// The Application that each set of parameters makes, as JSON, since any text of it may hold tags.
+    /// The Application template. It stays JSON because any string in it can contain template expressions.
     pub template: Json,
-    /// A patch of the rendered Application (Go templates only).
+    /// A templated patch that is applied to each generated Application. It requires Go templates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template_patch: Option<String>,
-    /// What may be done with generated Applications.
+    /// The policy for creating, updating and deleting generated Applications.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync_policy: Option<ApplicationSetSyncPolicy>,
-    /// Metadata that is not reset.
+    /// The labels and annotations of generated Applications that regeneration does not overwrite.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preserved_fields: Option<PreservedFields>,
-    /// Fields of generated Applications that are not reset.
+    /// The fields of generated Applications that regeneration does not overwrite.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignore_application_differences: Vec<IgnoredApplicationDifferences>,
-    /// The order of changes.
+    /// The progressive sync strategy, which [`ApplicationSetStrategy`] parses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strategy: Option<Json>,
-    /// Accepted and without a meaning since Argo CD 3: selectors of nested generators always apply.
+    /// Accepted but ignored. As in Argo CD 3, selectors of nested generators always apply.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub apply_nested_selectors: bool,
 }
 
-/// `spec.strategy` of an ApplicationSet, as it is read; what is stored may hold something else.
+/// The parsed `spec.strategy` of an ApplicationSet. The stored JSON is not guaranteed to have this shape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ApplicationSetStrategy {
@@ -52,7 +52,7 @@ pub struct ApplicationSetStrategy {
     pub kind: String,
     /// The steps of `RollingSync`.
     pub rolling_sync: Option<RollingSync>,
-    /// `AllAtOnce` or `Reverse`: who goes first when the set is deleted.
+    /// The order in which Applications are deleted with the ApplicationSet: `AllAtOnce` or `Reverse`.
     pub deletion_order: String,
 }
 
@@ -63,13 +63,13 @@ pub struct RollingSync {
     pub steps: Vec<RollingSyncStep>,
 }
 
-/// Applications that change together.
+/// One step of a `RollingSync`: a group of Applications that are updated together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RollingSyncStep {
-    /// Over the labels of the Applications; all must hold.
+    /// The label requirements that an Application must all meet to be in this step.
     pub match_expressions: Vec<LabelExpression>,
-    /// How many at once: a number, or a share of the step.
+    /// The maximum number of Applications to update at once, as a number or a percentage of the step.
     pub max_update: serde_json::Value,
 }
 
@@ -80,38 +80,40 @@ pub struct ApplicationSetSyncPolicy {
     /// `sync`, `create-only`, `create-update` or `create-delete`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applications_sync: Option<ApplicationsSync>,
-    /// Generated Applications get no finalizer.
+    /// Whether to omit the resources finalizer from generated Applications, so that deleting them keeps their
+    /// resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub preserve_resources_on_deletion: bool,
 }
 
-/// `spec.preservedFields`: metadata of generated Applications that others may set.
+/// `spec.preservedFields`: the labels and annotations of generated Applications that regeneration does not overwrite.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PreservedFields {
-    /// Keys of annotations.
+    /// The annotation keys to preserve.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub annotations: Vec<String>,
-    /// Keys of labels.
+    /// The label keys to preserve.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<String>,
 }
 
-/// One entry of `spec.ignoreApplicationDifferences[]`: fields of generated Applications that others may set.
+/// An entry of `spec.ignoreApplicationDifferences`: fields of generated Applications that regeneration does not
+/// overwrite.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IgnoredApplicationDifferences {
-    /// Of this Application only; of all when empty.
+    /// The name of the Application that the entry applies to. Empty means all.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// RFC 6901.
+    /// The fields to ignore, as JSON pointers (RFC 6901).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub json_pointers: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub jq_path_expressions: Vec<String>,
 }
 
-/// `spec.syncPolicy.applicationsSync`.
+/// `spec.syncPolicy.applicationsSync`: the changes that an ApplicationSet may make to its Applications.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ApplicationsSync {
@@ -123,122 +125,125 @@ pub enum ApplicationsSync {
     CreateDelete,
 }
 
-/// One entry of `spec.generators[]`: exactly one kind, and optionally a selector.
+/// An entry of `spec.generators`. It sets exactly one generator type and an optional selector.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Generator {
-    /// Fixed elements.
+    /// Generates parameters from a fixed list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub list: Option<ListGenerator>,
-    /// Registered clusters.
+    /// Generates parameters from the registered clusters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clusters: Option<ClusterGenerator>,
-    /// Files or directories of a repository.
+    /// Generates parameters from the files or directories in a Git repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub git: Option<GitGenerator>,
-    /// Two generators, multiplied.
+    /// Generates every combination of the parameters of two generators.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matrix: Option<MatrixGenerator>,
-    /// Several generators, joined by keys.
+    /// Merges the parameters of several generators by key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge: Option<MergeGenerator>,
-    /// Repositories of an organisation.
+    /// Generates parameters from the repositories of an organisation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scm_provider: Option<ScmProviderGenerator>,
-    /// Open pull requests.
+    /// Generates parameters from open pull requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_request: Option<PullRequestGenerator>,
-    /// An HTTP service.
+    /// Generates parameters by calling an HTTP service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plugin: Option<PluginGenerator>,
-    /// A placement resource.
+    /// Generates parameters from the clusters that a placement resource lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_decision_resource: Option<DecisionGenerator>,
-    /// Keeps only the sets of parameters that match.
+    /// A filter that keeps only the parameter sets that match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
 }
 
-/// `matrix`: every set of parameters of the first child with every one of the second.
+/// The `matrix` generator, which combines every parameter set of its first child with every set of its second.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MatrixGenerator {
-    /// Two generators; the texts of the second may hold tags of the first, so both are kept as they were written.
+    /// The two child generators. They stay JSON because the second can contain template expressions that use the
+    /// first's parameters.
     pub generators: Vec<Json>,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
 
-/// `merge`: the first child's sets of parameters, overridden by those of the others that have the same keys.
+/// The `merge` generator. Later children override the first child's parameter sets that have the same values for
+/// `merge_keys`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MergeGenerator {
-    /// Two generators or more.
+    /// The child generators, at least two.
     pub generators: Vec<Json>,
-    /// Names of the parameters that must be equal.
+    /// The parameters whose values must be equal for two parameter sets to be merged.
     pub merge_keys: Vec<String>,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
 
-/// `clusterDecisionResource`: the clusters that the status of another resource lists.
+/// The `clusterDecisionResource` generator, which produces the clusters that are listed in another resource's status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DecisionGenerator {
     /// The ConfigMap that describes the resource: `apiVersion`, `kind`, `statusListKey`, `matchKey`.
     pub config_map_ref: String,
-    /// Name of the resource; or a selector.
+    /// The name of the resource to read. Set either this or `label_selector`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Over the labels of the resources.
+    /// A label selector for the resources to read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label_selector: Option<LabelSelector>,
-    /// Period of looking again; Windlass sees changes of its own objects at once.
+    /// Argo CD's polling interval. Windlass does not need it, because it sees changes to these resources immediately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requeue_after_seconds: Option<u64>,
-    /// Further parameters, `values.*`, as they are written.
+    /// Additional parameters, available as `values.*`. They are not templated.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
 
-/// `list`.
+/// The `list` generator, which produces one parameter set per element.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ListGenerator {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub elements: Vec<Json>,
-    /// The elements as YAML text, may hold tags of an outer generator.
+    /// Elements given as a YAML string, which can contain template expressions that use an outer generator's
+    /// parameters.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub elements_yaml: String,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
 
-/// `clusters`.
+/// The `clusters` generator, which produces one parameter set per registered cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterGenerator {
-    /// Over the labels of Cluster objects; all clusters when empty.
+    /// A label selector for Cluster objects. If empty, all clusters match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
-    /// Further parameters, `values.*`.
+    /// Additional parameters, available as `values.*`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// One set of parameters that holds the list of clusters.
+    /// Whether to produce a single parameter set that contains the list of all matching clusters.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub flat_list: bool,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
 
-/// `git`.
+/// The `git` generator, which produces parameter sets from the directories or files in a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GitGenerator {
@@ -246,22 +251,22 @@ pub struct GitGenerator {
     pub repo_url: String,
     /// Branch, tag, SHA or `HEAD`.
     pub revision: String,
-    /// A set of parameters per directory.
+    /// Directory patterns. Each matching directory produces a parameter set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<GitItem>,
-    /// A set of parameters per file.
+    /// File patterns. The content of each matching file provides parameters.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<GitItem>,
-    /// Period of polling.
+    /// The polling interval in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requeue_after_seconds: Option<u64>,
-    /// Prefix of the `path` parameters.
+    /// A prefix for the names of the generated `path` parameters.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path_param_prefix: String,
-    /// Further parameters, `values.*`.
+    /// Additional parameters, available as `values.*`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
@@ -270,9 +275,9 @@ pub struct GitGenerator {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GitItem {
-    /// Glob from the root of the repository.
+    /// A glob, relative to the repository root.
     pub path: String,
-    /// Takes away instead of adding.
+    /// Whether matching paths are excluded instead of included.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub exclude: bool,
 }
@@ -281,10 +286,10 @@ pub struct GitItem {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LabelSelector {
-    /// All must be equal.
+    /// The labels that an object must all have, with exactly these values.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub match_labels: BTreeMap<String, String>,
-    /// All must hold.
+    /// The requirements that an object's labels must all meet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub match_expressions: Vec<LabelExpression>,
 }
@@ -293,9 +298,9 @@ pub struct LabelSelector {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelExpression {
     pub key: String,
-    /// What must hold.
+    /// The comparison to apply to the label `key`.
     pub operator: LabelOperator,
-    /// Values of `In` and `NotIn`.
+    /// The values for the `In` and `NotIn` operators.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub values: Vec<String>,
 }
@@ -303,18 +308,19 @@ pub struct LabelExpression {
 /// Operators of a [`LabelExpression`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LabelOperator {
-    /// The value is one of the list.
+    /// The label's value is one of `values`.
     In,
-    /// The value is absent or none of the list.
+    /// The label is missing, or its value is not one of `values`.
     NotIn,
-    /// The label is there.
+    /// The label exists.
     Exists,
-    /// The label is not there.
+    /// The label does not exist.
     DoesNotExist,
 }
 
 impl LabelSelector {
-    /// Whether labels satisfy every requirement; an empty selector matches everything. `get` gives the value of a key.
+    /// Returns whether the labels meet every requirement. `get` looks up a label's value. An empty selector matches
+    /// everything.
     pub fn matches<'a>(&self, get: impl Fn(&str) -> Option<&'a str>) -> bool {
         let equal = self.match_labels.iter().all(|(key, value)| get(key) == Some(value));
         equal

@@ -1,29 +1,34 @@
-//! Annotations, settings and words of the brake: what a person says about ApplicationSets that take Applications away.
+//! Annotations, settings and sync options of the deletion safeguard, which limits and delays the deletion of generated
+//! Applications.
 
-/// On an ApplicationSet: how many Applications its generators may take away or move in 24 hours, `10%` or a number.
+/// The ApplicationSet annotation that limits how many Applications may be deleted or moved in 24 hours without
+/// approval, as a number or a percentage such as `10%`.
 pub const DELETION_BUDGET_ANNOTATION: &str = "windlass.io/deletion-budget";
-/// On an ApplicationSet: how long an Application that its generators no longer make can be brought back with everything that it
-/// runs, such as `5m`; `0` deletes at once, as Argo CD does.
+/// The ApplicationSet annotation that sets how long a deleted Application's resources keep running so that it can be
+/// restored, such as `5m`. `0` deletes immediately, as Argo CD does.
 pub const UNDELETE_HOLD_ANNOTATION: &str = "windlass.io/undelete-hold";
-/// On an ApplicationSet, written by the hub: names the changes that wait for an approval.
+/// The ApplicationSet annotation in which the hub identifies the deletions that are pending approval.
 pub const WITHHELD_ANNOTATION: &str = "windlass.io/withheld";
-/// On an ApplicationSet, written by a person: the value of [`WITHHELD_ANNOTATION`] that may happen.
+/// The ApplicationSet annotation that a user sets to the value of [`WITHHELD_ANNOTATION`] to approve those deletions.
 pub const APPROVED_ANNOTATION: &str = "windlass.io/approved";
-/// On an ApplicationSet, written by the hub: how many sets of parameters each generator gave, and since when, as JSON.
+/// The ApplicationSet annotation in which the hub records, as JSON, how many parameter sets each generator produced and
+/// since when.
 pub const GENERATORS_ANNOTATION: &str = "windlass.io/generators";
-/// On an Application that a person brought back: when. Its set leaves it alone until it makes it again.
+/// The annotation with the time at which a user restored an Application. Its ApplicationSet does not touch it until the
+/// generators produce it again.
 pub const UNDELETED_ANNOTATION: &str = "windlass.io/undeleted";
-/// Finalizer of an Application that its set took away and that can still be brought back.
+/// The finalizer of an Application that its ApplicationSet deleted and that can still be restored.
 pub const HELD_FINALIZER: &str = "windlass.io/held-for-undelete";
 
-/// ConfigMap of the control namespace with the settings of the whole hub.
+/// The name of the ConfigMap in the control namespace that contains the hub-wide settings.
 pub const SETTINGS_CONFIG_MAP: &str = "argocd-cm";
-/// Its key for sets without [`DELETION_BUDGET_ANNOTATION`].
+/// The `argocd-cm` key with the default for [`DELETION_BUDGET_ANNOTATION`].
 pub const DELETION_BUDGET_SETTING: &str = "windlass.deletion-budget";
-/// Its key for sets without [`UNDELETE_HOLD_ANNOTATION`].
+/// The `argocd-cm` key with the default for [`UNDELETE_HOLD_ANNOTATION`].
 pub const UNDELETE_HOLD_SETTING: &str = "windlass.undelete-hold";
 
-/// Sync option of one operation: it may prune beyond the agent's budget, this bundle only.
+/// The sync option that lets one operation prune more resources than the agent's safeguard allows. It applies only to
+/// that operation's bundle.
 pub const APPROVE_PRUNE_OPTION: &str = "ApprovePrune=true";
-/// Sync option of one operation: it deploys what a Rollout went back from.
+/// The sync option that lets one operation deploy a revision that was rolled back and quarantined.
 pub const OVERRIDE_OPTION: &str = "Override=true";

@@ -1,4 +1,5 @@
-//! `windlass.io/v1alpha1` Cluster: one managed cluster, set up by an administrator, reported on by its agent.
+//! `windlass.io/v1alpha1` Cluster: a managed Kubernetes cluster that an administrator registers and whose agent reports
+//! its status.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +9,15 @@ use serde_json::Value;
 
 use crate::json;
 
-/// The URL that Argo CD users write for the cluster that the hub belongs to: the Cluster named `in-cluster`.
+/// The URL that Argo CD uses for its own cluster. In Windlass it refers to the Cluster named `in-cluster`.
 pub const IN_CLUSTER_SERVER: &str = "https://kubernetes.default.svc";
-/// Name of the Cluster that [`IN_CLUSTER_SERVER`] stands for.
+/// The name of the Cluster that [`IN_CLUSTER_SERVER`] refers to.
 pub const IN_CLUSTER_NAME: &str = "in-cluster";
-/// Scheme of the URLs that stand for Clusters by their names.
+/// The URL scheme that refers to a Cluster by name, as in `windlass://east`.
 pub const OWN_SCHEME: &str = "windlass://";
 
-/// The URL of a Cluster that has none in its `spec`. Every cluster of Argo CD has one, and Applications may name it.
+/// Returns the default server URL for a Cluster whose `spec` lists none. Argo CD clients expect every cluster to have a
+/// URL, and Applications can use it as their destination.
 #[must_use]
 pub fn own_server(name: &str) -> String {
     if name == IN_CLUSTER_NAME { IN_CLUSTER_SERVER.to_owned() } else { format!("{OWN_SCHEME}{name}") }
@@ -28,22 +30,22 @@ pub struct ClusterSpec {
     /// API server URLs that Applications may name in `destination.server`; no two Clusters share one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
-    /// Project that the cluster is reserved for.
+    /// The project that the cluster is reserved for. Empty means none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub project: String,
 }
 
-/// Where a Cluster stands.
+/// The connection status of a Cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ClusterPhase {
-    /// No agent has redeemed the token yet.
+    /// No agent has enrolled for the cluster yet.
     #[default]
     Pending,
-    /// The agent's session is up.
+    /// The agent is connected to a hub.
     Connected,
-    /// The agent's session is down.
+    /// The agent has enrolled but is not connected.
     Disconnected,
-    /// The agent is shut out.
+    /// The agent's access has been revoked.
     Revoked,
 }
 
@@ -59,19 +61,20 @@ impl ClusterPhase {
     }
 }
 
-/// The name of a Cluster in Argo CD, where it is no name of an object: Applications may write it.
+/// The Cluster annotation with the cluster's Argo CD name, if that is not a valid object name. Applications can use it
+/// in `destination.name`.
 pub const CLUSTER_ALIAS_ANNOTATION: &str = "windlass.io/cluster-name";
-/// On a Secret of Argo CD: uid of the Cluster that was made of it.
+/// The annotation on an Argo CD cluster Secret that contains the UID of the Cluster created from it.
 pub const CLUSTER_MADE_ANNOTATION: &str = "windlass.io/cluster";
 
-/// Label that says what a Secret in the control namespace is for: `cluster`, `repository`, `repo-creds`.
+/// Argo CD's label for the purpose of a Secret in the control namespace: `cluster`, `repository` or `repo-creds`.
 pub const SECRET_TYPE_LABEL: &str = "argocd.argoproj.io/secret-type";
 
-/// A cluster as Argo CD keeps it: a Secret labelled [`SECRET_TYPE_LABEL`]`: cluster`. Its credentials are not read: an agent needs
-/// none.
+/// An Argo CD cluster Secret, which has the label [`SECRET_TYPE_LABEL`] set to `cluster`. Its credentials are ignored,
+/// because the agent runs inside the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSecret {
-    /// The name that Applications write; any text, and the URL where there is none.
+    /// The cluster name that Applications use. It can be any string and defaults to the server URL.
     pub name: String,
     /// API server URL.
     pub server: String,
@@ -84,7 +87,7 @@ pub struct ClusterSecret {
 }
 
 impl ClusterSecret {
-    /// Reads a Secret with its data; `None` when it is no cluster, or has no URL.
+    /// Parses a cluster Secret. Returns `None` if it lacks the cluster label or a server URL.
     #[must_use]
     pub fn read(secret: &Value) -> Option<Self> {
         let map = |field: &str| -> BTreeMap<String, String> {

@@ -1,51 +1,42 @@
-//! The closed list of kinds that the hub's API serves, with their names in URLs, tables and short forms.
+//! The resource kinds that the hub API serves, with their plural, singular and short names.
 
 use serde::{Deserialize, Serialize};
 
-/// A kind of the hub's API. Append only: the order is part of stored keys.
+/// A resource kind that the hub API serves. Add variants only at the end, because their order is part of stored keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Kind {
-    /// Core `v1`.
     Namespace,
-    /// Core `v1`; sealed.
+    /// A core/v1 Secret, which the hub encrypts at rest.
     Secret,
-    /// Core `v1`.
     ConfigMap,
-    /// Core `v1`.
     Event,
-    /// `argoproj.io/v1alpha1`.
     Application,
-    /// `argoproj.io/v1alpha1`.
     ApplicationSet,
-    /// `argoproj.io/v1alpha1`.
     AppProject,
-    /// `windlass.io/v1alpha1`.
     Cluster,
-    /// `windlass.io/v1alpha1`.
     Rollout,
-    /// `windlass.io/v1alpha1`.
     RolloutPolicy,
-    /// `cluster.open-cluster-management.io/v1beta1`; only generators read it.
+    /// An Open Cluster Management PlacementDecision. Only ApplicationSet generators read it.
     PlacementDecision,
 }
 
-/// What discovery says about a kind.
+/// The API discovery information of a kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KindInfo {
     pub kind: Kind,
     /// API group; empty for core.
     pub group: &'static str,
     pub version: &'static str,
-    /// Name in manifests.
+    /// The `kind` value in manifests.
     pub name: &'static str,
-    /// Name in URLs.
+    /// The plural name, used in URLs.
     pub plural: &'static str,
-    /// Name for people.
+    /// The lower-case singular name.
     pub singular: &'static str,
     pub short: &'static [&'static str],
-    /// Lives in a namespace.
+    /// Whether objects of the kind are namespaced.
     pub namespaced: bool,
-    /// Has a `status` sub-resource.
+    /// Whether the kind has a `status` subresource.
     pub status: bool,
 }
 
@@ -53,7 +44,7 @@ const ARGO: &str = "argoproj.io";
 const WINDLASS: &str = "windlass.io";
 const OCM: &str = "cluster.open-cluster-management.io";
 
-/// Every kind, in the order of [`Kind`].
+/// The discovery information of every kind, in the order of [`Kind`].
 pub const KINDS: &[KindInfo] = &[
     info(Kind::Namespace, "", "Namespace", "namespaces", "namespace", &["ns"], false, true),
     info(Kind::Secret, "", "Secret", "secrets", "secret", &[], true, false),
@@ -74,7 +65,8 @@ pub const KINDS: &[KindInfo] = &[
     info(Kind::Cluster, WINDLASS, "Cluster", "clusters", "cluster", &["cl"], false, true),
     info(Kind::Rollout, WINDLASS, "Rollout", "rollouts", "rollout", &["ro"], true, true),
     info(Kind::RolloutPolicy, WINDLASS, "RolloutPolicy", "rolloutpolicies", "rolloutpolicy", &[], true, false),
-    // Decisions are made elsewhere and copied here: without a sub-resource, `kubectl apply` brings their status along.
+    // PlacementDecisions are copied from another cluster. Without a status subresource, `kubectl apply` copies their
+    // status too.
     KindInfo {
         version: "v1beta1",
         ..info(
@@ -106,7 +98,7 @@ const fn info(
 }
 
 impl KindInfo {
-    /// `apiVersion` of manifests.
+    /// Returns the kind's `apiVersion`, such as `argoproj.io/v1alpha1`.
     #[must_use]
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_owned() } else { format!("{}/{}", self.group, self.version) }
@@ -114,19 +106,19 @@ impl KindInfo {
 }
 
 impl Kind {
-    /// What discovery says about the kind.
+    /// Returns the kind's API discovery information.
     #[must_use]
     pub fn info(self) -> &'static KindInfo {
         KINDS.iter().find(|info| info.kind == self).expect("the table has every kind; a test counts them")
     }
 
-    /// The kind of a manifest's `apiVersion` and `kind`.
+    /// Looks up a kind by a manifest's `apiVersion` and `kind`.
     #[must_use]
     pub fn of(api_version: &str, name: &str) -> Option<Self> {
         KINDS.iter().find(|info| info.name == name && info.api_version() == api_version).map(|info| info.kind)
     }
 
-    /// The kind at `/apis/GROUP/VERSION/PLURAL`.
+    /// Looks up a kind by the segments of its URL path, `/apis/GROUP/VERSION/PLURAL`.
     #[must_use]
     pub fn of_path(group: &str, version: &str, plural: &str) -> Option<Self> {
         let found = KINDS.iter().find(|info| info.group == group && info.version == version && info.plural == plural);

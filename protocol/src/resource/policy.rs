@@ -1,157 +1,162 @@
-//! `windlass.io/v1alpha1` RolloutPolicy: how changes are released, step by step.
+//! `windlass.io/v1alpha1` RolloutPolicy: the steps and gates with which changes are rolled out.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::LabelSelector;
 
-/// On an ApplicationSet, an Application or an AppProject: name of the RolloutPolicy, in the same namespace, that its changes follow.
+/// The annotation on an ApplicationSet, Application or AppProject that names the RolloutPolicy to follow. The policy
+/// must be in the same namespace.
 pub const ROLLOUT_POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
-/// On a Rollout, written by a person: what becomes of it. The hub acts on it and takes it away.
+/// The Rollout annotation through which a user submits a [`Decision`]. The hub acts on it and then removes it.
 pub const DECISION_ANNOTATION: &str = "windlass.io/decision";
 
-/// One step of a policy. What is left out stands at the top of `spec`, as the default of all steps, or has a default of its own.
+/// One step of a RolloutPolicy. An unset field falls back to the same field at the top level of `spec`, and then to its
+/// built-in default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyStep {
-    /// For people and commands.
+    /// The step name that is shown in status and used in commands.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Labels of the Clusters that it takes.
+    /// A label selector for the Clusters whose Applications are in this step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clusters: Option<LabelSelector>,
-    /// Labels of the Applications that it takes. Without any selector, a step takes all that no earlier one took.
+    /// A label selector for the Applications in this step. A step without selectors takes all Applications that no
+    /// earlier step took.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applications: Option<LabelSelector>,
-    /// One step for each value of this label of Clusters.
+    /// A Cluster label key. The step is split into one step per value of that label.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub group_by: String,
-    /// The values that come first, in this order.
+    /// The values of the `group_by` label to roll out first, in this order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub order: Vec<String>,
-    /// Size of the cohort: a number, or a share of the fleet such as `10%`.
+    /// The number of Applications in the step, as a number or a percentage of the fleet such as `10%`.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub take: Value,
-    /// How many at once: a number, or a share of the step.
+    /// The maximum number of Applications to update at once, as a number or a percentage of the step.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub max_update: Value,
-    /// A person must say yes before the step starts.
+    /// Whether a user must approve the step before it starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approval: Option<bool>,
-    /// When the step may start.
+    /// The time window in which the step may start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<StepWindow>,
-    /// How long all members must have been healthy.
+    /// The duration for which all of the step's Applications must stay healthy before the next step starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub soak: Option<String>,
-    /// Members that may fail before the whole Rollout does.
+    /// The number of Applications that may fail before the Rollout fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_failures: Option<usize>,
-    /// Time that a member may spend not healthy.
+    /// The time that an Application may stay unhealthy before it is considered failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<String>,
-    /// What becomes of members whose agent cannot be reached.
+    /// The treatment of Applications whose agent is disconnected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreachable: Option<Unreachable>,
-    /// What follows when too many fail.
+    /// The action to take when more than `max_failures` Applications fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<OnFailure>,
-    /// What has to hold, besides health, while the step soaks.
+    /// The Prometheus queries and HTTP probes that must pass while the step soaks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checks: Option<Vec<PolicyCheck>>,
 }
 
-/// Something that agents ask in their own clusters: a query with limits, or a path that must answer 2xx.
+/// A check that agents run in their clusters during a soak: a Prometheus query with limits, or an HTTP path that must
+/// return 2xx.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyCheck {
-    /// For people.
+    /// The name of the check, which must be unique within its step.
     pub name: String,
-    /// In PromQL.
+    /// The PromQL query.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub query: String,
-    /// No value may be below.
+    /// The lowest query result that passes.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub min: Value,
-    /// No value may be above.
+    /// The highest query result that passes.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub max: Value,
-    /// Name of the endpoint in the configuration of agents; `prometheus` for queries.
+    /// The name of an endpoint in the agent configuration. The default is `prometheus`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub endpoint: String,
-    /// Path below the endpoint, with its query.
+    /// The HTTP path to probe on the endpoint, including any query string.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// What a query without a value means.
+    /// The treatment of a query that returns no data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_data: Option<NoData>,
 }
 
-/// What a query without a value means.
+/// The treatment of a check whose query returns no data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum NoData {
-    /// The soak stands still.
+    /// Pause the soak until the query returns data.
     #[default]
     Wait,
-    /// It is as good as a value within the limits.
+    /// Treat the check as passed.
     Pass,
 }
 
-/// When a step may start, in the words of a project's sync windows. Stored in bincode, too: all of its fields are always written.
+/// The time window in which a rollout step may start, in the format of an AppProject sync window. It is also stored as
+/// bincode, so no field may be skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StepWindow {
-    /// When it opens, in the five fields of cron.
+    /// The times at which the window opens, as a five-field cron expression.
     pub schedule: String,
-    /// How long it stays open.
+    /// The duration for which the window stays open.
     pub duration: String,
-    /// Of the schedule; UTC when empty.
+    /// The time zone of the schedule. Empty means UTC.
     pub time_zone: String,
 }
 
-/// What becomes of members whose agent cannot be reached.
+/// The treatment of a rollout's Applications whose agent is disconnected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Unreachable {
-    /// They get the change when they are back.
+    /// Continue without them. They get the change when their agent reconnects.
     #[default]
     Skip,
-    /// The step waits for them.
+    /// Block the step until their agent reconnects.
     Wait,
 }
 
-/// What follows when too many members fail.
+/// The action to take when too many Applications in a rollout fail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OnFailure {
-    /// Everyone touched goes back to what ran before.
+    /// Roll back all updated Applications to their previous revision.
     #[default]
     Rollback,
-    /// Everything stays as it is until a person decides.
+    /// Pause the rollout until a user decides what to do.
     Pause,
 }
 
-/// What a person can decide about a Rollout. Stored in bincode, too: it grows at its end.
+/// A user's action on a Rollout. It is also stored as bincode, so add variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Decision {
-    /// The step that waits for an approval may start.
+    /// Starts the step that is waiting for approval.
     Approve,
-    /// The current step neither waits for an approval nor soaks; health still counts.
+    /// Skips the approval and soak of the current step. Its Applications must still become healthy.
     Promote,
-    /// Nothing is released or taken back until [`Self::Resume`].
+    /// Stops all updates and rollbacks until [`Self::Resume`].
     Pause,
     Resume,
-    /// Everyone touched goes back to what ran before, now.
+    /// Immediately rolls back all updated Applications to their previous revision.
     Rollback,
-    /// What failed may be released again, from the first step on.
+    /// Rolls out a failed or rolled-back change again, starting from the first step.
     Retry,
-    /// The current step goes on without the members that do not move; health of the others still counts.
+    /// Continues the current step without its stuck Applications. The others must still become healthy.
     Skip,
-    /// Nothing more is released; who has it keeps it.
+    /// Stops the rollout. Applications that are already updated keep the change.
     Abort,
-    /// Everybody gets it at once, as soon as one member is healthy with it.
+    /// Updates all remaining Applications at once, as soon as one Application is healthy with the change.
     Emergency,
 }
 
@@ -168,7 +173,7 @@ impl Decision {
         Self::Emergency,
     ];
 
-    /// The word of commands and annotations.
+    /// Returns the decision's name in commands and in [`DECISION_ANNOTATION`].
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -9,12 +9,12 @@ use crate::{json::Json, message::KindPattern};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AppProjectSpec {
-    /// For people.
+    /// A free-form description of the project.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Globs of repositories; a leading `!` denies.
+    /// Glob patterns for the permitted source repositories. A leading `!` denies.
     pub source_repos: Vec<String>,
-    /// Globs of destinations; a leading `!` denies.
+    /// Glob patterns for the permitted destinations. A leading `!` denies.
     pub destinations: Vec<Destination>,
     /// Cluster-scoped kinds that are allowed; none when empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -31,18 +31,18 @@ pub struct AppProjectSpec {
     /// RBAC roles.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<Json>,
-    /// When syncs may run.
+    /// The time windows in which syncs are allowed or denied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sync_windows: Vec<Json>,
-    /// Namespaces whose Applications may use the project, besides the control namespace.
+    /// The namespaces, in addition to the control namespace, whose Applications may use the project.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_namespaces: Vec<String>,
-    /// Warn about objects that no application owns.
+    /// Argo CD's settings for warning about resources that no Application manages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub orphaned_resources: Option<Json>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub permit_only_project_scoped_clusters: bool,
-    /// Service accounts to act as.
+    /// The service accounts that syncs impersonate, per destination.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub destination_service_accounts: Vec<Json>,
     /// Keys that commits must be signed with.
@@ -50,34 +50,34 @@ pub struct AppProjectSpec {
     pub signature_keys: Vec<Json>,
 }
 
-/// One of `spec.syncWindows`.
+/// An entry of an AppProject's `spec.syncWindows`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncWindow {
     /// `allow` or `deny`.
     pub kind: String,
-    /// When it opens, in the five fields of cron.
+    /// The times at which the window starts, as a five-field cron expression.
     pub schedule: String,
-    /// How long it stays open.
+    /// The duration of the window.
     pub duration: String,
-    /// Globs of Applications.
+    /// Glob patterns for the Applications that the window applies to.
     pub applications: Vec<String>,
-    /// Globs of namespaces.
+    /// Glob patterns for the destination namespaces that the window applies to.
     pub namespaces: Vec<String>,
-    /// Globs of clusters, by name or URL.
+    /// Glob patterns for the cluster names or URLs that the window applies to.
     pub clusters: Vec<String>,
-    /// People may sync all the same.
+    /// Whether manual syncs are allowed while the window blocks automated ones.
     pub manual_sync: bool,
-    /// Of the schedule; UTC when empty.
+    /// The time zone of the schedule. Empty means UTC.
     pub time_zone: String,
-    /// Applications, namespaces and clusters must all fit.
+    /// Whether the application, namespace and cluster patterns must all match, instead of any one of them.
     pub and_operator: bool,
-    /// What runs when it begins to hold, may end.
+    /// Whether a running sync may finish when the window starts to block syncs.
     pub sync_overrun: bool,
 }
 
 impl AppProjectSpec {
-    /// The project `default`, which allows everything.
+    /// Returns the spec of the `default` project, which permits everything.
     #[must_use]
     pub fn allow_all() -> Self {
         let any = || "*".to_owned();

@@ -1,64 +1,66 @@
-//! `windlass.io/v1alpha1` Rollout: one change of desired digests, bound to exact digests, released step by step.
+//! `windlass.io/v1alpha1` Rollout: one change to a set of Applications, pinned to exact bundle digests and rolled out
+//! in steps.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Digest, NamespacedName};
 
-/// `spec` of a Rollout, frozen at creation. Stored in bincode too, which has places instead of names: it never gets a field, none is
-/// skipped, and their order stays.
+/// The immutable `spec` of a Rollout. It is also stored as bincode, which is positional, so never add, skip or reorder
+/// fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RolloutSpec {
-    /// Kind and name of the owner: an ApplicationSet, or an Application.
+    /// The kind of the object that the Rollout belongs to: ApplicationSet, AppProject or Application.
     pub owner_kind: String,
     pub owner: NamespacedName,
-    /// Why the digests changed.
+    /// The event that changed the Applications' manifests.
     pub cause: RolloutCause,
-    /// Git commit.
+    /// The source revision that is rolled out, usually a Git commit.
     pub revision: String,
-    /// Members in the order of release.
+    /// The steps, in rollout order.
     pub steps: Vec<RolloutStep>,
 }
 
-/// Option of an operation that a step asks for, not a person: sync windows hold it as what begins by itself. Agents that do not know it
-/// begin at once.
+/// The sync option that marks an operation as started by a rollout step, so that sync windows treat it as automated.
+/// Older agents ignore it and start immediately.
 pub const BY_STEP_OPTION: &str = "windlass.io/by-step=true";
 
-/// Option of an operation that applies and prunes, and runs no hooks: `syncStrategy.apply`. Agents that do not know it run them.
+/// The sync option that applies and prunes without running hooks, like `syncStrategy.apply`. Older agents ignore it and
+/// run the hooks.
 pub const APPLY_ONLY_OPTION: &str = "windlass.io/apply-only=true";
 
-/// Why desired digests changed.
+/// The event that caused a Rollout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RolloutCause {
-    /// A new commit, or other sources.
+    /// A source has a new revision.
     #[default]
     Commit,
-    /// The Application or its set changed.
+    /// The spec of the Application or its ApplicationSet changed.
     Spec,
-    /// A person asked for an earlier state.
+    /// A user requested an earlier state.
     Rollback,
     /// The renderer's output differs for unchanged inputs.
     RendererChanged,
 }
 
-/// A cohort of members. Stored in bincode too: it never gets a field.
+/// A group of Applications that a Rollout updates together. It is also stored as bincode, so never add fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RolloutStep {
-    /// The assignments of the step.
+    /// The Applications in the step.
     pub members: Vec<RolloutMember>,
 }
 
-/// One assignment of a step. Stored in bincode too: it never gets a field, none is skipped, and their order stays.
+/// One Application in a rollout step. It is also stored as bincode, so never add, skip or reorder fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutMember {
     pub application: NamespacedName,
-    /// uid of the Cluster.
+    /// The UID of the Application's Cluster.
     pub cluster: String,
-    /// What is released.
+    /// The digest of the manifest bundle that is rolled out.
     pub digest: Digest,
-    /// What was released before.
+    /// The digest of the bundle that the Application had before this Rollout.
     #[serde(default)]
     pub previous: Option<Digest>,
 }
@@ -67,19 +69,19 @@ pub struct RolloutMember {
 pub enum RolloutPhase {
     #[default]
     Pending,
-    /// Members are being released or proven.
+    /// Applications are being updated or verified.
     Progressing,
-    /// Held by a person or a policy.
+    /// A user paused the Rollout, or a step is waiting for an approval or its window.
     Paused,
-    /// Every member has proven its digest.
+    /// All steps have completed.
     Succeeded,
-    /// A member failed; the rollout stands.
+    /// Too many Applications failed. The Rollout is rolling back or waiting.
     Degraded,
-    /// Went back to last-good.
+    /// The updated Applications were rolled back to their last good revision.
     RolledBack,
-    /// A newer change of the same assignments took over.
+    /// A newer change to the same Applications replaced this Rollout.
     Superseded,
-    /// A person has ended it: who had the change keeps it.
+    /// A user aborted the Rollout. Applications that were already updated keep the change.
     Aborted,
 }
 
@@ -98,7 +100,7 @@ impl RolloutPhase {
         }
     }
 
-    /// Whether nothing more will happen.
+    /// Returns whether the Rollout has finished.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Succeeded | Self::RolledBack | Self::Superseded | Self::Aborted)

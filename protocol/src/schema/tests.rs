@@ -1,4 +1,4 @@
-//! The built-in schemas are whole, and the typed views of `resource` agree with them.
+//! Tests that the embedded schemas are complete and agree with the typed views in `resource`.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ fn at<'a>(root: &'a Schema, path: &str) -> &'a Schema {
 }
 
 #[test]
-fn every_file_is_read_and_every_reference_leads_somewhere() {
+fn every_file_parses_and_every_reference_resolves() {
     for text in [load::NATIVE, load::ARGO] {
         let file: Value = serde_json::from_str(text).unwrap();
         let mut rest = vec![&file];
@@ -46,7 +46,7 @@ fn every_file_is_read_and_every_reference_leads_somewhere() {
 }
 
 #[test]
-fn fields_have_types_meanings_and_ways_to_merge() {
+fn fields_have_types_descriptions_and_merge_behaviour() {
     let app = of(Kind::Application);
     let kustomize = at(app, "spec.source.kustomize");
     assert!(kustomize.description().contains("kustomize"));
@@ -70,7 +70,7 @@ fn fields_have_types_meanings_and_ways_to_merge() {
     assert_eq!(at(of(Kind::Secret), "type").default(), Some(&json!("Opaque")));
 }
 
-/// Fields that a serde type reads: found by giving it each field of the schema, and by what it writes.
+/// Checks that every field that the default value of `T` serializes exists in the schema at `path`.
 fn agrees<T: DeserializeOwned + Default + serde::Serialize>(schema: &Schema, path: &str) {
     let written = serde_json::to_value(T::default()).unwrap();
     for field in written.as_object().into_iter().flatten().map(|(name, _)| name) {
@@ -80,7 +80,7 @@ fn agrees<T: DeserializeOwned + Default + serde::Serialize>(schema: &Schema, pat
 
 #[test]
 fn typed_views_know_no_field_that_the_schema_lacks() {
-    // What a type knows is found by trying: a field with a wrong type is an error, an unknown field is none.
+    // Detect a type's fields by probing: a known field is parsed or fails, while an unknown one is listed as unknown.
     let unknown_free = |schema: &Schema, path: &str, errs: &dyn Fn(&str) -> bool, names: &BTreeSet<&str>| {
         for name in names {
             let known = errs(name);
@@ -107,7 +107,7 @@ fn reads<T: DeserializeOwned>(field: &str) -> bool {
     crate::resource::parse::<T>("", &json!({field: "?"})).map_or(true, |parsed| parsed.unknown.is_empty())
 }
 
-/// Builds an object that has every field of a schema, so that a typed view must take it whole.
+/// Builds an object that contains every field of a schema, to check that a typed view accepts them all.
 fn sample(schema: &Schema, depth: usize) -> Value {
     if let Some(first) = schema.enumeration().first() {
         return first.clone();
@@ -123,7 +123,7 @@ fn sample(schema: &Schema, depth: usize) -> Value {
             Value::Object(map)
         }
         SchemaKind::Array => schema.items().map_or_else(|| json!([]), |items| json!([sample(items, depth)])),
-        // The one word that every text with a closed list behind it takes.
+        // `In` is a valid label operator, the only enum that the schemas declare as a plain string.
         SchemaKind::String | SchemaKind::Any => json!("In"),
         SchemaKind::Integer | SchemaKind::Number | SchemaKind::IntOrString => json!(1),
         SchemaKind::Boolean => json!(true),

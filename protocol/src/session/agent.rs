@@ -1,4 +1,5 @@
-//! The agent's side: says what it has, fetches what a delta needs, hands out one checkpoint when all of it is there.
+//! The agent side of a session. It reports the agent's generation, fetches the blobs that a delta needs, and then emits
+//! one checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,82 +16,84 @@ use crate::{
     time::Millis,
 };
 
-/// Wait before asking again when the hub could not serve what its delta references.
+/// The delay before the agent requests a new delta, after the last one was outdated or referenced an unavailable blob.
 const UNAVAILABLE_WAIT: Millis = Millis(2_000);
-/// Assignments of one delta: a cluster has 1,000 at most, and there is room for an exchange of them all.
+/// The maximum number of assignments in one delta. A cluster has at most 1,000, so this leaves room to replace them
+/// all.
 const DELTA_ASSIGNMENTS_MAX: usize = 4_000;
 
-/// What the shell does next.
+/// An action that the caller of [`AgentSession::poll`] must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AgentAction {
-    /// Send on the control stream.
+    /// Send this message on the control stream.
     Control(AgentControl),
-    /// Send on the blobs stream.
+    /// Send this request on the blob stream.
     Blobs(BlobRequest),
     /// The hub has admitted this agent.
     Connected {
-        /// Node id of the hub.
+        /// The node ID of the hub.
         hub: u64,
-        /// What both speak.
+        /// The negotiated protocol version and capabilities.
         agreed: Agreed,
     },
-    /// Read content from the disk and answer with [`AgentSession::handle_loaded`].
+    /// Read this blob from disk and pass it to [`AgentSession::handle_loaded`].
     Load(Digest),
-    /// Say with [`AgentSession::handle_missing`] which of these are not on the disk.
+    /// Check which of these blobs are missing from disk and pass them to [`AgentSession::handle_missing`].
     Lookup(Vec<Digest>),
-    /// Put content on the disk; it needs to be durable only at the next [`Self::Checkpoint`].
+    /// Write this blob to disk. It does not need to be durable until the next [`Self::Checkpoint`].
     Store { digest: Digest, content: Vec<u8> },
-    /// Make the change durable together with everything stored, then call [`AgentSession::handle_checkpointed`].
+    /// Make this change and all stored blobs durable, then call [`AgentSession::handle_checkpointed`].
     Checkpoint(DesiredChange),
-    /// Compare an application again.
+    /// Compare an Application with the live state again.
     Refresh {
         application: NamespacedName,
-        /// Forget cached discovery too.
+        /// Whether to also clear the API discovery cache.
         hard: bool,
     },
-    /// A new certificate chain (PEM).
+    /// Store this renewed certificate chain (PEM).
     Certificate(String),
-    /// Roots to trust from now on, and the hubs to dial.
+    /// Replace the trusted root certificates and the hub addresses.
     Trust {
-        /// PEM.
+        /// The root certificates, in PEM format.
         roots: String,
-        /// `host:port`.
+        /// The hub addresses, as `host:port`.
         hubs: Vec<String>,
     },
-    /// Make these rules durable and follow them, before anything else that comes after.
+    /// Store these rules durably and apply them before performing any later action.
     Rules(RulesDocument),
-    /// The hub's time of day.
+    /// The hub reported its wall-clock time.
     Time(Millis),
-    /// Receipts up to this number need not be kept.
+    /// Discard the status reports up to this number, because the hub has committed them.
     Committed(ReceiptSeq),
-    /// Receipts could not be committed; send them again later.
+    /// The hub could not commit the status reports. Resend them later.
     Busy,
-    /// Leave this hub for another.
+    /// Disconnect and connect to another hub.
     Leave(GoAway),
-    /// The hub gives this process no session, or has ended it.
+    /// The hub refused or closed the session, with a typed reason.
     Dismissed(Dismissal),
-    /// This agent is not admitted.
+    /// The hub refused to admit this agent.
     Refused {
         reason: String,
-        /// Whether trying again can help.
+        /// Whether a retry can succeed.
         retry: Retry,
     },
 }
 
-/// A change of desired state whose content is all on the agent's side.
+/// A change of the desired state for which the agent has fetched all required blobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DesiredChange {
-    /// Epoch of `to`.
+    /// The epoch that generation `to` belongs to.
     pub epoch: Epoch,
-    /// The generation that the agent has afterwards.
+    /// The agent's generation after the change.
     pub to: Generation,
     /// New and changed assignments.
     pub assignments: BTreeMap<NamespacedName, Assignment>,
-    /// Assignments that end.
+    /// The assignments to delete.
     pub tombstones: Vec<Tombstone>,
-    /// Everything the epoch knows; `None` for a partial change.
+    /// The names of all assignments in this epoch, or `None` for an incremental change.
     pub known: Option<BTreeSet<NamespacedName>>,
-    /// Addresses of the manifests of every bundle that the change names and that the session has not brought to the disk before.
+    /// The digests of the indexes and manifests that the change needs, except for bundles that this session has already
+    /// checkpointed.
     pub content: BTreeSet<Digest>,
 }
 
@@ -101,24 +104,25 @@ enum Phase {
     Ended,
 }
 
-/// The agent's half of a session.
+/// The state machine for the agent side of a session.
 #[derive(Debug)]
 pub struct AgentSession {
     hello: Hello,
     phase: Phase,
     have: (Epoch, Generation),
-    /// Parts of a delta that is not complete yet.
+    /// The merged parts of a delta that is still being received.
     parts: Option<Delta>,
     /// A complete delta whose content is being fetched.
     pending: Option<Fetch>,
     checkpointing: bool,
-    /// Bundles of the assignments that this session has brought to the disk. While an assignment names them, their content stays there;
-    /// where some of it turns out to be damaged, the agent begins another session.
+    /// The bundles that this session has checkpointed for each Application. They stay on disk while the assignment
+    /// references them. If one turns out to be corrupted, the agent starts a new session.
     held: BTreeMap<NamespacedName, BTreeSet<Digest>>,
     assembly: Assembly,
-    /// Rules on their way.
+    /// The rules document that is being received.
     rules: Assembly,
-    /// Replies to what was asked for a delta that was given up: they come before all others, and are of no use.
+    /// The number of outstanding blob responses for an abandoned delta. They arrive before any others and are
+    /// discarded.
     abandoned: usize,
     retry_at: Option<Millis>,
     now: Millis,
@@ -137,7 +141,7 @@ struct Fetch {
 }
 
 impl AgentSession {
-    /// A session over fresh streams; `epoch` and `generation` are what is on the agent's disk.
+    /// Creates a session for a new connection. `epoch` and `generation` identify the desired state on the agent's disk.
     #[must_use]
     pub fn new(hello: Hello, incarnation: Incarnation, epoch: Epoch, generation: Generation) -> Self {
         let actions = VecDeque::from([AgentAction::Control(AgentControl::Hello { hello: hello.clone(), incarnation })]);
@@ -158,18 +162,18 @@ impl AgentSession {
         }
     }
 
-    /// The next thing to do.
+    /// Returns the next action to perform, or `None` if there is none.
     pub fn poll(&mut self) -> Option<AgentAction> {
         self.actions.pop_front()
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns the time at which [`Self::handle_timeout`] must be called, if a timer is running.
     #[must_use]
     pub const fn poll_timeout(&self) -> Option<Millis> {
         self.retry_at
     }
 
-    /// Time has passed; asks again after content was unavailable.
+    /// Advances the session's clock, and requests a new delta if the retry timer has expired.
     pub fn handle_timeout(&mut self, now: Millis) {
         self.now = self.now.max(now);
         if self.retry_at.is_some_and(|at| at <= self.now) {
@@ -178,10 +182,10 @@ impl AgentSession {
         }
     }
 
-    /// A control message of the hub.
+    /// Handles a message from the hub on the control stream.
     ///
     /// # Errors
-    /// [`SessionError`] when the hub breaks the protocol.
+    /// Fails if the hub violates the protocol.
     pub fn handle_control(&mut self, message: HubControl) -> Result<(), SessionError> {
         if let HubControl::Refused { reason, retry } = message {
             self.phase = Phase::Ended;
@@ -211,7 +215,7 @@ impl AgentSession {
         }
         match message {
             HubControl::Hello { .. } | HubControl::Refused { .. } | HubControl::Dismissed(_) => {
-                Err(SessionError::Unexpected { message: "hello", phase: "in session" })
+                Err(SessionError::Unexpected { message: "hello", phase: "the session is already established" })
             }
             HubControl::Desired(delta) => self.handle_delta(delta),
             HubControl::GoAway { reason } => {
@@ -254,7 +258,10 @@ impl AgentSession {
 
     fn handle_delta(&mut self, delta: Delta) -> Result<(), SessionError> {
         if self.pending.is_some() {
-            return Err(SessionError::Unexpected { message: "delta", phase: "fetching the one before" });
+            return Err(SessionError::Unexpected {
+                message: "delta",
+                phase: "the previous delta is still being fetched",
+            });
         }
         let whole = match self.parts.take() {
             None => delta,
@@ -274,7 +281,7 @@ impl AgentSession {
         let size = whole.assignments.len();
         if size > DELTA_ASSIGNMENTS_MAX {
             let limit = DELTA_ASSIGNMENTS_MAX as u64;
-            return Err(SessionError::TooLarge { what: "assignments of a delta", size: size as u64, limit });
+            return Err(SessionError::TooLarge { what: "delta's assignment list", size: size as u64, limit });
         }
         if !whole.complete {
             self.parts = Some(whole);
@@ -283,7 +290,8 @@ impl AgentSession {
         let older = (whole.epoch, whole.to) < self.have;
         let applies_here = whole.known.is_some() || (whole.epoch, whole.from) == self.have;
         if older || !applies_here {
-            // A late answer to an earlier Have, or a hub that is behind: it hears again what is here, but never in a tight loop.
+            // The delta is a late response to an earlier `Have`, or the hub lags behind. Resend `Have` after a delay,
+            // to avoid a tight loop.
             self.retry_at = Some(self.now.plus(UNAVAILABLE_WAIT));
             return Ok(());
         }
@@ -317,10 +325,10 @@ impl AgentSession {
         self.advance();
     }
 
-    /// Answer to [`AgentAction::Load`].
+    /// Handles the result of [`AgentAction::Load`]. `None` means that the blob is not on disk.
     ///
     /// # Errors
-    /// [`SessionError`] when the content on disk is no index; the shell should remove it.
+    /// Fails if the blob is not a valid bundle index. The caller should then delete it.
     pub fn handle_loaded(&mut self, digest: Digest, content: Option<&[u8]>) -> Result<(), SessionError> {
         let Some(fetch) = &mut self.pending else { return Ok(()) };
         match content {
@@ -331,7 +339,7 @@ impl AgentSession {
         Ok(())
     }
 
-    /// Answer to [`AgentAction::Lookup`]: those that are not on the disk.
+    /// Handles the result of [`AgentAction::Lookup`]: the blobs that are not on disk.
     pub fn handle_missing(&mut self, missing: Vec<Digest>) {
         let Some(fetch) = &mut self.pending else { return };
         fetch.lookups = fetch.lookups.saturating_sub(1);
@@ -339,10 +347,10 @@ impl AgentSession {
         self.advance();
     }
 
-    /// A frame of the blobs stream.
+    /// Handles a frame on the blob stream.
     ///
     /// # Errors
-    /// [`SessionError`] when content was not asked for, is too large, or does not match its address.
+    /// Fails if the blob was not requested, is too large, or does not match its digest.
     pub fn handle_blob(&mut self, reply: BlobReply) -> Result<(), SessionError> {
         if self.abandoned > 0 {
             let is_last = match &reply {
@@ -362,12 +370,12 @@ impl AgentSession {
         };
         let asked = self.pending.as_ref().is_some_and(|fetch| fetch.asked.contains(&digest));
         if !asked {
-            return Err(SessionError::Unexpected { message: "blob", phase: "not asked for it" });
+            return Err(SessionError::Unexpected { message: "blob", phase: "no request for it is pending" });
         }
         let Some((digest, content)) = self.assembly.add(digest, offset, total, content)? else { return Ok(()) };
         let Some(fetch) = &mut self.pending else { return Ok(()) };
         fetch.asked.remove(&digest);
-        // A sealed address is keyed by the hub: only the hub can check it, and the frame's checksum covers the way.
+        // Only the hub has the key to verify a Secret's digest. The frame checksum still protects the transfer.
         if !fetch.sealed.contains(&digest) && Digest::of(&content) != digest {
             return Err(SessionError::WrongContent(digest));
         }
@@ -382,9 +390,9 @@ impl AgentSession {
     fn unavailable(&mut self, digest: Digest) -> Result<(), SessionError> {
         let Some(fetch) = &self.pending else { return Ok(()) };
         if !fetch.asked.contains(&digest) {
-            return Err(SessionError::Unexpected { message: "unavailable", phase: "not asked for it" });
+            return Err(SessionError::Unexpected { message: "blob response", phase: "no request for it is pending" });
         }
-        // The hub's desired state has moved on while this delta travelled: start over from what is on disk.
+        // The hub's desired state changed while this delta was in transit, so start again from the state on disk.
         self.abandoned = fetch.asked.len().saturating_sub(1);
         self.pending = None;
         self.assembly = Assembly::default();
@@ -417,7 +425,7 @@ impl AgentSession {
         Ok(())
     }
 
-    /// Asks for the next batch, or hands out the checkpoint when nothing is missing.
+    /// Requests the next batch of blobs, or emits the checkpoint if none is missing.
     fn advance(&mut self) {
         let Some(fetch) = &mut self.pending else { return };
         if self.checkpointing || !fetch.asked.is_empty() {
@@ -437,7 +445,7 @@ impl AgentSession {
         }
     }
 
-    /// The change of [`AgentAction::Checkpoint`] is durable.
+    /// Acknowledges the new generation to the hub. Call this once the change in [`AgentAction::Checkpoint`] is durable.
     pub fn handle_checkpointed(&mut self) {
         let Some(fetch) = self.pending.take() else { return };
         self.checkpointing = false;
@@ -450,7 +458,7 @@ impl AgentSession {
         self.say_have();
     }
 
-    /// A frame of the receipts stream.
+    /// Handles a frame on the status report stream.
     pub fn handle_receipt_reply(&mut self, reply: &ReceiptReply) {
         self.actions.push_back(match reply {
             ReceiptReply::Committed { up_to } => AgentAction::Committed(*up_to),
@@ -464,7 +472,7 @@ impl AgentSession {
     }
 }
 
-/// What an assignment needs on the disk.
+/// Returns the digests of the bundles that an assignment needs on disk.
 fn bundles(assignment: &Assignment) -> impl Iterator<Item = Digest> {
     let operation = assignment.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
     let named = [assignment.target.as_ref(), assignment.released.as_ref(), operation];

@@ -1,24 +1,25 @@
-//! Puts chunks of content together, in order and within a limit.
+//! Reassembles a blob from its chunks, checking their order and the size limit.
 
 use super::SessionError;
 use crate::ids::Digest;
 
-/// Largest blob on the wire: the index of 10,000 resources and every manifest fit.
+/// The maximum size of a transferred blob. It fits any manifest and the index of 10,000 resources.
 pub const BLOB_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// One blob on its way.
+/// The buffer for a blob that is being received in chunks.
 #[derive(Debug, Default)]
 pub(super) struct Assembly {
     current: Option<(Digest, u64, Vec<u8>)>,
 }
 
 impl Assembly {
-    /// Nothing on its way.
+    /// Creates an empty buffer.
     pub(super) const fn new() -> Self {
         Self { current: None }
     }
 
-    /// Adds a part; gives the whole content with the last one. Memory grows with what arrived, never with what was announced.
+    /// Appends a chunk and returns the blob once it is complete. Memory is allocated for received bytes only, never for
+    /// the announced size.
     pub(super) fn add(
         &mut self,
         digest: Digest,

@@ -1,4 +1,4 @@
-//! The hub's side: admits, answers what the agent has with what it lacks, takes receipts. One delta is in flight at a time.
+//! The hub side of a session. It admits the agent, sends it one delta at a time, and receives its status reports.
 
 use std::collections::VecDeque;
 
@@ -17,45 +17,46 @@ use crate::{
     time::Millis,
 };
 
-/// Receipts in one upload: one entry of the hubs' log takes no more.
+/// The maximum number of status reports in one upload, which is also the limit for one Raft log entry.
 const RECEIPTS_MAX: usize = 500;
 
-/// What the shell does next.
+/// An action that the caller of [`HubSession::poll`] must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HubAction {
-    /// Send on the control stream.
+    /// Send this message on the control stream.
     Control(HubControl),
-    /// Send on the receipts stream.
+    /// Send this reply on the status report stream.
     ReceiptReply(ReceiptReply),
-    /// The agent has said hello; check its identity against the state, then call [`HubSession::handle_admitted`] or close.
+    /// Check the agent's identity against the hub state, then call [`HubSession::handle_admitted`] or close the
+    /// connection.
     Admit {
-        /// Of this process of the agent.
+        /// The incarnation number of the agent process.
         incarnation: Incarnation,
-        /// What both speak.
+        /// The negotiated protocol version and capabilities.
         agreed: Agreed,
     },
-    /// The agent has this on its disk.
+    /// Record that the agent has this epoch and generation on disk.
     Acknowledged { epoch: Epoch, generation: Generation },
-    /// Compute the delta from here and answer with [`HubSession::handle_delta`].
+    /// Compute the delta since this epoch and generation, and pass it to [`HubSession::handle_delta`].
     Delta {
-        /// What the agent has.
+        /// The epoch on the agent's disk.
         epoch: Epoch,
-        /// What the agent has.
+        /// The generation on the agent's disk.
         generation: Generation,
     },
-    /// Send these blobs, in this order, on the blobs stream: only what the agent's assignments reference.
+    /// Send these blobs in order on the blob stream, but only those that the agent's assignments reference.
     Serve(Vec<Digest>),
-    /// Propose these; answer with [`HubSession::handle_committed`].
+    /// Propose these status reports to Raft, then call [`HubSession::handle_committed`].
     Commit(Vec<(ReceiptSeq, Receipt)>),
-    /// Store a detail whose content has its address.
+    /// Store this per-resource status blob, whose digest has been verified.
     StoreDetail {
         digest: Digest,
-        /// JSON of [`crate::message::Detail`].
+        /// A [`crate::message::Detail`], encoded as JSON.
         content: Vec<u8>,
     },
-    /// What the agent says about its cluster.
+    /// Store this cluster information in the Cluster's `status.facts`.
     Facts(Json),
-    /// Sign a new certificate for this request (DER), if the key is still the agent's.
+    /// Issue a certificate for this signing request (DER), if its key is still the agent's enrolled key.
     Renew(Vec<u8>),
 }
 
@@ -66,33 +67,35 @@ enum Phase {
     Ready,
 }
 
-/// The hub's half of a session.
+/// The state machine for the hub side of a session.
 #[derive(Debug)]
 pub struct HubSession {
     hello: Hello,
     hub: u64,
     phase: Phase,
-    /// What the agent last said it has.
+    /// The latest (epoch, generation) that the agent acknowledged.
     have: Option<(Epoch, Generation)>,
-    /// The newest that the state has for this cluster.
+    /// The latest (epoch, generation) of this cluster in the hub state.
     current: (Epoch, Generation),
-    /// A delta is being computed or is on its way.
+    /// Whether a delta is being computed or is awaiting acknowledgement.
     in_flight: bool,
     detail: Assembly,
-    /// Of the roots and hubs that the agent has, as far as this session knows.
+    /// The digest of the roots and hub addresses that the agent is known to have.
     trust: Option<Digest>,
-    /// Of the rules that the agent has, as far as this session knows; `None` for an agent that takes none.
+    /// The digest of the rules that the agent is known to have, or `None` if it does not support rules.
     rules: Option<Digest>,
     missing_features: Vec<AgentFeature>,
-    /// The desired state from which work was withheld last. The agent cannot acknowledge it, so it is not computed again.
+    /// The latest (epoch, generation) that was sent incompletely because the agent lacks a feature. The agent cannot
+    /// acknowledge it, so it is not computed again.
     withheld_from: Option<(Epoch, Generation)>,
-    /// The agent knows [`HubControl::Time`].
+    /// Whether the agent supports [`HubControl::Time`].
     takes_time: bool,
     actions: VecDeque<HubAction>,
 }
 
 impl HubSession {
-    /// A session over fresh streams of hub node `hub`; `current` is the newest desired state of the cluster.
+    /// Creates a session for a new connection to hub node `hub`. `epoch` and `generation` identify the cluster's latest
+    /// desired state.
     #[must_use]
     pub const fn new(hello: Hello, hub: u64, epoch: Epoch, generation: Generation) -> Self {
         Self {
@@ -112,15 +115,15 @@ impl HubSession {
         }
     }
 
-    /// The next thing to do.
+    /// Returns the next action to perform, or `None` if there is none.
     pub fn poll(&mut self) -> Option<HubAction> {
         self.actions.pop_front()
     }
 
-    /// A control message of the agent.
+    /// Handles a message from the agent on the control stream.
     ///
     /// # Errors
-    /// [`SessionError`] when the agent breaks the protocol.
+    /// Fails if the agent violates the protocol.
     pub fn handle_control(&mut self, message: AgentControl) -> Result<(), SessionError> {
         match (self.phase, message) {
             (Phase::AwaitHello, AgentControl::Hello { hello, incarnation }) => {
@@ -137,7 +140,7 @@ impl HubSession {
                 Err(SessionError::Unexpected { message: "control message", phase: "waiting for the hello" })
             }
             (Phase::Ready, AgentControl::Hello { .. }) => {
-                Err(SessionError::Unexpected { message: "hello", phase: "in session" })
+                Err(SessionError::Unexpected { message: "hello", phase: "the session is already established" })
             }
             (Phase::Ready, AgentControl::Have { epoch, generation }) => {
                 self.have = Some((epoch, generation));
@@ -158,7 +161,7 @@ impl HubSession {
         }
     }
 
-    /// The state admits the agent.
+    /// Sends the hub's hello. Call this once the agent's identity has been accepted.
     pub fn handle_admitted(&mut self) {
         if self.phase == Phase::Admitting {
             self.phase = Phase::Ready;
@@ -167,13 +170,13 @@ impl HubSession {
         }
     }
 
-    /// The state has a newer desired state for the cluster.
+    /// Records that the cluster's desired state has changed, and requests a delta if none is in flight.
     pub fn handle_changed(&mut self, epoch: Epoch, generation: Generation) {
         self.current = self.current.max((epoch, generation));
         self.advance();
     }
 
-    /// What everybody trusts, and where the hubs are: told unless the agent has exactly this. Ignored before admission.
+    /// Sends the trusted roots and hub addresses, unless the agent already has them. Ignored before admission.
     pub fn handle_trust(&mut self, roots: &str, hubs: &[String]) {
         let digest = super::trust_digest(roots, hubs);
         if self.phase == Phase::Ready && self.trust != Some(digest) {
@@ -183,8 +186,8 @@ impl HubSession {
         }
     }
 
-    /// What the agent has to know beyond its assignments: told unless it has exactly this. Comes before the delta that was computed
-    /// from the same state, so that nothing is done that a rule forbids. Ignored before admission.
+    /// Sends the rules document, unless the agent already has it. Call this before sending the delta from the same
+    /// state, so that the agent never acts against a rule. Ignored before admission.
     pub fn handle_rules(&mut self, rules: &RulesDocument) {
         if self.phase != Phase::Ready || self.rules.is_none_or(|known| known == rules.digest) {
             return;
@@ -199,28 +202,29 @@ impl HubSession {
         }
     }
 
-    /// Sends the hub's time of day to an agent that knows the message. Ignored before admission.
+    /// Sends the hub's wall-clock time if the agent supports it. Ignored before admission.
     pub fn handle_time(&mut self, now: Millis) {
         if self.phase == Phase::Ready && self.takes_time {
             self.actions.push_back(HubAction::Control(HubControl::Time { now }));
         }
     }
 
-    /// The agent should leave for another hub. Ignored before admission: such an agent is refused instead.
+    /// Tells the agent to reconnect to another hub. Ignored before admission, when the caller refuses the agent
+    /// instead.
     pub fn handle_leave(&mut self, reason: GoAway) {
         if self.phase == Phase::Ready {
             self.actions.push_back(HubAction::Control(HubControl::GoAway { reason }));
         }
     }
 
-    /// Somebody asked that the agent compares an application again.
+    /// Tells the agent to compare an Application with the live state again.
     pub fn handle_refresh(&mut self, application: NamespacedName, hard: bool) {
         if self.phase == Phase::Ready {
             self.actions.push_back(HubAction::Control(HubControl::Refresh { application, hard }));
         }
     }
 
-    /// Answer to [`HubAction::Delta`]: the parts, the last one complete.
+    /// Sends the parts of the delta that [`HubAction::Delta`] requested. The last part must be marked complete.
     pub fn handle_delta(&mut self, parts: Vec<Delta>) {
         if parts.is_empty() {
             self.in_flight = false;
@@ -234,22 +238,22 @@ impl HubSession {
         &self.missing_features
     }
 
-    /// Records that the delta in flight omits work of this desired state, because the agent lacks a feature.
+    /// Records that the delta in flight omits some changes of this generation, because the agent lacks a feature.
     pub const fn handle_withheld(&mut self, epoch: Epoch, generation: Generation) {
         self.withheld_from = Some((epoch, generation));
     }
 
-    /// Computes the delta again if work was withheld, because the setting that needed the feature may be gone.
+    /// Requests a new delta if the last one omitted changes, because they may no longer need the missing feature.
     pub fn reconsider_withheld(&mut self) {
         if self.withheld_from.take().is_some() {
             self.advance();
         }
     }
 
-    /// A frame of the blobs stream.
+    /// Handles a frame on the blob stream.
     ///
     /// # Errors
-    /// [`SessionError`] before admission, or when too much is asked at once.
+    /// Fails before admission, or if the request has too many digests.
     pub fn handle_blob_request(&mut self, request: BlobRequest) -> Result<(), SessionError> {
         self.admitted("blob request")?;
         let BlobRequest::Want { digests } = request;
@@ -261,10 +265,10 @@ impl HubSession {
         Ok(())
     }
 
-    /// A frame of the receipts stream.
+    /// Handles a frame on the status report stream.
     ///
     /// # Errors
-    /// [`SessionError`] before admission, when too much comes at once, or when a detail does not match its address.
+    /// Fails before admission, if a limit is exceeded, or if a detail blob does not match its digest.
     pub fn handle_receipts(&mut self, upload: ReceiptUpload) -> Result<(), SessionError> {
         self.admitted("receipts")?;
         match upload {
@@ -291,7 +295,7 @@ impl HubSession {
         Ok(())
     }
 
-    /// Receipts up to this number are committed.
+    /// Acknowledges to the agent that its status reports up to `up_to` are committed.
     pub fn handle_committed(&mut self, up_to: ReceiptSeq) {
         self.actions.push_back(HubAction::ReceiptReply(ReceiptReply::Committed { up_to }));
     }
@@ -299,7 +303,7 @@ impl HubSession {
     const fn admitted(&self, message: &'static str) -> Result<(), SessionError> {
         match self.phase {
             Phase::Ready => Ok(()),
-            _ => Err(SessionError::Unexpected { message, phase: "not admitted" }),
+            _ => Err(SessionError::Unexpected { message, phase: "the agent is not admitted" }),
         }
     }
 

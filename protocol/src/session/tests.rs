@@ -1,4 +1,4 @@
-//! Both machines joined back to back in memory: every frame also passes through the codec.
+//! Tests that connect the two session state machines in memory, passing frames through the codec.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ fn over_the_wire<T: Serialize + DeserializeOwned>(value: &T) -> T {
     codec::from_bytes(&codec::to_bytes(value, 1 << 20).unwrap(), 1 << 20).unwrap()
 }
 
-/// The hub's store and state, as far as a session sees them.
+/// A fake of the hub's blob store and state.
 #[derive(Default)]
 struct Hub {
     blobs: BTreeMap<Digest, Vec<u8>>,
@@ -28,7 +28,7 @@ struct Hub {
     details: BTreeSet<Digest>,
 }
 
-/// The agent's disk.
+/// A fake of the agent's disk.
 #[derive(Default)]
 struct Disk {
     blobs: BTreeMap<Digest, Vec<u8>>,
@@ -100,7 +100,7 @@ fn drive(agent: &mut AgentSession, disk: &mut Disk, hub: &mut HubSession, state:
             return Ok(());
         }
     }
-    panic!("the session never comes to rest");
+    panic!("the session never becomes idle");
 }
 
 fn replies(digest: Digest, content: Option<&Vec<u8>>) -> Vec<BlobReply> {
@@ -175,7 +175,7 @@ fn a_delta_is_fetched_checkpointed_and_acknowledged() {
 }
 
 #[test]
-fn a_bundle_that_an_assignment_has_is_not_looked_for_again() {
+fn a_checkpointed_bundle_is_not_looked_up_again() {
     let (mut agent, mut hub) = pair(1);
     let (mut disk, mut state) = (Disk::default(), Hub::default());
     let target = bundle(&mut state, &["a", "b"]);
@@ -190,11 +190,11 @@ fn a_bundle_that_an_assignment_has_is_not_looked_for_again() {
         disk.checkpoints.last().unwrap().content.len()
     };
     assert_eq!(looks_for("web", 2, Vec::new()), 0);
-    assert_eq!(looks_for("other", 3, Vec::new()), 3, "the disk is asked for each assignment once");
+    assert_eq!(looks_for("other", 3, Vec::new()), 3, "the disk is checked once per assignment");
     let end =
         Tombstone { application: NamespacedName::new("argocd", "web"), uid: "u".to_owned(), cascade: Cascade::Orphan };
     assert_eq!(looks_for("other", 4, vec![end]), 0);
-    assert_eq!(looks_for("web", 5, Vec::new()), 3, "what has ended keeps nothing on the disk");
+    assert_eq!(looks_for("web", 5, Vec::new()), 3, "a deleted assignment's bundle must be looked up again");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn unavailable_content_waits_and_asks_again() {
 }
 
 #[test]
-fn late_content_of_a_given_up_delta_is_ignored() {
+fn late_content_of_an_abandoned_delta_is_ignored() {
     let (mut agent, mut hub) = pair(0);
     let (mut disk, mut state) = (Disk::default(), Hub::default());
     drive(&mut agent, &mut disk, &mut hub, &mut state).unwrap();
@@ -247,7 +247,7 @@ fn late_content_of_a_given_up_delta_is_ignored() {
     let (a, b) = (Digest::of(b"a"), Digest::of(b"b"));
     agent.handle_missing(vec![a, b]);
     agent.handle_blob(BlobReply::Unavailable { digest: a }).unwrap();
-    // The agent has asked anew when the rest of the first answer arrives.
+    // The rest of the first response arrives after the agent has requested a new delta.
     agent.handle_timeout(agent.poll_timeout().unwrap());
     agent.handle_blob(whole(b"b", b)).unwrap();
     assert!(agent.handle_blob(whole(b"b", b)).is_err(), "nothing else was asked for");
@@ -292,11 +292,11 @@ fn nothing_is_taken_before_admission() {
 fn announced_sizes_are_limited() {
     let mut assembly = assembly::Assembly::new();
     let error = assembly.add(Digest::of(b""), 0, u64::MAX, vec![1]).unwrap_err();
-    assert!(error.to_string().contains("exceeds the limit"), "{error}");
+    assert!(matches!(error, SessionError::TooLarge { size: u64::MAX, .. }), "{error}");
     assert!(assembly.add(Digest::of(b""), 5, 10, vec![1]).is_err());
 }
 
-/// A hub that knows rules before the agent comes, with everything that the agent is told in order.
+/// Connects `agent` to a hub that has `rules`, and returns the kinds of update that the agent receives, in order.
 fn told(agent: &mut AgentSession, rules: &RulesDocument) -> Vec<&'static str> {
     let mut hub = HubSession::new(handshake::hello("hub"), 1, Epoch(1), Generation(1));
     let mut order = Vec::new();
@@ -320,7 +320,7 @@ fn told(agent: &mut AgentSession, rules: &RulesDocument) -> Vec<&'static str> {
                 HubAction::Control(message) => agent.handle_control(over_the_wire(&message)).unwrap(),
                 HubAction::Admit { .. } => hub.handle_admitted(),
                 HubAction::Delta { .. } => {
-                    // Twice: what is known is not told again.
+                    // Call it twice to check that unchanged rules are not resent.
                     hub.handle_rules(rules);
                     hub.handle_rules(rules);
                     hub.handle_delta(vec![full(1, Vec::new())]);
@@ -359,7 +359,7 @@ fn withheld_work_is_not_offered_again_until_something_changes() {
 }
 
 #[test]
-fn rules_come_before_what_they_concern() {
+fn rules_arrive_before_the_desired_state() {
     let settings = BTreeMap::from([("resource.exclusions".to_owned(), "x".repeat(3 * CHUNK_BYTES))]);
     let rules = ClusterRules { settings, ..ClusterRules::default() }.document().unwrap();
     let agent = |capability: Option<String>| {
@@ -370,7 +370,7 @@ fn rules_come_before_what_they_concern() {
     let mut new = agent(Some(rules_capability(&RulesDocument::default())));
     assert_eq!(told(&mut new, &rules), ["rules", "desired state"]);
     let mut back = agent(Some(rules_capability(&rules)));
-    assert_eq!(told(&mut back, &rules), ["desired state"], "it has them from the last time");
+    assert_eq!(told(&mut back, &rules), ["desired state"], "the agent already has these rules");
     assert_eq!(told(&mut agent(None), &rules), ["desired state"], "an older agent does not know the message");
 }
 
@@ -391,7 +391,7 @@ fn rules_that_are_too_large_or_other_than_announced_end_the_session() {
     assert!(ready().handle_control(part(2, b"{}")).is_ok());
     assert_eq!(ready().handle_control(part(2, b"[]")), Err(SessionError::WrongContent(Digest::of(b"{}"))));
     let error = ready().handle_control(part(u64::MAX, b"{}")).unwrap_err();
-    assert!(error.to_string().contains("limit 4194304"), "{error}");
+    assert!(matches!(error, SessionError::TooLarge { limit: 4_194_304, .. }), "{error}");
 }
 
 #[test]

@@ -1,34 +1,36 @@
-//! Types of the conditions of an Application. Where Argo CD has one for it, it is that one.
+//! The condition types of an Application. Windlass uses Argo CD's type wherever one exists.
 
-/// Windlass only: the hub withholds work, because the agent lacks a feature that the Application needs.
+/// Windlass only: the hub is not sending changes to the agent, because it lacks a feature that the Application needs.
 pub const AGENT_UPGRADE_REQUIRED: &str = "AgentUpgradeRequired";
-/// Windlass only: the agent does the work, but lacks a safeguard of newer agents.
+/// Windlass only: the agent can sync the Application, but lacks a safeguard that newer agents have.
 pub const AGENT_VERSION_WARNING: &str = "AgentVersionWarning";
-/// What Git holds cannot be compared with the cluster: it cannot be read or rendered, or the cluster cannot be seen.
+/// The desired and live state cannot be compared, because the source cannot be read or rendered, or the cluster cannot
+/// be read.
 pub const COMPARISON_ERROR: &str = "ComparisonError";
-/// A hook or a right holds the deletion.
+/// The Application's deletion is blocked, for example by a hook or a missing permission.
 pub const DELETION_ERROR: &str = "DeletionError";
-/// Objects that the settings exclude.
+/// The source contains a resource that the resource exclusion settings ignore.
 pub const EXCLUDED_RESOURCE_WARNING: &str = "ExcludedResourceWarning";
-/// The spec, or the project, does not allow it.
+/// The Application's spec is invalid or not permitted by its project.
 pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
-/// Ours: the target was taken back, and is not tried again.
+/// Windlass only: the target revision was rolled back and will not be synced automatically.
 pub const QUARANTINED: &str = "Quarantined";
-/// Ours: an upgrade of Windlass changed the rendered manifests, and they wait for a manual sync or a commit.
+/// Windlass only: a Windlass upgrade changed the rendered manifests, and the change waits for a manual sync or a
+/// commit.
 pub const RENDERING_CHANGED: &str = "RenderingChanged";
-/// An object is there more than once.
+/// The source contains the same resource more than once.
 pub const REPEATED_RESOURCE_WARNING: &str = "RepeatedResourceWarning";
-/// Ours: the target waits for its step.
+/// Windlass only: the target revision is waiting for its rollout step.
 pub const ROLLOUT_PENDING: &str = "RolloutPending";
-/// Ours: something in the settings has no effect.
+/// Windlass only: a setting is invalid or has no effect.
 pub const SETTINGS_WARNING: &str = "SettingsWarning";
-/// Another Application has the object.
+/// A resource is also managed by another Application.
 pub const SHARED_RESOURCE_WARNING: &str = "SharedResourceWarning";
-/// Ours: the source gives manifests, but something in it was left out.
+/// Windlass only: the source was rendered, but part of it was ignored.
 pub const SOURCE_WARNING: &str = "SourceWarning";
-/// An automated sync has failed.
+/// An automated sync has failed or was blocked by a safeguard.
 pub const SYNC_ERROR: &str = "SyncError";
-/// Ours: a sync waits, for its window or for another Application.
+/// Windlass only: a sync is waiting, for example for a sync window or another Application.
 pub const SYNC_PENDING: &str = "SyncPending";
-/// Ours: the spec names what does nothing.
+/// Windlass only: the spec uses a field or option that Windlass ignores.
 pub const UNSUPPORTED_WARNING: &str = "UnsupportedWarning";

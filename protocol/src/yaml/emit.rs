@@ -1,8 +1,8 @@
-//! Prints JSON values as Go's `sigs.k8s.io/yaml` does, byte for byte.
+//! Prints JSON values as YAML, matching Go's `sigs.k8s.io/yaml` byte for byte.
 //!
-//! The layout rules are those of the emitter of go-yaml v2 (`emitterc.go`, Apache-2.0), reduced to what a tree of
-//! JSON values can reach: block collections, `[]` and `{}`, and scalars of four styles. Lines of plain and quoted
-//! text are broken at the first blank after column 80. Keys are in go-yaml's natural order, not in byte order.
+//! The layout follows the go-yaml v2 emitter (`emitterc.go`, Apache-2.0), reduced to the cases that JSON values need:
+//! block collections, `[]` and `{}`, and four scalar styles. Plain and quoted strings wrap at the first space after
+//! column 80. Keys are sorted in go-yaml's natural order, not in byte order.
 
 mod order;
 mod scalar;
@@ -16,13 +16,13 @@ use super::{
     number::{json_number_text, plain_float},
 };
 
-/// Widest line before a break is looked for.
+/// The column after which a long string wraps at the next space.
 const WIDTH: usize = 80;
 
-/// Columns per level.
+/// The indentation per nesting level, in columns.
 const INDENT: usize = 2;
 
-/// Longest key that is written as `key: value`; longer ones need `? key`.
+/// The maximum length of a key that is written as `key: value`. Longer keys use `? key`.
 const SIMPLE_KEY: usize = 128;
 
 /// Prints one document, ending in a line feed, without a document marker.
@@ -56,7 +56,7 @@ pub fn to_yaml_documents<'v>(values: impl IntoIterator<Item = &'v Value>) -> Str
     emitter.out
 }
 
-/// The style a string is printed in.
+/// Returns the scalar style in which the emitter would print `text`.
 pub(super) fn style_of(text: &str) -> Style {
     match Analysis::of(text).value_look(text) {
         Look::Plain => Style::Plain,
@@ -66,7 +66,7 @@ pub(super) fn style_of(text: &str) -> Style {
     }
 }
 
-/// Where a node stands.
+/// The position of a node relative to its parent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Root,
@@ -74,14 +74,14 @@ enum Place {
     Value,
 }
 
-/// Whether an indicator wants a blank before it.
+/// Whether a YAML indicator character must be preceded by a space.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Gap {
     Blank,
     None,
 }
 
-/// Which version of go-yaml lays out the text.
+/// The output layout to reproduce: go-yaml v2 (`Compact`) or v3 (`Pretty`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Layout {
     Compact,
@@ -91,13 +91,13 @@ enum Layout {
 struct Emitter {
     layout: Layout,
     out: String,
-    /// Characters on the current line.
+    /// The number of characters on the current line.
     column: usize,
-    /// Columns of the current block; `None` before the first.
+    /// The indentation of the current block, or `None` at the top level.
     indent: Option<usize>,
-    /// The last thing written was blank.
+    /// Whether the last character written was whitespace.
     whitespace: bool,
-    /// Only indentation and `-`, `?`, `:` stand on the line.
+    /// Whether the current line contains only indentation and the indicators `-`, `?` and `:`.
     indention: bool,
 }
 
@@ -198,7 +198,7 @@ impl Emitter {
         self.scalar(word, Look::Plain, Breaks::Forbidden);
     }
 
-    /// Writes a scalar; its continuation lines are one level deeper.
+    /// Writes a scalar, indenting its continuation lines by one more level.
     fn scalar(&mut self, text: &str, look: Look, breaks: Breaks) {
         let before = self.indent;
         self.indent = Some(before.map_or(INDENT, |columns| columns + INDENT));
@@ -220,7 +220,7 @@ impl Emitter {
         self.indention = false;
     }
 
-    /// `-`, `?` and `:` as openers of a block: they count as indentation.
+    /// Writes `-`, `?` or `:` at the start of a block. These are treated as part of the indentation.
     fn block_indicator(&mut self, indicator: char) {
         let indention = self.indention;
         self.indicator(indicator, Gap::Blank);
@@ -250,7 +250,7 @@ impl Emitter {
     }
 }
 
-/// Whether a long line may be broken; not in keys.
+/// Whether a long scalar may be wrapped. Simple keys never are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Breaks {
     Allowed,

@@ -1,9 +1,9 @@
-//! What Kustomize makes of a folded text (`>`): it prints what it has read once more and reads that, and its printer counts the breaks
-//! beside indented lines differently from its reader.
+//! Reproduces how Kustomize alters folded scalars (`>`). Kustomize prints and reparses its input, and its printer and
+//! parser disagree about line breaks next to indented lines.
 
 use super::emit::is_printable;
 
-/// The text after it was printed as a folded one and read again.
+/// Returns the string that results from printing `text` as a folded scalar and parsing it again.
 pub(super) fn read_again(text: String) -> String {
     let is_quoted = text.ends_with(' ')
         || text.contains(" \n")
@@ -11,7 +11,7 @@ pub(super) fn read_again(text: String) -> String {
     if is_quoted {
         return text;
     }
-    // The printer looks at the beginning of the text where it means the next line.
+    // The Go printer has a bug: it inspects the start of the string instead of the next line.
     let adds = is_flush(text.trim_start_matches('\n'));
     let mut again = String::with_capacity(text.len() + 8);
     let mut before: Option<&str> = None;
@@ -24,7 +24,7 @@ pub(super) fn read_again(text: String) -> String {
         match before {
             Some(before) if is_flush(before) && is_flush(line) && written == 1 => again.push(' '),
             Some(before) if is_flush(before) && is_flush(line) => push_breaks(&mut again, written - 1),
-            // One break at the end is none of many.
+            // A single trailing line break is kept unchanged.
             Some(_) if !line.is_empty() || breaks > 1 => push_breaks(&mut again, written),
             Some(_) | None => push_breaks(&mut again, breaks),
         }
@@ -35,7 +35,7 @@ pub(super) fn read_again(text: String) -> String {
     again
 }
 
-/// Whether a line is there and not indented.
+/// Returns whether a line is non-empty and not indented.
 fn is_flush(line: &str) -> bool {
     !line.is_empty() && !line.starts_with([' ', '\t'])
 }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn breaks_beside_indented_lines_are_counted_as_kustomize_does() {
+    fn line_breaks_next_to_indented_lines_match_kustomize() {
         for (text, expect) in [
             ("one line\n", "one line\n"),
             ("a\nb\n\nc", "a\nb\n\nc"),
@@ -59,7 +59,7 @@ mod tests {
             (" a\nb\nc\n", " a\nb c\n"),
             ("\na\n b\n", "\na\n\n b\n"),
             ("\n\n", "\n\n"),
-            // Quoted, since no block can hold it.
+            // These are printed quoted, because a block scalar cannot represent them.
             ("a \n  b\n", "a \n  b\n"),
             ("a\u{1f600}\n  b\n", "a\u{1f600}\n  b\n"),
         ] {

@@ -1,6 +1,7 @@
-//! Parser events become trees: aliases copied, merge keys applied, duplicate keys judged, limits kept.
+//! Builds node trees from parser events. It expands aliases, applies merge keys, handles duplicate keys and enforces
+//! limits.
 //!
-//! The builder keeps its own stack, so a deep text cannot exhaust the thread's.
+//! The builder uses an explicit stack, so deeply nested input cannot overflow the thread's stack.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use super::{
     plain, resolve,
 };
 
-/// See [`super::parse_documents`].
+/// Parses all documents, trying the fast path first. See [`super::parse_documents`].
 pub(super) fn documents(text: &str, options: &Options) -> Result<Vec<Document>, Error> {
     if text.len() > options.limits.bytes {
         return Err(limit("bytes", options.limits.bytes, Position { line: 1, column: 1 }));
@@ -19,7 +20,7 @@ pub(super) fn documents(text: &str, options: &Options) -> Result<Vec<Document>, 
     plain::documents(text, options).map_or_else(|| complete(text, options), Ok)
 }
 
-/// Reads any YAML.
+/// Parses all documents with the full YAML parser, bypassing the fast path.
 pub(super) fn complete(text: &str, options: &Options) -> Result<Vec<Document>, Error> {
     let mut loader = Loader::new(options);
     for event in Parser::new_from_str_with_options(text, parser_options(text)) {
@@ -29,7 +30,7 @@ pub(super) fn complete(text: &str, options: &Options) -> Result<Vec<Document>, E
     Ok(loader.finished)
 }
 
-/// The first document; `None` if it is empty. Later ones are not read.
+/// Parses only the first document. Returns `None` if it is empty.
 pub(super) fn first(text: &str, options: &Options) -> Result<Option<Document>, Error> {
     let is_one = !text.contains("\n---") && !text.contains("\n...");
     if is_one || text.len() > options.limits.bytes {
@@ -68,7 +69,7 @@ impl Position {
     }
 }
 
-/// A key that stood twice, until the document's end decides what that means.
+/// A duplicate key. It is recorded until the end of the document, because its handling can depend on `apiVersion`.
 pub(super) struct Duplicate {
     pub(super) key: String,
     pub(super) first_line: u32,
@@ -80,22 +81,22 @@ struct Loader<'o> {
     stack: Vec<Open>,
     anchors: BTreeMap<usize, Anchored>,
     duplicates: Vec<Duplicate>,
-    /// Keys that a merge key replaced.
+    /// Warnings for keys that a `<<` merge overwrote.
     replaced: Vec<Warning>,
     document_line: u32,
     nodes: usize,
-    /// Bytes of scalars, copies included.
+    /// The total size of all scalars so far, including alias expansions.
     bytes: usize,
     copied_bytes: usize,
     finished: Vec<Document>,
 }
 
-/// A collection whose end has not been seen.
+/// A sequence or mapping that is still being parsed.
 struct Open {
     anchor: usize,
     at: Position,
     content: Content,
-    /// Levels below this one.
+    /// The nesting depth of the collection's content so far.
     height: usize,
     nodes_before: usize,
     bytes_before: usize,
@@ -106,14 +107,14 @@ enum Content {
     Mapping { entries: Vec<(Scalar, Node)>, key: Option<Scalar>, merges: Vec<Merge> },
 }
 
-/// What stands under a merge key.
+/// The value of a `<<` merge key, with its position in the mapping.
 pub(super) struct Merge {
     pub(super) node: Node,
-    /// How many entries come before it.
+    /// The number of mapping entries that precede the merge key.
     pub(super) place: usize,
 }
 
-/// What an alias copies.
+/// An anchored node and its size, kept for expanding aliases.
 struct Anchored {
     node: Node,
     nodes: usize,
@@ -150,7 +151,7 @@ impl<'o> Loader<'o> {
             Event::Scalar(text, style, anchor, tag) => {
                 self.begin(at)?;
                 let tag = tag.as_deref().map(tag_name);
-                // The parser gives a tilde for a value that is not written at all.
+                // The parser reports an omitted value as `~`.
                 let absent = style == ScalarStyle::Plain && text == "~" && span.is_empty();
                 let text = if absent { String::new() } else { text.into_owned() };
                 let scalar = self.scalar(text, style, tag.as_deref(), at)?;
@@ -168,7 +169,7 @@ impl<'o> Loader<'o> {
         }
     }
 
-    /// Counts a node about to be read.
+    /// Counts a new node and checks the node and depth limits.
     fn begin(&mut self, at: Position) -> Result<(), Error> {
         let Limits { nodes, depth, .. } = self.options.limits;
         if self.document_line == 0 {
@@ -198,7 +199,7 @@ impl<'o> Loader<'o> {
             Content::Mapping { mut entries, mut merges, .. } => {
                 if self.options.dialect == Dialect::Sigs {
                     merge::replace_earlier(&mut entries, &merges, &mut self.replaced);
-                    // Of what several of them bring, the last one counts.
+                    // With several merge keys, the last one takes precedence.
                     merges.reverse();
                 }
                 let mut entries = self.unique(entries);
@@ -230,7 +231,7 @@ impl<'o> Loader<'o> {
         self.finish(known.node.clone(), Measure { anchor: 0, nodes, bytes, height }, at)
     }
 
-    /// Puts a complete node where it belongs.
+    /// Adds a completed node to its parent, or finishes the document if it is the root.
     fn finish(&mut self, node: Node, measure: Measure, at: Position) -> Result<(), Error> {
         if measure.anchor != 0 {
             let Measure { nodes, bytes, height, .. } = measure;
@@ -246,7 +247,7 @@ impl<'o> Loader<'o> {
             Content::Mapping { entries, key, merges } => match key.take() {
                 None => match node {
                     Node::Scalar(scalar) => *key = Some(scalar),
-                    // To Kustomize it matters only once somebody wants to know the value.
+                    // Kustomize accepts such a key until the mapping is converted to JSON.
                     Node::Sequence(_) | Node::Mapping(_) if self.options.dialect == Dialect::Kyaml => {
                         *key = Some(Scalar { line: at.line, ..Scalar::typed("", Tag::Nested) });
                     }
@@ -279,8 +280,8 @@ impl<'o> Loader<'o> {
                 return Err(Error { line: at.line, column: at.column, kind });
             }
             let outcome = match self.options.duplicates {
-                DuplicateKeys::LastWins => "this one counts",
-                DuplicateKeys::Error | DuplicateKeys::Merge | DuplicateKeys::MergeInArgo => "the two are merged",
+                DuplicateKeys::LastWins => "the last value is used",
+                DuplicateKeys::Error | DuplicateKeys::Merge | DuplicateKeys::MergeInArgo => "the values are merged",
             };
             let message = format!("mapping key \"{key}\" already defined at line {first_line}; {outcome}");
             warnings.push(Warning { line: at.line, message });
@@ -295,7 +296,7 @@ impl<'o> Loader<'o> {
         Ok(())
     }
 
-    /// Merges entries with equal keys and notes each.
+    /// Combines entries with equal keys according to the duplicate key policy, and records each duplicate.
     fn unique(&mut self, entries: Vec<(Scalar, Node)>) -> Vec<(Scalar, Node)> {
         if !has_duplicates(&entries) {
             return entries;
@@ -352,7 +353,8 @@ struct Measure {
     height: usize,
 }
 
-/// The tag a scalar declares, if its text fits it; go-yaml resolves even quoted text then.
+/// Returns the type for the explicit tag `name`, or `None` if `text` is not valid for it. Like go-yaml, this resolves
+/// quoted text too.
 fn declared(name: &str, text: &str, dialect: Dialect) -> Option<Tag> {
     let found = Tag::from(&resolve(text, dialect));
     match name {
@@ -378,7 +380,7 @@ fn tag_name(tag: &granit_parser::Tag) -> String {
 }
 
 pub(super) fn has_duplicates(entries: &[(Scalar, Node)]) -> bool {
-    /// Up to here comparing all pairs is quicker than sorting.
+    /// The largest mapping for which comparing all pairs of keys is faster than sorting.
     const PAIRWISE: usize = 16;
     if entries.len() <= PAIRWISE {
         return entries
@@ -391,7 +393,7 @@ pub(super) fn has_duplicates(entries: &[(Scalar, Node)]) -> bool {
     names.windows(2).any(|pair| pair.first() == pair.last())
 }
 
-/// Counts bytes that are about to be copied.
+/// Adds `more` to the number of copied bytes, and fails if the total exceeds the limit.
 fn copied(before: usize, more: usize, limits: &Limits, at: Position) -> Result<usize, Error> {
     let now = before.saturating_add(more);
     if now > limits.copied_bytes { Err(limit("copied_bytes", limits.copied_bytes, at)) } else { Ok(now) }

@@ -1,4 +1,4 @@
-//! Merge keys (`<<`) and the deep merge of keys that stand twice.
+//! YAML merge keys (`<<`) and the deep merge of duplicate keys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,8 @@ use super::{
     load::{Merge, Position},
 };
 
-/// Adds the entries of every mapping under `<<`; keys of the mapping itself win, then earlier mappings.
+/// Adds the entries of each mapping under `<<`. The mapping's own keys take precedence, followed by those of earlier
+/// merges.
 pub(super) fn apply_merge_keys(
     entries: &mut Vec<(Scalar, Node)>,
     merges: Vec<Merge>,
@@ -38,7 +39,8 @@ pub(super) fn apply_merge_keys(
     Ok(())
 }
 
-/// Go's older reader takes keys as they come: what a merge key brings replaces what stands before it, though YAML means otherwise.
+/// Lets a `<<` merge overwrite the keys that precede it, with a warning. This contradicts the YAML specification but
+/// matches go-yaml v2.
 pub(super) fn replace_earlier(entries: &mut [(Scalar, Node)], merges: &[Merge], warnings: &mut Vec<Warning>) {
     for Merge { node, place } in merges.iter().filter(|merge| merge.place > 0) {
         let brought: Vec<&Node> = match node {
@@ -63,8 +65,8 @@ fn add_missing(entries: &mut Vec<(Scalar, Node)>, known: &mut BTreeSet<String>, 
     entries.extend(more.into_iter().filter(|(key, _)| known.insert(key.text.clone())));
 }
 
-/// Merges `later` into `existing`: maps key by key, lists joined without doubles, anything else replaced. What is much is looked up by an
-/// index; for what is little, that would cost more than it spares.
+/// Deep-merges `later` into `existing`: mappings by key, lists by appending new items, and anything else by
+/// replacement. Large collections use an index to avoid quadratic time.
 pub(super) fn deep_merge(existing: &mut Node, later: Node) {
     match (existing, later) {
         (Node::Mapping(entries), Node::Mapping(more)) => {
@@ -105,17 +107,17 @@ pub(super) fn deep_merge(existing: &mut Node, later: Node) {
     }
 }
 
-/// Up to here all are compared with all.
+/// The largest collection that is merged by linear search instead of with an index.
 const SCANNED: usize = 16;
 
-/// Equal for nodes that are [`same`]: long lists are joined without comparing all with all.
+/// Returns a hash that is equal for nodes that are [`same`]. It is used to find duplicates in long lists.
 fn print(node: &Node) -> u64 {
     let mut hasher = DefaultHasher::new();
     match node {
         Node::Scalar(scalar) => scalar.text.hash(&mut hasher),
         Node::Sequence(items) => items.iter().for_each(|item| print(item).hash(&mut hasher)),
         Node::Mapping(entries) => {
-            // In any order.
+            // Sum the entry hashes, so that key order does not matter.
             let sum = entries.iter().fold(0_u64, |sum, (key, value)| {
                 let mut entry = DefaultHasher::new();
                 (&key.text, print(value)).hash(&mut entry);
@@ -127,7 +129,7 @@ fn print(node: &Node) -> u64 {
     hasher.finish()
 }
 
-/// Equality without regard to style and line.
+/// Returns whether two nodes are equal, ignoring style and line numbers.
 fn same(left: &Node, right: &Node) -> bool {
     match (left, right) {
         (Node::Scalar(left), Node::Scalar(right)) => left.text == right.text && left.tag == right.tag,

@@ -1,81 +1,83 @@
-//! The tree a YAML text becomes: what a scalar looked like is kept, what it means is decided late.
+//! The YAML node tree. Scalars keep their source text and style, and get their final type only on conversion to JSON.
 //!
-//! Kustomize edits scalars as *text with a style and a tag* and lets their type fall out at the end (a name
-//! `1` after a prefix `2` becomes the number 21); this form makes the same possible without a detour over text.
+//! Kustomize edits scalars as text with a style and a tag, and resolves types at the end. For example, adding the
+//! prefix `2` to the name `1` produces the number 21. This representation reproduces that without printing and
+//! reparsing.
 
 use super::resolve::Resolved;
 
-/// One node. Aliases and merge keys are gone: they are expanded while loading.
+/// A YAML node. Aliases and merge keys have already been expanded.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node {
-    /// A leaf, null included.
+    /// A scalar, which can be null.
     Scalar(Scalar),
     Sequence(Vec<Self>),
-    /// Keys and values in the order of the text; keys are unique by text.
+    /// The key and value pairs in source order. Each key's text is unique.
     Mapping(Vec<(Scalar, Self)>),
 }
 
-/// A leaf or a mapping key.
+/// A YAML scalar, used as a value or as a mapping key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scalar {
     /// The text after unescaping and folding.
     pub text: String,
-    /// The type it was found or declared to have.
+    /// The scalar's resolved or explicitly tagged type.
     pub tag: Tag,
-    /// How it was written.
+    /// The scalar's style in the source.
     pub style: Style,
-    /// Line in its file, from 1; 0 for a scalar made by code.
+    /// The one-based source line, or 0 for a scalar that code created.
     pub line: u32,
-    /// Scalars of one resource with the same number are one scalar that stands at several places; 0 stands alone.
-    /// Kustomize shares scalars so, and an edit of one is then seen at the others.
+    /// An ID that links scalars within one resource, or 0 for none. Kustomize shares one scalar between several fields,
+    /// so an edit must apply to all scalars with the same ID.
     pub shared: u16,
 }
 
 /// Type of a scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tag {
-    /// None given: a plain scalar means what its text resolves to, a quoted one is a string.
+    /// No type is set. A plain scalar is typed by its text, and a quoted one is a string.
     Unset,
-    /// A string, whatever it looks like.
+    /// A string, even if its text looks like another type.
     Str,
     Int,
     Float,
     Bool,
     Null,
     Timestamp,
-    /// Base64 of bytes.
+    /// Base64-encoded bytes (`!!binary`).
     Binary,
-    /// An application's own tag; the text is taken as a string.
+    /// A custom tag. The text is treated as a string.
     Other,
-    /// A key that is itself a list or a mapping, such as a template's `{{ name }}` makes: it has no text, and no JSON can hold it.
+    /// A mapping key that is itself a list or mapping, as an unrendered `{{ name }}` produces. It has no text and
+    /// cannot be converted to JSON.
     Nested,
 }
 
-/// How a scalar was written.
+/// The source syntax of a scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
     /// Without quotes.
     Plain,
-    /// `'…'`
+    /// Single-quoted (`'…'`).
     SingleQuoted,
-    /// `"…"`
+    /// Double-quoted (`"…"`).
     DoubleQuoted,
-    /// `|`
+    /// A literal block (`|`).
     Literal,
-    /// `>`
+    /// A folded block (`>`).
     Folded,
-    /// With an explicit tag, which is then always written.
+    /// Written with an explicit tag, which is kept on output.
     Tagged,
 }
 
 impl Scalar {
-    /// A plain scalar whose type is what its text resolves to.
+    /// Creates a plain scalar whose type is resolved from its text later.
     #[must_use]
     pub fn untyped(text: impl Into<String>) -> Self {
         Self::typed(text, Tag::Unset)
     }
 
-    /// A plain scalar of a type.
+    /// Creates a plain scalar with the given type.
     #[must_use]
     pub fn typed(text: impl Into<String>, tag: Tag) -> Self {
         Self { text: text.into(), tag, style: Style::Plain, line: 0, shared: 0 }
@@ -88,13 +90,13 @@ impl Scalar {
         Self { style, ..Self::typed(text, Tag::Str) }
     }
 
-    /// Whether it counts as a string for edits (declared so, or undeclared).
+    /// Returns whether edits treat the scalar as a string, which they do if it is tagged as one or has no tag.
     #[must_use]
     pub fn is_string(&self) -> bool {
         matches!(self.tag, Tag::Str | Tag::Unset)
     }
 
-    /// Whether it is tagged null.
+    /// Returns whether the scalar is tagged as null.
     #[must_use]
     pub fn is_null(&self) -> bool {
         self.tag == Tag::Null
@@ -102,25 +104,25 @@ impl Scalar {
 }
 
 impl Node {
-    /// The null scalar.
+    /// Creates a null scalar.
     #[must_use]
     pub fn null() -> Self {
         Self::Scalar(Scalar::typed("null", Tag::Null))
     }
 
-    /// A string scalar.
+    /// Creates a string scalar.
     #[must_use]
     pub fn string(text: impl Into<String>) -> Self {
         Self::Scalar(Scalar::string(text))
     }
 
-    /// Whether this is null.
+    /// Returns whether the node is null.
     #[must_use]
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Scalar(scalar) if scalar.is_null())
     }
 
-    /// Whether this is null, an empty map or an empty list.
+    /// Returns whether the node is null, an empty mapping or an empty sequence.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         match self {
@@ -130,7 +132,7 @@ impl Node {
         }
     }
 
-    /// The entries, if this is a mapping.
+    /// Returns the entries if the node is a mapping.
     #[must_use]
     pub fn entries(&self) -> Option<&[(Scalar, Self)]> {
         match self {
@@ -139,7 +141,7 @@ impl Node {
         }
     }
 
-    /// The items, if this is a sequence.
+    /// Returns the items if the node is a sequence.
     #[must_use]
     pub fn items(&self) -> Option<&[Self]> {
         match self {
@@ -148,7 +150,7 @@ impl Node {
         }
     }
 
-    /// The scalar, if this is one.
+    /// Returns the scalar if the node is one.
     #[must_use]
     pub fn scalar(&self) -> Option<&Scalar> {
         match self {
@@ -157,7 +159,7 @@ impl Node {
         }
     }
 
-    /// The text of a scalar that is not null; empty for everything else.
+    /// Returns the text of a non-null scalar, or an empty string for any other node.
     #[must_use]
     pub fn text(&self) -> &str {
         match self {
@@ -166,13 +168,13 @@ impl Node {
         }
     }
 
-    /// The value under `key`, if this is a mapping that has it.
+    /// Returns the value for `key` if the node is a mapping that contains it.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Self> {
         self.entries()?.iter().find(|(name, _)| name.text == key).map(|(_, value)| value)
     }
 
-    /// The value under `key`, for edits.
+    /// Returns a mutable reference to the value for `key`.
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
         match self {
             Self::Mapping(entries) => entries.iter_mut().find(|(name, _)| name.text == key).map(|(_, value)| value),
@@ -180,7 +182,7 @@ impl Node {
         }
     }
 
-    /// Removes `key`; gives what stood there.
+    /// Removes `key` from a mapping and returns its value.
     pub fn remove(&mut self, key: &str) -> Option<Self> {
         match self {
             Self::Mapping(entries) => {
@@ -191,7 +193,7 @@ impl Node {
         }
     }
 
-    /// Line of the first scalar at or below this node, 0 if there is none.
+    /// Returns the source line of the node's first scalar, or 0 if it has none.
     #[must_use]
     pub fn line(&self) -> u32 {
         match self {
@@ -201,7 +203,7 @@ impl Node {
         }
     }
 
-    /// "string", "number", "mapping" and so on, for messages.
+    /// Returns the node's type name for error messages, such as "string" or "mapping".
     #[must_use]
     pub fn kind_name(&self) -> &'static str {
         match self {

@@ -1,14 +1,15 @@
-//! Numbers as text, digit for digit as Go's `strconv` and `encoding/json` print them.
+//! Number formatting that matches Go's `strconv` and `encoding/json` exactly.
 
 use serde_json::{Number, Value};
 
-/// The largest float that Go's JSON prints without an exponent is just below this.
+/// The decimal exponent from which Go's JSON encoder uses scientific notation.
 const JSON_EXPONENT: i32 = 21;
 
-/// The same for the format `g`: its "shortest" precision counts as 6 when the form is chosen.
+/// The decimal exponent from which Go's `g` format uses scientific notation when it prints the shortest digits.
 const FLOAT_EXPONENT: i32 = 6;
 
-/// `FormatFloat(value, 'g', -1, 64)`: the shortest digits, with an exponent below 1e-4 and from 1e6 on.
+/// Formats a float like Go's `FormatFloat(value, 'g', -1, 64)`: shortest digits, in scientific notation below 1e-4 and
+/// from 1e6.
 #[must_use]
 pub fn plain_float(value: f64) -> String {
     let (negative, digits, exponent) = shortest(value);
@@ -19,7 +20,8 @@ pub fn plain_float(value: f64) -> String {
     }
 }
 
-/// A float as Go's JSON prints it: an exponent only below 1e-6 and from 1e21 on, with no leading zero in it.
+/// Formats a float like Go's JSON encoder: in scientific notation only below 1e-6 and from 1e21, without a leading zero
+/// in the exponent.
 #[must_use]
 pub fn json_float(value: f64) -> String {
     let (negative, digits, exponent) = shortest(value);
@@ -31,7 +33,7 @@ pub fn json_float(value: f64) -> String {
     }
 }
 
-/// The text of a JSON number as it stands after Go has written it as JSON, read that as YAML, and written YAML.
+/// Formats a number as `sigs.k8s.io/yaml` does, which encodes it as JSON, parses that as YAML and prints it again.
 #[must_use]
 pub fn json_number_text(number: &Number) -> String {
     match number.as_f64() {
@@ -47,14 +49,13 @@ pub fn json_number_text(number: &Number) -> String {
     }
 }
 
-/// A float as JSON holds it: a whole number becomes an integer, as it would on its way through Go. `None` for
-/// infinities and NaN.
+/// Converts a float to a JSON value. Whole numbers become integers, as in Go. Returns `None` for infinity and NaN.
 pub(super) fn float_value(float: f64) -> Option<Value> {
     if !float.is_finite() {
         return None;
     }
     let json = json_float(float);
-    // A negative zero stays a float: its sign shows where the number becomes text.
+    // Keep negative zero as a float, because its sign is visible when it is printed.
     if !json.contains(['.', 'e']) && json != "-0" {
         if let Ok(whole) = json.parse::<i64>() {
             return Some(Value::from(whole));
@@ -66,7 +67,7 @@ pub(super) fn float_value(float: f64) -> Option<Value> {
     Number::from_f64(float).map(Value::Number)
 }
 
-/// Sign, shortest digits without the point, and the decimal exponent of the first digit.
+/// Splits a float into its sign, its shortest digit string, and the decimal exponent of the first digit.
 fn shortest(value: f64) -> (bool, String, i32) {
     let text = format!("{:e}", value.abs());
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));

@@ -1,37 +1,37 @@
-//! Where everything of a text stands: for tools that point at a line or edit a file by position.
+//! A YAML tree with source positions, for tools that report a line or edit a file in place.
 //!
-//! An outline keeps what a tree of values drops: keys that stand twice, aliases, and the bytes that each node covers.
+//! Unlike a value tree, an outline keeps duplicate keys, aliases and the source range of each node.
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError};
 
 use super::{Error, ErrorKind, Limits, load};
 
-/// A node and its place.
+/// A YAML node with its source range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outline {
-    /// What stands there.
+    /// The node's type and children.
     pub content: OutlineContent,
-    /// Where; a block of text begins with its first line, after the `|`.
+    /// The node's source range. A block scalar starts at its first content line, after the `|`.
     pub place: Place,
 }
 
-/// What a node of an outline is.
+/// The type and children of an [`Outline`] node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OutlineContent {
-    /// A text after unescaping and folding; `block` for `|` and `>`.
+    /// A scalar, with its text after unescaping and folding.
     Scalar {
         text: String,
-        /// Whether it is a block of lines of its own.
+        /// Whether it is a block scalar (`|` or `>`).
         block: bool,
     },
     Sequence(Vec<Outline>),
-    /// Every key that is written, with its value.
+    /// All key and value pairs in source order, including duplicate keys.
     Mapping(Vec<(Outline, Outline)>),
-    /// `*name`.
+    /// An unexpanded alias (`*name`).
     Alias,
 }
 
-/// A range of a text.
+/// A range of lines and columns in a YAML source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Place {
     /// Line of the first character, from 1.
@@ -45,13 +45,13 @@ pub struct Place {
 }
 
 impl Outline {
-    /// The key and the value of the first entry called `key`.
+    /// Returns the key and value nodes of the first mapping entry named `key`.
     #[must_use]
     pub fn entry(&self, key: &str) -> Option<(&Self, &Self)> {
         self.entries().iter().find(|(name, _)| name.text() == key).map(|(name, value)| (name, value))
     }
 
-    /// The entries; none for what is no mapping.
+    /// Returns the mapping's entries, or an empty slice for any other node.
     #[must_use]
     pub fn entries(&self) -> &[(Self, Self)] {
         match &self.content {
@@ -60,7 +60,7 @@ impl Outline {
         }
     }
 
-    /// The items; none for what is no list.
+    /// Returns the sequence's items, or an empty slice for any other node.
     #[must_use]
     pub fn items(&self) -> &[Self] {
         match &self.content {
@@ -69,7 +69,7 @@ impl Outline {
         }
     }
 
-    /// The text of a scalar, else "".
+    /// Returns the scalar's text, or an empty string for any other node.
     #[must_use]
     pub fn text(&self) -> &str {
         match &self.content {
@@ -79,10 +79,10 @@ impl Outline {
     }
 }
 
-/// The outline of every document of `text`, empty ones included.
+/// Parses every document in `text`, including empty ones, into an outline.
 ///
 /// # Errors
-/// The first syntax error or exceeded limit.
+/// Returns the first syntax error or exceeded limit.
 pub fn outline(text: &str, limits: &Limits) -> Result<Vec<Outline>, Error> {
     if text.len() > limits.bytes {
         let kind = ErrorKind::Limit { name: "bytes", limit: limits.bytes };
@@ -112,7 +112,7 @@ struct Builder<'l> {
     finished: Vec<Outline>,
 }
 
-/// A collection whose end has not been seen.
+/// A sequence or mapping that is still being parsed.
 struct Open {
     place: Place,
     content: OutlineContent,
@@ -148,7 +148,8 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// A block of text ends with its last line that is not blank; the parser says where the next token stands.
+    /// Moves the end of a block scalar to its last non-blank line. The parser reports the position of the next token
+    /// instead.
     fn end_block(&self, place: &mut Place) {
         let line =
             |number: u32| self.lines.get(usize::try_from(number).ok()?.checked_sub(1)?).map(|line| line.trim_end());
@@ -191,7 +192,8 @@ impl Builder<'_> {
     }
 }
 
-/// A block collection ends with its last node: its end event comes only where the next token stands.
+/// Returns the source range of a collection. A block collection ends at its last child, because its end event is
+/// positioned at the next token.
 fn covered(start: Place, content: &OutlineContent, end: Place) -> Place {
     let last = match content {
         OutlineContent::Sequence(items) => items.last(),
@@ -210,7 +212,7 @@ fn covered(start: Place, content: &OutlineContent, end: Place) -> Place {
 mod tests {
     use super::*;
 
-    /// A text, its start and its end.
+    /// A node's text with its start and end positions.
     type Placed = (String, (u32, u32), (u32, u32));
 
     fn places(text: &str) -> Vec<Placed> {
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_know_their_place() {
+    fn nodes_have_their_source_ranges() {
         let text = "# c\na:\n  - ü: 1\n  - [x, y]\n\nb: |\n  one\n  two\n\na: {k: v}\nc:\n";
         let expect = [
             ("{}", (2, 1), (11, 2)),
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold() {
+    fn invalid_and_too_deep_input_is_rejected() {
         let limits = Limits { depth: 3, ..Limits::default() };
         assert!(outline("[[[[[]]]]]", &limits).is_err());
         assert!(outline("a: [", &Limits::default()).is_err());

@@ -1,15 +1,16 @@
-//! The short way for the plain YAML that manifests consist of: from text to nodes without tokens and events.
+//! A fast path that parses the simple YAML of typical manifests directly into nodes, without tokens or events.
 //!
-//! It reads this subset, and everything in it exactly as the complete parser does:
+//! It produces exactly the same result as the full parser for this subset:
 //!
-//! - documents that are a block mapping or a block sequence, between lines of `---`; comments and blank lines
-//! - keys made of letters, digits and `_ - . /`, or quoted, followed by `:` and a blank or the line's end
-//! - values: plain, `'quoted'`, `"quoted"` with the escapes `\" \\ \n \t`, also over several lines; on one line, flow
-//!   collections of words and quoted texts
-//! - blocks of text, `|`, `|-`, `>` and `>-`, that begin with a line of text; folded ones without further indentation
+//! - documents that are a block mapping or block sequence, separated by `---`, with comments and blank lines
+//! - keys that are quoted or consist of letters, digits and `_ - . /`, followed by `:` and a space or the end of the
+//!   line
+//! - plain, single-quoted and double-quoted values, which can span lines, with the escapes `\"`, `\\`, tab and newline
+//! - single-line flow collections of words and quoted strings
+//! - block scalars (`|`, `|-`, `>`, `>-`) whose first line is not blank; folded ones must have no extra indentation
 //!
-//! For anything else (anchors, tags, odd indentation, keys that stand twice, every error and every limit) the answer is
-//! `None`, and the complete parser reads the whole text.
+//! For anything else, including anchors, tags, unusual indentation, duplicate keys, errors and exceeded limits, it
+//! returns `None`. The full parser then parses the whole input.
 
 mod lines;
 mod tree;
@@ -20,18 +21,18 @@ use self::tree::Tree;
 pub use self::tree::{Build, Plain};
 use super::{Document, Node, Options, Style};
 
-/// Deeper texts go to the complete parser, which does not recurse.
+/// The maximum nesting depth of the recursive fast path. Deeper input goes to the full parser, which does not recurse.
 const LEVELS: usize = 64;
 
-/// The documents of `text`, if all of it is plain.
+/// Parses `text` into documents, or returns `None` if it needs the full parser.
 pub(super) fn documents(text: &str, options: &Options) -> Option<Vec<Document>> {
     let document = |(node, line): (Node, u32)| Document { node, line, warnings: Vec::new() };
     Some(read(text, options)?.into_iter().map(document).collect())
 }
 
-/// The same as trees of any form, each with its line.
+/// Parses `text` into trees of type `T` with their first lines, or returns `None` if it needs the full parser.
 pub(super) fn read<T: Tree>(text: &str, options: &Options) -> Option<Vec<(T, u32)>> {
-    // Two bytes hold three nodes at most: a mapping, its key and nothing.
+    // Two bytes produce at most three nodes: a mapping, its key and a null value.
     if text.len() >= options.limits.nodes / 2 || !(is_simple(text) || text.chars().all(is_ordinary)) {
         return None;
     }
@@ -55,24 +56,26 @@ pub(super) fn read<T: Tree>(text: &str, options: &Options) -> Option<Vec<(T, u32
     Some(finished)
 }
 
-/// Whether the text holds nothing but printable ASCII and line feeds; looks at every byte, so that many go at once.
+/// Returns whether `text` has only printable ASCII and newlines. It does not exit early, so that the loop can be
+/// vectorized.
 fn is_simple(text: &str) -> bool {
     text.bytes().fold(true, |simple, byte| simple & (byte == b'\n' || matches!(byte, b' '..=b'~')))
 }
 
-/// Characters that mean nothing to a scanner outside ASCII, and that it does not refuse.
+/// Returns whether the fast path supports a character: printable ASCII, a newline, or Unicode with no special meaning
+/// in YAML.
 fn is_ordinary(character: char) -> bool {
     matches!(character, '\n' | ' '..='~' | '\u{a1}'..='\u{1fff}' | '\u{2010}'..='\u{2027}' | '\u{2030}'..='\u{d7ff}')
 }
 
-/// A line with something on it, or what is left of one after `- `.
+/// A non-blank line, or the rest of a line after `- `.
 #[derive(Clone, Copy)]
 struct Line<'t> {
-    /// Column of the text.
+    /// The column at which `text` starts.
     indent: usize,
-    /// Without blanks at its ends.
+    /// The line's content, without leading and trailing spaces.
     text: &'t str,
-    /// From 1.
+    /// The one-based line number.
     number: u32,
 }
 
@@ -92,7 +95,7 @@ impl Line<'_> {
 
 struct Reader<'t> {
     options: &'t Options,
-    /// What follows the current line.
+    /// The input after the current line.
     rest: &'t str,
     /// The number of the line before `rest`.
     number: u32,
@@ -100,7 +103,7 @@ struct Reader<'t> {
 }
 
 impl<'t> Reader<'t> {
-    /// Goes to the next line that is neither blank nor a comment.
+    /// Advances to the next line that is neither blank nor a comment.
     fn advance(&mut self) {
         self.line = None;
         while self.line.is_none() && !self.rest.is_empty() {
@@ -114,7 +117,7 @@ impl<'t> Reader<'t> {
     }
 
     fn take_line(&mut self) -> &'t str {
-        // Lines are short: to look for the end byte by byte takes less than to begin anything quicker.
+        // Lines are short, so a simple byte scan is faster than setting up an optimized search.
         let end = self.rest.as_bytes().iter().position(|byte| *byte == b'\n').unwrap_or(self.rest.len());
         let (line, rest) = self.rest.split_at_checked(end).unwrap_or((self.rest, ""));
         let rest = rest.get(1..).unwrap_or_default();
@@ -123,7 +126,7 @@ impl<'t> Reader<'t> {
         line
     }
 
-    /// The collection that begins on the current line.
+    /// Parses the block sequence or mapping that starts on the current line.
     fn block<T: Tree>(&mut self, level: usize) -> Option<T> {
         let line = self.line?;
         if level >= LEVELS.min(self.options.limits.depth) {
@@ -167,7 +170,7 @@ impl<'t> Reader<'t> {
             let value = if rest.is_empty() || rest.starts_with('#') {
                 self.advance();
                 match self.line {
-                    // `{}` and the like on a line of their own.
+                    // A flow collection such as `{}` on its own line.
                     Some(next) if next.indent > indent && next.text.starts_with(['{', '[']) => {
                         self.value(next, indent, level)?
                     }
@@ -184,7 +187,7 @@ impl<'t> Reader<'t> {
         T::mapping(entries)
     }
 
-    /// The value that the rest of a line holds, or that begins there, within a collection at `indent`.
+    /// Parses the value that starts in `line`, within a collection that is indented by `indent`.
     fn value<T: Tree>(&mut self, line: Line<'t>, indent: usize, level: usize) -> Option<T> {
         let text = line.text;
         let node = match text.as_bytes().first()? {
@@ -207,7 +210,7 @@ impl<'t> Reader<'t> {
         Some(node)
     }
 
-    /// A word, a quoted text or a flow collection, and what follows it.
+    /// Parses a word, quoted string or flow collection, and returns it with the remaining text.
     fn flow<T: Tree>(&self, text: &'t str, number: u32, level: usize) -> Option<(T, &'t str)> {
         if level > LEVELS.min(self.options.limits.depth) {
             return None;
@@ -241,7 +244,7 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// What a scalar says, and how it was written.
+/// The content and style of a scalar.
 pub(super) struct Text<'t> {
     content: Cow<'t, str>,
     style: Style,
@@ -253,17 +256,17 @@ impl<'t> Text<'t> {
     }
 }
 
-/// The key a line begins with, and what follows the colon.
+/// Parses the mapping key at the start of `line`, and returns it with the text after the colon.
 fn key(line: &str) -> Option<(Text<'_>, &str)> {
     let (key, rest) = word(line)?;
     let rest = rest.strip_prefix(':')?;
     (rest.is_empty() || rest.starts_with(' ')).then(|| (key, rest.trim_start_matches(' ')))
 }
 
-/// What words are made of, as bits: ASCII letters and digits, `_`, `-`, `.` and `/`.
+/// A bit set of the bytes allowed in an unquoted word: ASCII letters and digits, `_`, `-`, `.` and `/`.
 const WORD: [u64; 4] = [0x03ff_e000_0000_0000, 0x07ff_fffe_87ff_fffe, 0, 0];
 
-/// A word or a quoted text, and what follows it.
+/// Parses a word or quoted string, and returns it with the remaining text.
 fn word(text: &str) -> Option<(Text<'_>, &str)> {
     match text.as_bytes().first()? {
         b'"' => {
@@ -284,12 +287,12 @@ fn word(text: &str) -> Option<(Text<'_>, &str)> {
     }
 }
 
-/// Whether nothing but a comment follows.
+/// Returns whether `rest` is empty or only a comment.
 fn ends(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with(' ') && rest.trim_start_matches(' ').starts_with('#')
 }
 
-/// What follows the comma, or the closing bracket itself.
+/// Skips the comma after a flow entry. Returns the text at the next entry or at the closing bracket.
 fn next_entry(rest: &str, close: char) -> Option<&str> {
     if rest.starts_with(close) {
         return Some(rest);
@@ -298,7 +301,7 @@ fn next_entry(rest: &str, close: char) -> Option<&str> {
     (!rest.starts_with(close)).then_some(rest)
 }
 
-/// The text up to the closing quote on the same line, and what follows.
+/// Parses a single-quoted string up to its closing quote, and returns it with the remaining text.
 fn single_quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     let (mut content, mut rest) = (Cow::Borrowed(""), text);
     loop {
@@ -310,7 +313,7 @@ fn single_quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     }
 }
 
-/// The same, with escapes.
+/// Parses a double-quoted string with escapes up to its closing quote, and returns it with the remaining text.
 fn double_quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     let (mut content, mut rest) = (Cow::Borrowed(""), text);
     loop {

@@ -1,29 +1,30 @@
-//! What a plain scalar means, word for word as go-yaml decides it (`resolve.go` of v2 and v3).
+//! Resolves the type of a plain scalar exactly as go-yaml does (`resolve.go` in v2 and v3).
 //!
-//! It never looks at quoted scalars: those are strings. Base-60 numbers are strings to Go; the printer quotes them.
+//! Quoted scalars are always strings and are not resolved. Go treats base-60 numbers as strings, and the printer quotes
+//! them.
 
 use super::{Dialect, timestamp};
 
 /// The type and value of a plain scalar.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Resolved {
-    /// `null`, `~` and the empty text.
+    /// `null`, `~` or an empty scalar.
     Null,
-    /// A boolean word.
+    /// A boolean.
     Bool(bool),
-    /// An integer that fits 64 bits with a sign.
+    /// An integer that fits into an `i64`.
     Int(i64),
-    /// A larger one that fits without a sign.
+    /// An integer that is too large for an `i64` but fits into a `u64`.
     Uint(u64),
     /// A float, infinities and NaN included.
     Float(f64),
     /// A date, or date and time.
     Timestamp,
-    /// Everything else.
+    /// A string, which is any scalar that matches no other type.
     Str,
 }
 
-/// Decides the type of a plain scalar.
+/// Resolves the type and value of a plain scalar.
 #[must_use]
 pub fn resolve(text: &str, dialect: Dialect) -> Resolved {
     let Some(first) = text.as_bytes().first() else { return Resolved::Null };
@@ -67,7 +68,8 @@ fn numeric(text: &str) -> Resolved {
     integer(&plain).unwrap_or_else(|| float(&plain))
 }
 
-/// Go's `ParseInt(text, 0, 64)`, then `ParseUint`, then the binary and octal forms go-yaml tries by hand.
+/// Parses an integer as go-yaml does: with `ParseInt(text, 0, 64)`, then `ParseUint`, then its own binary and octal
+/// forms.
 fn integer(text: &str) -> Option<Resolved> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, text.get(1..)?),
@@ -86,7 +88,7 @@ fn integer(text: &str) -> Option<Resolved> {
     }
     match i64::try_from(magnitude) {
         Ok(value) => Some(Resolved::Int(value)),
-        // `ParseUint` takes no sign, so `+18446744073709551615` is a float; as in Go.
+        // Go's `ParseUint` accepts no sign, so `+18446744073709551615` resolves to a float.
         Err(_) if signed => None,
         Err(_) => Some(Resolved::Uint(magnitude)),
     }
@@ -103,7 +105,8 @@ fn radix(digits: &str) -> (u32, &str) {
     }
 }
 
-/// `^[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?$`, and within the range of a float.
+/// Resolves `text` as a float if it is finite and matches `^[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?$`,
+/// otherwise as a string.
 fn float(text: &str) -> Resolved {
     let bytes = text.as_bytes();
     let digits = |from: usize| bytes.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count();

@@ -1,4 +1,4 @@
-//! Reading and printing, case by case; expectations were made with go-yaml.
+//! Tests of YAML parsing and printing. The expected results were produced with go-yaml.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn yaml_1_1_words_are_typed_as_go_types_them() {
 }
 
 #[test]
-fn kyaml_knows_fewer_words_and_more_times() {
+fn kyaml_has_fewer_booleans_and_parses_timestamps() {
     let options = Options { dialect: Dialect::Kyaml, ..Options::default() };
     let all = values(b"a: yes\nb: 2024-1-2\nc: on\nd: 2001-12-14t21:59:43.10-05:00\n", &options);
     assert_eq!(
@@ -41,7 +41,7 @@ fn anchors_and_merge_keys_are_expanded() {
 }
 
 #[test]
-fn a_merge_key_replaces_what_stands_before_it_as_in_go() {
+fn a_merge_key_overwrites_earlier_keys_as_in_go() {
     let text = "d: &d {x: 1, w: 1}\ne: &e {x: 2}\na: {x: 3, <<: *d, w: 3}\nb: {x: 3, <<: [*e, *d]}\nc: {<<: *d, z: 1, <<: *e}\n";
     let all = values(text.as_bytes(), &Options::default()).expect("valid");
     let first = all.first().expect("one document");
@@ -51,11 +51,11 @@ fn a_merge_key_replaces_what_stands_before_it_as_in_go() {
     assert_eq!(first.warnings.iter().map(|warning| warning.line).collect::<Vec<_>>(), [3, 4]);
     let kyaml = Options { dialect: Dialect::Kyaml, ..Options::default() };
     let all = values(text.as_bytes(), &kyaml).expect("valid");
-    assert_eq!(all[0].value["a"], json!({"x": 3, "w": 3}), "its newer reader follows YAML");
+    assert_eq!(all[0].value["a"], json!({"x": 3, "w": 3}), "kyaml follows the YAML specification");
 }
 
 #[test]
-fn texts_that_go_reads_are_read() {
+fn encodings_are_handled_as_in_go() {
     let wide = |mark: u16, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
         std::iter::once(mark).chain("a: gr\u{fc}n \u{1f600}\r\n".encode_utf16()).flat_map(bytes).collect()
     };
@@ -84,7 +84,7 @@ fn the_first_document_is_read_alone() {
 }
 
 #[test]
-fn a_key_without_a_text_matters_once_its_map_is_wanted() {
+fn a_collection_key_fails_only_on_conversion_to_json() {
     let kyaml = Options { dialect: Dialect::Kyaml, ..Options::default() };
     let text = "a: {{ .Values.a }}\nb: 1\n";
     let mut documents = parse_documents(text, &kyaml).expect("nodes");
@@ -133,19 +133,19 @@ fn limits_are_named() {
     }
     assert!(value(&bomb).expect_err("a bomb").to_string().contains("`nodes`"));
     assert!(value("a: &a [*a]").is_err());
-    // 100 KB, ten thousand times: few nodes, and a gigabyte.
+    // Ten thousand aliases of 100 KB are few nodes but a gigabyte of text.
     let copies = format!("text: &t {}\nall: [{}]\n", "x".repeat(100_000), vec!["*t"; 10_000].join(", "));
     assert!(value(&copies).expect_err("too much").to_string().contains("`copied_bytes` of 67108864"));
 }
 
 #[test]
-fn large_maps_and_lists_are_merged_in_the_time_of_their_size() {
+fn large_maps_and_lists_are_merged_without_quadratic_time() {
     let (mut keys, mut items) = (String::new(), String::new());
     for index in 0..100_000 {
         keys.push_str(&format!("k{index}: 1, "));
         items.push_str(&format!("i{index}, "));
     }
-    // All pairs would be ten billion.
+    // Comparing all pairs would take ten billion steps.
     let text = format!("base: &b {{{keys}}}\nuse: {{<<: *b, {keys}}}\n");
     assert_eq!(value(&text).expect("merged")["use"].as_object().map(serde_json::Map::len), Some(100_000));
     let text = format!("none: &n {{}}\nuse: {{<<: [{}], {keys}}}\n", vec!["*n"; 50_000].join(", "));

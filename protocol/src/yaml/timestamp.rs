@@ -1,8 +1,8 @@
-//! Timestamps as go-yaml reads them and as Go's JSON prints them.
+//! Parses timestamps as go-yaml does and formats them as Go's JSON encoder does.
 //!
-//! An unquoted `2024-1-2` in a manifest is a time to Kustomize, which therefore prints `2024-01-02T00:00:00Z`.
+//! Kustomize treats an unquoted `2024-1-2` in a manifest as a timestamp and prints it as `2024-01-02T00:00:00Z`.
 
-/// A moment as written; the zone is kept because Go prints it back.
+/// A parsed timestamp. It keeps its UTC offset, because Go prints the offset again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Timestamp {
     year: u32,
@@ -42,7 +42,7 @@ pub(super) fn parse(text: &str) -> Option<Timestamp> {
 }
 
 impl Timestamp {
-    /// RFC 3339 with as many digits of the second as needed.
+    /// Formats the timestamp as RFC 3339, with only as many fractional digits as needed.
     pub(super) fn to_rfc3339(self) -> String {
         let Self { year, month, day, hour, minute, second, nanosecond, offset_minutes } = self;
         let mut text = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");

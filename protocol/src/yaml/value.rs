@@ -1,4 +1,4 @@
-//! Nodes to JSON values and back, with the types Go would find on the way.
+//! Conversion between YAML nodes and JSON values, with the same type coercions as in Go.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value};
@@ -12,10 +12,11 @@ use super::{
 };
 
 impl Node {
-    /// The JSON value. Whole floats become integers and timestamps become text, as they do in Go.
+    /// Converts the node to JSON. Whole floats become integers and timestamps become strings, as in Go.
     ///
     /// # Errors
-    /// Infinity, NaN, text that does not fit its tag, and keys that the dialect cannot turn into text.
+    /// Fails for infinity, NaN, a value that does not match its tag, or a key that the dialect cannot convert to a
+    /// string.
     pub fn into_value(self, dialect: Dialect) -> Result<Value, Error> {
         self.convert(dialect, Level::Root)
     }
@@ -39,7 +40,8 @@ impl Node {
         }
     }
 
-    /// The node of a JSON value, as Kustomize rebuilds one after a JSON patch: numbers pass through a float.
+    /// Converts a JSON value to a node as Kustomize does after a JSON patch, which converts all numbers through a
+    /// float.
     #[must_use]
     pub fn from_value(value: Value) -> Self {
         match value {
@@ -71,14 +73,15 @@ fn typed(text: String, tag: Tag) -> Node {
 }
 
 impl Scalar {
-    /// What this scalar is once written out and read again: an untyped plain text takes the type it looks like.
+    /// Returns the type that the scalar would have after being printed and parsed again. An untyped plain scalar is
+    /// resolved from its text.
     #[must_use]
     pub fn effective_tag(&self, dialect: Dialect) -> Tag {
         match (self.tag, self.style) {
             (Tag::Unset, Style::Plain | Style::Tagged) => Tag::from(&resolve(&self.text, dialect)),
             (Tag::Unset, _) => Tag::Str,
             (Tag::Str, _) | (_, Style::Plain | Style::Tagged) => self.tag,
-            // A type that the text shows by itself is not written; within quotes it is then read as a string.
+            // A tag that the text already implies is not printed, so a quoted scalar is read back as a string.
             (tag, _) if tag == Tag::from(&resolve(&self.text, dialect)) => Tag::Str,
             (tag, _) => tag,
         }
@@ -94,10 +97,10 @@ impl Scalar {
         }
     }
 
-    /// The JSON value of this scalar.
+    /// Converts the scalar to JSON.
     ///
     /// # Errors
-    /// Infinity, NaN, and text that does not fit its tag.
+    /// Fails for infinity, NaN, or a value that does not match its tag.
     pub fn to_value(&self, dialect: Dialect) -> Result<Value, Error> {
         match self.effective_tag(dialect) {
             Tag::Null if resolve(&self.text, dialect) == Resolved::Null => Ok(Value::Null),
@@ -135,7 +138,7 @@ impl Scalar {
         match (dialect, tag) {
             (_, Tag::Str | Tag::Other | Tag::Unset) => Ok(self.text),
             (_, Tag::Nested) => Err(self.nested()),
-            // Below the root, Go makes a map with keys of any type, which its JSON then refuses.
+            // Below the root, Go builds a map with non-string keys, which its JSON encoder rejects.
             (Dialect::Kyaml, _) if level == Level::Root => Ok(self.text),
             (Dialect::Kyaml, _) => Err(self.error(ErrorKind::Key(self.text.clone()))),
             (Dialect::Sigs, _) => match self.to_value(dialect)? {

@@ -1,6 +1,6 @@
-//! The generators that ask a network service: `scmProvider`, `pullRequest` and `plugin`, with Argo CD's fields.
+//! The ApplicationSet generators that call a network service: `scmProvider`, `pullRequest` and `plugin`.
 //!
-//! Providers that are known but not asked yet are kept as they were written, so that they can be named.
+//! Providers that Windlass does not support are kept as JSON, so that an error can name them.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use crate::json::Json;
 
-/// `scmProvider`: the repositories of an organisation. The first provider that is set counts.
+/// The `scmProvider` generator, which lists the repositories of an organisation. If several providers are set, the
+/// first is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScmProviderGenerator {
@@ -30,19 +31,19 @@ pub struct ScmProviderGenerator {
     pub bitbucket: Option<Json>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub aws_code_commit: Option<Json>,
-    /// A repository must pass one of them; conditions within one must all hold.
+    /// Repository filters. A repository must match at least one filter, and all conditions in that filter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<ScmFilter>,
-    /// `ssh` (the default) or `https`.
+    /// The protocol of the generated clone URLs: `ssh` (the default) or `https`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub clone_protocol: String,
-    /// Seconds between two questions; 30 minutes unless set.
+    /// The polling interval in seconds. The default is 30 minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requeue_after_seconds: Option<u64>,
-    /// Further parameters, `values.*`.
+    /// Additional parameters, available as `values.*`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
@@ -51,21 +52,21 @@ pub struct ScmProviderGenerator {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScmGithub {
-    /// Whose repositories.
+    /// The GitHub organisation whose repositories are listed.
     pub organization: String,
-    /// URL of GitHub Enterprise; github.com when empty.
+    /// The API URL of a GitHub Enterprise server. Empty means github.com.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub api: String,
-    /// Token; anonymous without it.
+    /// The Secret key that contains the access token. Without it, requests are anonymous.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_ref: Option<SecretRef>,
-    /// Secret with the credentials of a GitHub App, instead of a token.
+    /// The name of a Secret with GitHub App credentials, as an alternative to a token.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub app_secret_name: String,
-    /// Every branch instead of the default one.
+    /// Whether to include every branch instead of only the default branch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_branches: bool,
-    /// Leaves out what is archived.
+    /// Whether to exclude archived repositories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub exclude_archived_repos: bool,
 }
@@ -74,33 +75,33 @@ pub struct ScmGithub {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScmGitlab {
-    /// Path or id of the group.
+    /// The path or ID of the GitLab group.
     pub group: String,
-    /// URL of the server; gitlab.com when empty.
+    /// The URL of the GitLab server. Empty means gitlab.com.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub api: String,
-    /// Token; anonymous without it.
+    /// The Secret key that contains the access token. Without it, requests are anonymous.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_ref: Option<SecretRef>,
-    /// Every branch instead of the default one.
+    /// Whether to include every branch instead of only the default branch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_branches: bool,
-    /// Also projects of subgroups.
+    /// Whether to include the projects of subgroups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub include_subgroups: bool,
-    /// Also projects that other groups share with this one; true unless set.
+    /// Whether to include projects that other groups share with this group. The default is `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_shared_projects: Option<bool>,
-    /// Archived projects count, too.
+    /// Whether to include archived projects.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub include_archived_repos: bool,
-    /// Only projects with this topic.
+    /// A topic that projects must have.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub topic: String,
-    /// Accepts any certificate.
+    /// Whether to skip TLS certificate verification.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
-    /// Roots of the server's certificate.
+    /// The ConfigMap key that contains the CA certificates for the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_ref: Option<ConfigMapKeyRef>,
 }
@@ -112,16 +113,16 @@ pub struct ScmGitea {
     pub owner: String,
     /// URL of the server.
     pub api: String,
-    /// Token; anonymous without it.
+    /// The Secret key that contains the access token. Without it, requests are anonymous.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_ref: Option<SecretRef>,
-    /// Every branch instead of the default one.
+    /// Whether to include every branch instead of only the default branch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_branches: bool,
-    /// Leaves out what is archived.
+    /// Whether to exclude archived repositories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub exclude_archived_repos: bool,
-    /// Accepts any certificate.
+    /// Whether to skip TLS certificate verification.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
 }
@@ -130,24 +131,25 @@ pub struct ScmGitea {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScmFilter {
-    /// Regular expression over the repository's name.
+    /// A regular expression that the repository name must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repository_match: Option<String>,
-    /// All must be there.
+    /// Paths that must all exist in the repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paths_exist: Option<Vec<String>>,
-    /// None may be there.
+    /// Paths that must not exist in the repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paths_do_not_exist: Option<Vec<String>>,
-    /// Regular expression that one label (topic) must match.
+    /// A regular expression that at least one repository label (topic) must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label_match: Option<String>,
-    /// Regular expression over the branch.
+    /// A regular expression that the branch name must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch_match: Option<String>,
 }
 
-/// `pullRequest`: open pull requests of one repository. The first provider that is set counts.
+/// The `pullRequest` generator, which lists the open pull requests of a repository. If several providers are set, the
+/// first is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PullRequestGenerator {
@@ -166,19 +168,19 @@ pub struct PullRequestGenerator {
     pub bitbucket: Option<Json>,
     #[serde(rename = "azuredevops", skip_serializing_if = "Option::is_none")]
     pub azure_dev_ops: Option<Json>,
-    /// A pull request must pass one of them; conditions within one must all hold.
+    /// Pull request filters. A pull request must match at least one filter, and all conditions in that filter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<PullRequestFilter>,
-    /// A repository that does not exist has no pull requests, instead of being an error.
+    /// Whether to treat a missing repository as having no pull requests instead of failing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub continue_on_repo_not_found_error: bool,
-    /// Seconds between two questions; 30 minutes unless set.
+    /// The polling interval in seconds. The default is 30 minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requeue_after_seconds: Option<u64>,
-    /// Further parameters, `values.*`.
+    /// Additional parameters, available as `values.*`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
@@ -190,13 +192,13 @@ pub struct PullRequestGithub {
     /// Owner of the repository.
     pub owner: String,
     pub repo: String,
-    /// URL of GitHub Enterprise; github.com when empty.
+    /// The API URL of a GitHub Enterprise server. Empty means github.com.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub api: String,
-    /// Token; anonymous without it.
+    /// The Secret key that contains the access token. Without it, requests are anonymous.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_ref: Option<SecretRef>,
-    /// Secret with the credentials of a GitHub App, instead of a token.
+    /// The name of a Secret with GitHub App credentials, as an alternative to a token.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub app_secret_name: String,
     /// Labels that a pull request must all have.
@@ -208,24 +210,24 @@ pub struct PullRequestGithub {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PullRequestGitlab {
-    /// Path or id of the project.
+    /// The path or ID of the GitLab project.
     pub project: String,
-    /// URL of the server; gitlab.com when empty.
+    /// The URL of the GitLab server. Empty means gitlab.com.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub api: String,
-    /// Token; anonymous without it.
+    /// The Secret key that contains the access token. Without it, requests are anonymous.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_ref: Option<SecretRef>,
     /// Labels that a merge request must all have.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<String>,
-    /// `opened`, `closed`, `merged` or `locked`; every state when empty.
+    /// The merge request state to list: `opened`, `closed`, `merged` or `locked`. Empty means all.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pull_request_state: String,
-    /// Accepts any certificate.
+    /// Whether to skip TLS certificate verification.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
-    /// Roots of the server's certificate.
+    /// The ConfigMap key that contains the CA certificates for the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_ref: Option<ConfigMapKeyRef>,
 }
@@ -239,13 +241,13 @@ pub struct PullRequestGitea {
     pub repo: String,
     /// URL of the server.
     pub api: String,
-    /// Token; anonymous without it.
+    /// The Secret key that contains the access token. Without it, requests are anonymous.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_ref: Option<SecretRef>,
     /// Labels that a pull request must all have.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<String>,
-    /// Accepts any certificate.
+    /// Whether to skip TLS certificate verification.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
 }
@@ -254,33 +256,33 @@ pub struct PullRequestGitea {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PullRequestFilter {
-    /// Over the source branch.
+    /// A regular expression that the source branch must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch_match: Option<String>,
-    /// Over the target branch.
+    /// A regular expression that the target branch must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_branch_match: Option<String>,
-    /// Over the title.
+    /// A regular expression that the title must match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub title_match: Option<String>,
 }
 
-/// `plugin`: an HTTP service that makes parameters.
+/// The `plugin` generator, which gets parameters from an HTTP service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PluginGenerator {
-    /// Where the service is, and its token.
+    /// The ConfigMap with the service's URL and token.
     pub config_map_ref: PluginConfigMapRef,
-    /// What it is given.
+    /// The input that is sent to the service.
     #[serde(skip_serializing_if = "PluginInput::is_empty")]
     pub input: PluginInput,
-    /// Seconds between two questions; 30 minutes unless set.
+    /// The polling interval in seconds. The default is 30 minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requeue_after_seconds: Option<u64>,
-    /// Further parameters, `values.*`.
+    /// Additional parameters, available as `values.*`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// Merged over the set's template.
+    /// A template that is merged over the ApplicationSet's `spec.template`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Json>,
 }
@@ -297,7 +299,7 @@ pub struct PluginConfigMapRef {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PluginInput {
-    /// Any JSON, by name.
+    /// Named JSON values that are sent to the plugin service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, Value>,
 }
@@ -308,20 +310,20 @@ impl PluginInput {
     }
 }
 
-/// A key of a Secret beside the ApplicationSet.
+/// A reference to a key of a Secret in the ApplicationSet's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SecretRef {
     pub secret_name: String,
-    /// Key in its data.
+    /// The key in the Secret's data.
     pub key: String,
 }
 
-/// A key of a ConfigMap beside the ApplicationSet.
+/// A reference to a key of a ConfigMap in the ApplicationSet's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConfigMapKeyRef {
     pub config_map_name: String,
-    /// Key in its data.
+    /// The key in the ConfigMap's data.
     pub key: String,
 }

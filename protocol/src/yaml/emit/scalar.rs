@@ -1,4 +1,4 @@
-//! How a string is written: which style its characters allow, and the text of each style.
+//! Chooses the YAML scalar style for a string and writes the string in that style.
 
 use super::{Breaks, Emitter, Gap, WIDTH};
 use crate::yaml::{Dialect, Resolved, resolve};
@@ -12,10 +12,10 @@ pub(super) enum Look {
     Literal,
 }
 
-/// What the characters of a text allow.
+/// The scalar styles that can represent a given string.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Analysis {
-    /// It holds line breaks.
+    /// Whether the string contains line breaks.
     pub(super) multiline: bool,
     plain_forbidden: bool,
     single_quoted_forbidden: bool,
@@ -42,7 +42,7 @@ impl Analysis {
         scan.verdict()
     }
 
-    /// The style for a value.
+    /// Returns the style in which to print `text` as a value.
     pub(super) fn value_look(self, text: &str) -> Look {
         if text.contains('\n') {
             return if self.literal_forbidden { Look::DoubleQuoted } else { Look::Literal };
@@ -53,7 +53,7 @@ impl Analysis {
         self.without_breaks()
     }
 
-    /// The style for a key on one line.
+    /// Returns the style in which to print `text` as a single-line key.
     pub(super) fn key_look(self, text: &str) -> Look {
         if !reads_back_as_string(text) {
             return Look::DoubleQuoted;
@@ -72,7 +72,8 @@ impl Analysis {
     }
 }
 
-/// Most texts: letters, digits and characters that mean nothing, which allow every style.
+/// Returns whether `text` has only letters, digits and `-_./`, which every style can represent. This is the common fast
+/// path.
 fn is_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'/'))
@@ -167,7 +168,8 @@ impl Emitter {
         self.indicator('\'', Gap::None);
     }
 
-    /// Plain and single-quoted text differ in the doubling of quotes and in where the first break may be.
+    /// Writes a plain or single-quoted string with line wrapping. The two differ only in quote escaping and in where
+    /// wrapping is allowed.
     fn write_folding(&mut self, text: &str, breaks: Breaks, quoting: Quoting) {
         let mut spaces = false;
         let mut after_break = false;
@@ -314,12 +316,13 @@ enum Quoting {
     Single,
 }
 
-/// Whether the text, written plain, is read as a string by YAML 1.1.
+/// Returns whether YAML 1.1 would parse `text` as a string if it were printed without quotes.
 fn reads_back_as_string(text: &str) -> bool {
     resolve(text, Dialect::Sigs) == Resolved::Str && !is_base_60(text)
 }
 
-/// `^[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?$`: a number of YAML 1.1 that Go reads as text, but quotes.
+/// Returns whether `text` is a YAML 1.1 base-60 number, which Go parses as a string but prints quoted. The pattern is
+/// `^[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?$`.
 fn is_base_60(text: &str) -> bool {
     if !text.starts_with(|first: char| first == '+' || first == '-' || first.is_ascii_digit()) {
         return false;
@@ -346,7 +349,8 @@ fn is_break(character: char) -> bool {
     matches!(character, '\r' | '\n' | '\u{85}' | '\u{2028}' | '\u{2029}')
 }
 
-/// Characters beyond the basic plane count as special to this emitter, so emoji are escaped.
+/// Returns whether go-yaml prints a character without escaping it. It escapes all characters outside the Basic
+/// Multilingual Plane, such as emoji.
 pub(in crate::yaml) fn is_printable(character: char) -> bool {
     matches!(character,
         '\n' | ' '..='~' | '\u{a0}'..='\u{d7ff}' | '\u{e000}'..='\u{fefe}' | '\u{ff00}'..='\u{fffd}')

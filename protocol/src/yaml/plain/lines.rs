@@ -1,23 +1,23 @@
-//! Texts that go on for several lines, folded as the complete parser folds them.
+//! Multi-line scalars in the fast path, folded exactly as the full parser folds them.
 
 use std::borrow::Cow;
 
 use super::{Reader, Style, Text, Tree};
 
-/// A line that may go on with the text before it.
+/// A line that may continue a multi-line scalar.
 struct Further<'t> {
     text: &'t str,
-    /// Lines without text before it.
+    /// The number of blank lines before this line.
     blank: usize,
-    /// What follows it.
+    /// The input after this line.
     rest: &'t str,
 }
 
 impl<'t> Reader<'t> {
-    /// The next line with text, if it stands deeper than the collection at `indent`.
+    /// Returns the next non-blank line if it is indented by more than `indent`.
     fn further(&self, indent: usize) -> Option<Further<'t>> {
         let (mut rest, mut blank) = (self.rest, 0);
-        // Nearly always the next line is one that does not, which its first bytes tell.
+        // Fast path: the first bytes usually show that the next line is not a continuation.
         let columns = rest.bytes().take_while(|byte| *byte == b' ').count();
         if columns <= indent && rest.as_bytes().get(columns).is_some_and(|next| *next != b'\n') {
             return None;
@@ -35,7 +35,7 @@ impl<'t> Reader<'t> {
         None
     }
 
-    /// Appends the line: a single break is a blank, of several all but one stay.
+    /// Appends a continuation line. A single line break becomes a space; otherwise each blank line becomes a newline.
     fn fold(&mut self, text: &mut String, line: &Further<'t>) -> Option<()> {
         push_breaks(text, line.blank);
         text.push_str(line.text);
@@ -44,11 +44,11 @@ impl<'t> Reader<'t> {
         Some(())
     }
 
-    /// A plain text that begins with `first`.
+    /// Parses a plain scalar that starts with `first` and may continue on later lines.
     pub(super) fn plain_lines(&mut self, first: &'t str, indent: usize) -> Option<Cow<'t, str>> {
         let start = plain(first)?;
         let mut text = Cow::Borrowed(start);
-        // A comment ends it.
+        // A comment ends the scalar.
         while start.len() == first.len()
             && let Some(line) = self.further(indent).filter(|line| !line.text.starts_with('#'))
         {
@@ -60,7 +60,7 @@ impl<'t> Reader<'t> {
         Some(text)
     }
 
-    /// A quoted text whose first line does not end it, on one line: still with its quotes, and with what follows them.
+    /// Joins the lines of a multi-line quoted scalar into one. The result still has its quotes and any text after them.
     pub(super) fn quoted_lines(&mut self, first: &str, quote: u8, indent: usize) -> Option<String> {
         let mut text = first.to_owned();
         loop {
@@ -72,7 +72,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// A block of text with its header.
+    /// Parses a block scalar whose header is `|`, `|-`, `>` or `>-`.
     pub(super) fn text_block<T: Tree>(&mut self, header: &str, indent: usize) -> Option<T> {
         let (style, strip) = match header {
             "|" => (Style::Literal, false),
@@ -94,7 +94,7 @@ impl<'t> Reader<'t> {
             // The last line may lack its line feed.
             is_whole = line.len() < self.rest.len();
             if spaces == line.len() {
-                // More blanks than the indentation are text.
+                // Spaces beyond the indentation are content, which is left to the full parser.
                 if spaces > columns || !is_whole {
                     return None;
                 }
@@ -121,7 +121,7 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// What the break between two lines becomes that have so many blank lines between them.
+/// Appends the folded form of a line break: a space, or one newline for each of the `blank` empty lines.
 fn push_breaks(text: &mut String, blank: usize) {
     if blank == 0 {
         text.push(' ');
@@ -130,7 +130,7 @@ fn push_breaks(text: &mut String, blank: usize) {
     }
 }
 
-/// A plain value without its comment, unless it holds or begins with something that has a meaning.
+/// Returns a plain scalar without its trailing comment, or `None` if it starts with an indicator or contains a key.
 fn plain(text: &str) -> Option<&str> {
     let bytes = text.as_bytes();
     match bytes.first()? {
@@ -141,7 +141,7 @@ fn plain(text: &str) -> Option<&str> {
     text.get(..plain_length(text)?).map(|text| text.trim_end_matches(' '))
 }
 
-/// Where the comment begins or the line ends; `None` for a line with a key.
+/// Returns the length of `text` up to a comment, or `None` if it contains a mapping key.
 fn plain_length(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let mut from = 0;
@@ -159,7 +159,7 @@ fn plain_length(text: &str) -> Option<usize> {
     Some(bytes.len())
 }
 
-/// Whether a text that was opened with this quote ends on this line.
+/// Returns whether `line` contains the closing `quote` of an open quoted scalar.
 pub(super) fn ends_quoted(line: &str, quote: u8) -> bool {
     let mut bytes = line.bytes().peekable();
     while let Some(byte) = bytes.next() {

@@ -1,4 +1,4 @@
-//! Every text that the short way reads must come out as from the complete parser, node by node.
+//! Tests that the fast path and the full parser produce identical nodes.
 
 use std::{fs, path::Path};
 
@@ -22,7 +22,7 @@ const OPTIONS: [Options; 3] = [
     Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::LastWins, limits: Limits::DEFAULT },
 ];
 
-/// Whether the short way read the text.
+/// Compares both parsers on `text`, and returns whether the fast path accepted it.
 fn check(text: &str) -> bool {
     OPTIONS.map(|options| {
         let Some(short) = super::documents(text, &options) else { return false };
@@ -36,7 +36,7 @@ fn check(text: &str) -> bool {
     })[0]
 }
 
-/// Values come out as nodes do that become values later.
+/// Checks that building JSON values directly gives the same result as converting nodes.
 fn check_values(text: &str, options: &Options) {
     let Some(short) = super::read::<Value>(text, options).filter(|_| options.dialect == Dialect::Sigs) else { return };
     let long = load::complete(text, options).unwrap().into_iter();
@@ -45,7 +45,7 @@ fn check_values(text: &str, options: &Options) {
     assert_eq!(Ok(short), long, "{text}");
 }
 
-/// Numbers without end from a seed (SplitMix64).
+/// A seeded SplitMix64 generator.
 struct Numbers(u64);
 
 impl Numbers {
@@ -104,7 +104,7 @@ const PIECES: [&str; 44] = [
     "\n\n",
 ];
 
-/// Changes a few places: pieces put in, ranges taken out, lines repeated.
+/// Applies a few random insertions, deletions and repetitions to `text`.
 fn mutate(text: &str, numbers: &mut Numbers) -> String {
     let mut text: Vec<char> = text.chars().collect();
     for _ in 0..=numbers.below(3) {
@@ -141,17 +141,17 @@ const SAMPLE: &str = "# c\napiVersion: v1\nmetadata:\n  name: 'it''s' # c\n  lab
                       folded: >-\n  one\n  two\n\n  three\n\nkept: >\n  one\n  two\n\nlast: |\n  no line feed";
 
 #[test]
-fn manifests_take_the_short_way() {
+fn typical_manifests_use_the_fast_path() {
     assert!(check(SAMPLE));
     let mut found = Vec::new();
     texts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../hub/render/benches/shop"), &mut found);
     assert!(!found.is_empty() && found.iter().all(|text| check(text)));
 }
 
-/// `WINDLASS_FUZZ_ROUNDS` changes each text more often. Examples beside the checkout take part where they are; those of the repository
-/// always do.
+/// Compares both parsers on mutated manifests from the repository and, if present, from corpora next to the checkout.
+/// `WINDLASS_FUZZ_ROUNDS` sets the number of mutations per file.
 #[test]
-fn both_ways_agree_on_changed_manifests() {
+fn both_parsers_agree_on_mutated_manifests() {
     let rounds = std::env::var("WINDLASS_FUZZ_ROUNDS").map_or(4, |rounds| rounds.parse().unwrap());
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = vec![SAMPLE.to_owned(); 500];

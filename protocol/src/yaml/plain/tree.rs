@@ -1,4 +1,4 @@
-//! What plain YAML becomes: nodes for those who edit it, values for those who only want to know what it says.
+//! The output types of the fast path: nodes for callers that edit YAML, and plain values for callers that only read it.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, Number, Value};
 use super::Text;
 use crate::yaml::{Dialect, Node, Resolved, Scalar, Style, Tag, load::has_duplicates, number::float_value, resolve};
 
-/// A tree under construction. `None` leaves the judgement to the complete parser.
+/// A tree type that the fast path can build. A method returns `None` to fall back to the full parser.
 pub(in crate::yaml) trait Tree: Sized {
     type Entries: Default;
 
@@ -15,7 +15,7 @@ pub(in crate::yaml) trait Tree: Sized {
 
     fn sequence(items: Vec<Self>) -> Self;
 
-    /// Adds a value under a key, which comes with its line.
+    /// Adds a mapping entry. `key` includes its line number.
     fn add(entries: &mut Self::Entries, key: (Text<'_>, u32), value: Self, dialect: Dialect) -> Option<()>;
 
     fn mapping(entries: Self::Entries) -> Option<Self>;
@@ -47,7 +47,7 @@ fn scalar(Text { content, style }: Text<'_>, line: u32, dialect: Dialect) -> Sca
     Scalar { text: content.into_owned(), tag, style, line, shared: 0 }
 }
 
-/// What a scalar says in [`Dialect::Sigs`].
+/// A scalar value, typed according to [`Dialect::Sigs`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Plain<'t> {
     Null,
@@ -56,23 +56,23 @@ pub enum Plain<'t> {
     Text(Cow<'t, str>),
 }
 
-/// A tree of values that plain YAML can become without a detour: see [`plain_values`](crate::yaml::plain_values).
+/// A value type that the fast path can build directly. See [`plain_values`](crate::yaml::plain_values).
 pub trait Build: Sized {
-    /// Entries of a mapping that has not ended.
+    /// The accumulator for the entries of a mapping that is being parsed.
     type Entries: Default;
 
     fn scalar(scalar: Plain<'_>) -> Self;
 
     fn list(items: Vec<Self>) -> Self;
 
-    /// `None` when the key is known to stand twice.
+    /// Adds a mapping entry. Returns `None` if it detects a duplicate key.
     fn put(entries: &mut Self::Entries, key: Cow<'_, str>, value: Self) -> Option<()>;
 
-    /// `None` when a key stood twice.
+    /// Finishes a mapping. Returns `None` if it has a duplicate key.
     fn table(entries: Self::Entries) -> Option<Self>;
 }
 
-/// As [`Node::into_value`] makes it for [`Dialect::Sigs`].
+/// Builds the same values as [`Node::into_value`] does for [`Dialect::Sigs`].
 impl<B: Build> Tree for B {
     type Entries = B::Entries;
 
