@@ -5,6 +5,7 @@
 //! (`native.json`) are maintained manually. Both are parsed on first use. This module does not validate objects.
 
 mod load;
+pub mod prune;
 
 use std::{
     collections::BTreeMap,

@@ -7,7 +7,8 @@
 //!
 //! Policies are Argo CD's, and so is their evaluation. Who somebody is, the shell finds out.
 
-pub(crate) mod applications;
+mod applications;
+pub mod hub_objects;
 mod identity;
 mod lines;
 mod need;
@@ -21,11 +22,12 @@ mod sieve;
 mod tests;
 mod writes;
 
-pub(crate) use self::objects::{PROJECTS_LABEL, projects_label};
 pub use self::{
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},
-    objects::{Guarded, Verb, qualified, without_password},
-    policy::{POLICY_CONFIG_MAP, Policy},
+    objects::{Guarded, Verb, qualified},
+    policy::Policy,
     rights::Rights,
 };
+
+pub use crate::{audit::POLICY_CONFIG_MAP, projects::without_password};

@@ -7,9 +7,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{
-    application,
     application_status::ApplicationStatus,
-    glob::{self, Dialect},
     ids::NamespacedName,
     manifest::{self, TRACKING_ANNOTATION},
     resource::{ApplicationSpec, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL, parse},
@@ -17,30 +15,20 @@ use windlass_protocol::{
 };
 
 use crate::{
-    access, planner,
+    planner,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
     status,
 };
 
-/// Stands for the uid of a Cluster in the assignments that the hub syncs itself.
-pub const CLUSTER: &str = "hub";
 /// Annotation of an AppProject: other projects, as comma-separated globs, that its Applications may make Applications in.
 pub const CHILD_PROJECTS: &str = "windlass.io/child-projects";
+
 /// Annotation of an AppProject: ConfigMaps and Secrets of the hub, as comma-separated globs, that its Applications may write although
 /// they are settings of the hub or were made by somebody else.
 pub const HUB_OBJECTS: &str = "windlass.io/hub-objects";
-/// What decides for everybody: who signs in, whom the hub trusts, how clusters are compared.
-const HUB_SETTINGS: [&str; 7] = [
-    "argocd-cm",
-    "argocd-gpg-keys-cm",
-    "argocd-rbac-cm",
-    "argocd-secret",
-    "argocd-ssh-known-hosts-cm",
-    "argocd-tls-certs-cm",
-    "windlass-accounts",
-];
-/// How the Secrets begin that hold sessions and tokens.
-const CREDENTIALS: [&str; 2] = ["windlass-session-", "windlass-tokens-"];
+
+/// Stands for the uid of a Cluster in the assignments that the hub syncs itself.
+pub const CLUSTER: &str = "hub";
 /// Applications above one another, the lowest included.
 pub const DEPTH_MAX: usize = 5;
 /// Owners and parents looked at on the way up: sets stand between Applications.
@@ -90,184 +78,6 @@ pub fn is_hub_object(object: &Value, namespace: &str) -> bool {
     }
 }
 
-/// Why a parent may not make an object of the hub's own API. Kinds and namespaces are the engine's to check.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotAllowed {
-    /// It would contain itself.
-    #[error("application {0} cannot contain itself")]
-    Itself(NamespacedName),
-    /// Too many Applications above one another.
-    #[error("{child} would be more than {DEPTH_MAX} Applications deep: {path}")]
-    TooDeep {
-        /// What was to be made.
-        child: NamespacedName,
-        /// From the topmost Application down to it.
-        path: String,
-    },
-    /// The parent's project does not name the child's.
-    #[error(
-        "{object} belongs to project '{theirs}', the parent to '{ours}': list it in that one's annotation {CHILD_PROJECTS}"
-    )]
-    Project {
-        /// What was to be made.
-        object: ObjectKey,
-        theirs: String,
-        /// The parent's project.
-        ours: String,
-    },
-    /// A setting of the hub, or somebody else's.
-    #[error(
-        "{object} {why}: an administrator can allow it by listing '{name}' in the annotation {HUB_OBJECTS} of AppProject '{project}'",
-        name = object.name.name
-    )]
-    Setting {
-        /// What was to be written.
-        object: ObjectKey,
-        /// Whose it is.
-        why: &'static str,
-        /// The parent's project.
-        project: String,
-    },
-    /// A project that would have more power than the parent's.
-    #[error(
-        "{object} would gain '{pattern}' in {annotation}: list that in the same annotation of the parent's AppProject '{ours}' first"
-    )]
-    Raise {
-        /// What was to be written.
-        object: ObjectKey,
-        annotation: &'static str,
-        pattern: String,
-        /// The parent's project.
-        ours: String,
-    },
-    /// A set of a tenant that reads beyond its project and its namespace.
-    #[error("{0} cannot be made by an Application outside of the control namespace: {1}")]
-    Reach(ObjectKey, String),
-}
-
-/// Whether an Application may make, change or take over an object of the hub's own API. The object that is there counts as well as the
-/// one that is wanted: nobody takes an Application out of somebody else's project.
-///
-/// # Errors
-/// [`NotAllowed`] with the first rule that denies.
-pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted: &Value) -> Result<(), NotAllowed> {
-    let parent_key = ObjectKey::application(parent);
-    let Some(record) = state.object(&parent_key) else { return Ok(()) };
-    let ours = application::project(&record.value()).to_owned();
-    if *key == parent_key {
-        return Err(NotAllowed::Itself(parent.clone()));
-    }
-    if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
-        let above = ancestors(state, parent);
-        if above.contains(&key.name) && key.kind == Kind::Application {
-            return Err(NotAllowed::Itself(key.name.clone()));
-        }
-        // An Application of a set is one deeper than the set, as one that is made directly.
-        if above.len() + 2 > DEPTH_MAX {
-            let path: Vec<String> = above.iter().rev().chain([parent]).map(ToString::to_string).collect();
-            return Err(NotAllowed::TooDeep { child: key.name.clone(), path: path.join(" > ") });
-        }
-    }
-    let live = state.object(key).map(|record| record.value());
-    if matches!(key.kind, Kind::ConfigMap | Kind::Secret) {
-        let why = match &live {
-            // What it manages already stays its own, settings included.
-            Some(live)
-                if tracker(live).is_some_and(|by| by == *parent || project_named(state, &by) == Some(ours.clone())) =>
-            {
-                return Ok(());
-            }
-            Some(_) => "was made by somebody else",
-            None if HUB_SETTINGS.contains(&key.name.name.as_str()) => "is a setting of the hub",
-            None if CREDENTIALS.iter().any(|start| key.name.name.starts_with(start)) => "is the hub's own",
-            None => return Ok(()),
-        };
-        let listed = listed(state, &ours, HUB_OBJECTS);
-        let is_listed = listed.iter().any(|pattern| glob::matches(pattern, &key.name.name, Dialect::Text));
-        let refused = || NotAllowed::Setting { object: key.clone(), why, project: ours };
-        return is_listed.then_some(()).ok_or_else(refused);
-    }
-    let allowed = child_projects(state, &ours);
-    for object in live.iter().chain([wanted]) {
-        for theirs in projects(key, object) {
-            let own = theirs == ours && key.kind != Kind::AppProject;
-            if !own && !allowed.iter().any(|pattern| glob::matches(pattern, &theirs, Dialect::Text)) {
-                return Err(NotAllowed::Project { object: key.clone(), theirs, ours });
-            }
-        }
-    }
-    if key.kind == Kind::ApplicationSet && parent.namespace != CONTROL_NAMESPACE {
-        let lack =
-            access::sets::beyond_tenant(state, &parent.namespace, &key.name, (&live.unwrap_or_default(), wanted));
-        return lack.map_or(Ok(()), |lack| Err(NotAllowed::Reach(key.clone(), lack)));
-    }
-    if key.kind == Kind::AppProject { hands_on(state, ours, key, wanted) } else { Ok(()) }
-}
-
-/// A project keeps the power that it has, and gains only what the parent's project has.
-fn hands_on(state: &State, ours: String, key: &ObjectKey, wanted: &Value) -> Result<(), NotAllowed> {
-    for annotation in [CHILD_PROJECTS, HUB_OBJECTS] {
-        let held = [listed(state, &ours, annotation), listed(state, &key.name.name, annotation)].concat();
-        let is_held =
-            |pattern: &String| held.iter().any(|own| own == pattern || glob::matches(own, pattern, Dialect::Text));
-        if let Some(pattern) = patterns(wanted, annotation).into_iter().find(|pattern| !is_held(pattern)) {
-            return Err(NotAllowed::Raise { object: key.clone(), annotation, pattern, ours });
-        }
-    }
-    Ok(())
-}
-
-/// The settings of the hub that an Application manages although its project does not list them, and which Application: what one manages
-/// already stays its own.
-#[must_use]
-pub fn managed_settings(state: &State) -> Vec<(ObjectKey, NamespacedName)> {
-    let kinds = [Kind::ConfigMap, Kind::Secret].into_iter();
-    let keys = kinds.flat_map(|kind| HUB_SETTINGS.map(|name| ObjectKey::new(kind, CONTROL_NAMESPACE, name)));
-    let managed = keys.filter_map(|key| {
-        let by = tracker(&state.object(&key)?.value())?;
-        let listed = listed(state, &project_named(state, &by)?, HUB_OBJECTS);
-        let is_listed = listed.iter().any(|pattern| glob::matches(pattern, &key.name.name, Dialect::Text));
-        (!is_listed).then_some((key, by))
-    });
-    managed.collect()
-}
-
-/// The patterns in [`CHILD_PROJECTS`] of a project.
-#[must_use]
-pub fn child_projects(state: &State, project: &str) -> Vec<String> {
-    listed(state, project, CHILD_PROJECTS)
-}
-
-/// The patterns in an annotation of a project.
-fn listed(state: &State, project: &str, annotation: &str) -> Vec<String> {
-    let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project);
-    let Some(record) = state.object(&key).filter(|record| record.body.contains(annotation)) else {
-        return Vec::new();
-    };
-    patterns(&record.value(), annotation)
-}
-
-fn patterns(project: &Value, annotation: &str) -> Vec<String> {
-    let list = manifest::annotation(project, annotation).unwrap_or_default();
-    list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty()).map(str::to_owned).collect()
-}
-
-/// The projects whose power an object hands out.
-fn projects(key: &ObjectKey, object: &Value) -> Vec<String> {
-    match key.kind {
-        Kind::Application => vec![application::project(object).to_owned()],
-        Kind::AppProject => vec![key.name.name.clone()],
-        Kind::ApplicationSet => access::sets::projects(object),
-        _ => Vec::new(),
-    }
-}
-
-/// The project of an Application that is there.
-fn project_named(state: &State, application: &NamespacedName) -> Option<String> {
-    let record = state.object(&ObjectKey::application(application))?;
-    Some(application::project(&record.value()).to_owned())
-}
-
 /// The Applications above one, the nearest first: whoever tracks it, or the set that made it.
 #[must_use]
 pub fn ancestors(state: &State, application: &NamespacedName) -> Vec<NamespacedName> {
@@ -303,7 +113,7 @@ fn owner(state: &State, application: &ObjectKey) -> ObjectKey {
 }
 
 /// The Application that an object is tracked by, named `<name>` or `<namespace>_<name>`.
-fn tracker(object: &Value) -> Option<NamespacedName> {
+pub(crate) fn tracker(object: &Value) -> Option<NamespacedName> {
     let tracking = manifest::annotation(object, TRACKING_ANNOTATION)?;
     let name = tracking.split(':').next().filter(|name| !name.is_empty())?;
     Some(match name.split_once('_') {
@@ -377,12 +187,33 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
     }
 }
 
+/// The patterns in [`CHILD_PROJECTS`] of a project.
+#[must_use]
+pub fn child_projects(state: &State, project: &str) -> Vec<String> {
+    listed(state, project, CHILD_PROJECTS)
+}
+
+/// The patterns in an annotation of a project.
+pub(crate) fn listed(state: &State, project: &str, annotation: &str) -> Vec<String> {
+    let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project);
+    let Some(record) = state.object(&key).filter(|record| record.body.contains(annotation)) else {
+        return Vec::new();
+    };
+    patterns(&record.value(), annotation)
+}
+
+pub(crate) fn patterns(project: &Value, annotation: &str) -> Vec<String> {
+    let list = manifest::annotation(project, annotation).unwrap_or_default();
+    list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty()).map(str::to_owned).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
     use windlass_protocol::json;
 
     use super::*;
+    use crate::access::hub_objects::{NotAllowed, authorize, managed_settings};
 
     fn state(objects: &[Value]) -> State {
         let mut state = State::default();

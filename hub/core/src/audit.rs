@@ -13,8 +13,7 @@ use windlass_protocol::{
 
 use crate::{
     Command, Envelope, ObjectKey, State,
-    access::{POLICY_CONFIG_MAP, applications::is_rollback},
-    changes::{self, FieldChange},
+    changes::{self, FieldChange, sync_request::is_rollback},
     command::{Part, Write},
 };
 
@@ -286,3 +285,6 @@ fn lines(old: &Value, new: &Value) -> String {
 fn listed(parts: impl Iterator<Item = String>) -> String {
     parts.take(TEXT_CHARS_MAX).collect::<Vec<_>>().join("; ")
 }
+
+/// The ConfigMap that contains the RBAC policy.
+pub const POLICY_CONFIG_MAP: &str = "argocd-rbac-cm";

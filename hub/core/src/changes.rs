@@ -1,5 +1,7 @@
 //! The fields that a write changes: permissions depend on them, and the audit names them.
 
+pub(crate) mod sync_request;
+
 use std::collections::BTreeSet;
 
 use serde_json::Value;

@@ -45,6 +45,8 @@ use self::{
     budget::{Budget, ParameterSets},
     engine::Engine,
 };
+
+pub use self::run::GeneratorCount;
 pub use self::{
     clusters::ClusterView,
     conditions::{ApplicationSetCondition, conditions},
@@ -56,7 +58,6 @@ pub use self::{
     run::GeneratorRun,
     size::Size,
 };
-use crate::planner::sets::GeneratorCount;
 
 /// What generators may ask the shell for; the shell answers from trees at a pinned commit.
 ///

@@ -103,7 +103,7 @@ pub fn check_application(
         if !source.repo_url.is_empty() && !is_source_permitted(&project.source_repos, &source.repo_url) {
             let message = format!(
                 "application repo {} is not permitted in project '{project_name}'",
-                crate::access::without_password(&source.repo_url)
+                without_password(&source.repo_url)
             );
             denials.push(Denial::new(Rule::SourceRepo, message));
         }
@@ -287,4 +287,29 @@ pub(crate) fn is_app_namespace_permitted(project: &AppProjectSpec, namespace: &s
                 None => glob::matches(pattern, namespace, Dialect::Text),
             }
         })
+}
+
+/// On a Rollout: the projects that its members had when it began. Another project may use their names later.
+pub(crate) const PROJECTS_LABEL: &str = "windlass.io/project";
+
+/// The name of the one project, else a digest.
+pub(crate) fn projects_label<'a>(projects: impl Iterator<Item = &'a str>) -> String {
+    const LABEL_MAX: usize = 63;
+    let all = projects.collect::<std::collections::BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(",");
+    if all.len() > LABEL_MAX || all.contains(',') {
+        windlass_protocol::ids::Digest::of(all.as_bytes()).short()
+    } else {
+        all
+    }
+}
+
+/// A URL of the web without the user and the password that may stand in it.
+#[must_use]
+pub fn without_password(url: &str) -> String {
+    if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://")
+        && let Some((user, _)) = rest.split('/').next().and_then(|server| server.rsplit_once('@'))
+    {
+        return format!("{scheme}://{}", rest.get(user.len() + 1..).unwrap_or_default());
+    }
+    url.to_owned()
 }

@@ -16,23 +16,14 @@ use windlass_protocol::{
 
 use crate::state::ObjectKey;
 
-/// Largest object; etcd takes 1.5 MiB, so that nothing is refused here that a Kubernetes API would commonly hold.
-pub const OBJECT_BYTES_MAX: usize = 1024 * 1024;
+pub use windlass_protocol::schema::prune::{OBJECT_BYTES_MAX, Scope, prune};
+
 /// RFC 1123 subdomain.
 const NAME_MAX: usize = 253;
 /// RFC 1123 label, for namespaces and the values of labels.
 const LABEL_MAX: usize = 63;
 /// All annotations of one object together, as Kubernetes.
 const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
-
-/// Which part of an object a write is about; the other one is left as it is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    /// Everything but `status`, for kinds that have it as a sub-resource.
-    Main,
-    /// Only `status`.
-    Status,
-}
 
 /// Checks an object of the API; fields that its kind does not have are no error: [`prune`] finds them.
 ///
@@ -57,27 +48,6 @@ pub fn validate(key: &ObjectKey, scope: Scope, value: &Value) -> Result<(), Vec<
         }
     }
     if errors.is_empty() { Ok(()) } else { Err(errors) }
-}
-
-/// Takes away what the kind does not have and fields that are null, and sets defaults; gives the paths of unknown fields.
-pub fn prune(kind: Kind, scope: Scope, value: &mut Value) -> Vec<String> {
-    let mut unknown = Vec::new();
-    let schema = schema::of(kind);
-    match (scope, schema.field("status")) {
-        (Scope::Status, Some(status)) => {
-            if let Some(part) = value.get_mut("status") {
-                structure::prune(status, part, "status", &mut unknown);
-            }
-        }
-        (Scope::Main | Scope::Status, _) => {
-            let kept = if kind.info().status { json::remove(value, &["status"]) } else { None };
-            structure::prune(schema, value, "", &mut unknown);
-            if let Some(status) = kept {
-                json::set(value, &["status"], status);
-            }
-        }
-    }
-    unknown
 }
 
 /// Whether a write of a scope stores a field at the top.

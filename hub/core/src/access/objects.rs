@@ -1,11 +1,9 @@
 //! What each kind of the hub's API is in the words of policies.
 
-use std::collections::BTreeSet;
-
 use serde_json::Value;
 use windlass_protocol::{
     application,
-    ids::{Digest, NamespacedName},
+    ids::NamespacedName,
     json, manifest,
     resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL, own_server},
 };
@@ -16,7 +14,12 @@ use super::{
     rights::Rights,
     sets,
 };
-use crate::{ObjectKey, ObjectRecord, State};
+use crate::{
+    ObjectKey, ObjectRecord, State,
+    projects::{PROJECTS_LABEL, projects_label, without_password},
+};
+
+pub(super) use crate::changes::sync_request::items;
 
 /// What is done to an object as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -272,17 +275,6 @@ pub fn qualified(project: &str, NamespacedName { namespace, name }: &NamespacedN
     if namespace == CONTROL_NAMESPACE { [project, name].join("/") } else { [project, namespace, name].join("/") }
 }
 
-/// A URL of the web without the user and the password that may stand in it.
-#[must_use]
-pub fn without_password(url: &str) -> String {
-    if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://")
-        && let Some((user, _)) = rest.split('/').next().and_then(|server| server.rsplit_once('@'))
-    {
-        return format!("{scheme}://{}", rest.get(user.len() + 1..).unwrap_or_default());
-    }
-    url.to_owned()
-}
-
 /// How policies name a repository or a cluster.
 pub(super) fn scoped(project: &str, url: &str) -> String {
     let url = without_password(url.trim());
@@ -294,22 +286,8 @@ pub(super) fn scoped(project: &str, url: &str) -> String {
     }
 }
 
-pub(super) fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
-    list.and_then(Value::as_array).into_iter().flatten()
-}
-
 pub(super) fn servers(cluster: &Value) -> impl Iterator<Item = &str> {
     items(cluster.pointer("/spec/servers")).filter_map(Value::as_str)
-}
-
-/// On a Rollout: the projects that its members had when it began. Another project may use their names later.
-pub(crate) const PROJECTS_LABEL: &str = "windlass.io/project";
-
-/// The name of the one project, else a digest.
-pub(crate) fn projects_label<'a>(projects: impl Iterator<Item = &'a str>) -> String {
-    const LABEL_MAX: usize = 63;
-    let all = projects.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(",");
-    if all.len() > LABEL_MAX || all.contains(',') { Digest::of(all.as_bytes()).short() } else { all }
 }
 
 fn on_members<'a>(

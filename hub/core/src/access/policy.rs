@@ -16,9 +16,7 @@ use super::{
     need::Resource,
     pattern::{MatchMode, Pattern},
 };
-use crate::{ObjectKey, State, projects::is_app_namespace_permitted};
-
-pub const POLICY_CONFIG_MAP: &str = "argocd-rbac-cm";
+use crate::{ObjectKey, State, audit::POLICY_CONFIG_MAP, projects::is_app_namespace_permitted};
 
 #[derive(Debug, Default)]
 pub struct Policy {

@@ -13,10 +13,10 @@ use windlass_protocol::{
 
 use super::Transaction;
 use crate::{
-    access,
     command::{Rejection, Write},
     feature::Feature,
     gating::Rolling,
+    projects::{PROJECTS_LABEL, projects_label},
     state::{AssignmentRecord, GatesRecord, MemberState, Members, ObjectKey, RolloutRecord, Stage, is_proven},
 };
 
@@ -66,7 +66,7 @@ impl Transaction {
         }
         let members = steps.iter().flat_map(|step| &step.members);
         let projects = members.filter_map(|it| self.state.object(&ObjectKey::application(&it.application)));
-        let projects = access::projects_label(projects.map(|record| record.project()));
+        let projects = projects_label(projects.map(|record| record.project()));
         let spec = RolloutSpec {
             owner_kind: owner.kind.info().name.to_owned(),
             owner: owner.name.clone(),
@@ -91,7 +91,7 @@ impl Transaction {
             "metadata": {"name": name.name, "namespace": name.namespace},
         });
         if self.state.has(Feature::RolloutProjects) {
-            json::set(&mut body, &["metadata", "labels", access::PROJECTS_LABEL], json!(projects));
+            json::set(&mut body, &["metadata", "labels", PROJECTS_LABEL], json!(projects));
         }
         self.write(&Write::Create { key, uid: uid.to_owned(), body: body.to_string(), sealed: None })
     }

@@ -8,6 +8,7 @@ use windlass_protocol::{
     ids::{Digest, NamespacedName},
     json,
     resource::{ApplicationSetSpec, ApplicationSpec, Kind, RESOURCES_FINALIZER, parse},
+    schema::prune::{OBJECT_BYTES_MAX, Scope, prune},
     strategic, yaml,
 };
 
@@ -16,7 +17,6 @@ use super::{
     engine::{Template, is_zero},
     names::check_name,
 };
-use crate::validate::{OBJECT_BYTES_MAX, Scope, prune};
 
 /// The generator's template over the set's, as `mergo.Merge` does it in Argo CD: what the generator leaves out or empty comes
 /// from the set; maps are merged, lists are not.

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{ids::Digest, resource::ApplicationSetSpec};
 
 use super::{GenerateError, Generated};
-use crate::planner::sets::GeneratorCount;
 
 /// What the generators of a set gave.
 #[derive(Clone, Debug)]
@@ -66,4 +66,13 @@ pub(super) fn tells_time(spec: &ApplicationSetSpec) -> bool {
         }
     }
     spec.go_template && serde_json::to_value(spec).map_or(true, |spec| any(&spec))
+}
+
+/// How many sets of parameters one generator gave. One that gave some and gives none now has turned empty.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GeneratorCount {
+    /// Its place in the spec: `generators[0].git`, a nested one `generators[1].merge[0].list`.
+    pub generator: String,
+    /// The number, before any limit of the set.
+    pub count: u64,
 }

@@ -12,7 +12,6 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{
     ids::Digest,
@@ -31,15 +30,6 @@ use crate::{
 
 /// Problems that a condition lists. One for every Application would make the status too large to store.
 const PROBLEMS_MAX: usize = 20;
-
-/// How many sets of parameters one generator gave. One that gave some and gives none now has turned empty.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GeneratorCount {
-    /// Its place in the spec: `generators[0].git`, a nested one `generators[1].merge[0].list`.
-    pub generator: String,
-    /// The number, before any limit of the set.
-    pub count: u64,
-}
 
 /// What to do for one ApplicationSet, in this order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

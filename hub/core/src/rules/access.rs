@@ -6,7 +6,6 @@ use serde_json::Value;
 use windlass_protocol::{
     application,
     ask::{AskRequest, AskScope},
-    ids::NamespacedName,
     json,
     manifest::{self, ResourceKey, Scope},
     message::Permitted,
@@ -18,7 +17,7 @@ use windlass_protocol::{
 
 use super::{accounts, names, settings_key};
 use crate::{
-    app_of_apps::{self, NotAllowed},
+    app_of_apps,
     projects::{self, ClusterEntry, Destinations, ResolvedDestination},
     state::{ObjectKey, State},
 };
@@ -136,19 +135,6 @@ impl ProjectAccess {
             return Err(NotPermitted::Namespace { namespace: object.namespace.clone(), project: project() });
         }
         Ok(())
-    }
-}
-
-/// Checks that an Application may see an existing object of the hub's own API: the object must be one that it could take over.
-///
-/// # Errors
-/// [`NotAllowed`] if the object belongs to another project or is a setting of the hub.
-pub fn check_hub_object(state: &State, parent: &NamespacedName, key: &ObjectKey) -> Result<(), NotAllowed> {
-    let Some(record) = state.object(key).filter(|_| *key != ObjectKey::application(parent)) else { return Ok(()) };
-    match app_of_apps::authorize(state, parent, key, &record.value()) {
-        // These two limit what a manifest may contain, and are checked after the object's project.
-        Ok(()) | Err(NotAllowed::Raise { .. } | NotAllowed::Reach(..)) => Ok(()),
-        Err(denied) => Err(denied),
     }
 }
 

@@ -8,7 +8,7 @@ use windlass_protocol::{
 };
 
 use super::{BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, shorten};
-use crate::{access::POLICY_CONFIG_MAP, audit::RETENTION_SETTING};
+use crate::audit::{POLICY_CONFIG_MAP, RETENTION_SETTING};
 
 /// Windlass implements none of its keys: they are flags of Argo CD's own components.
 const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";

@@ -9,13 +9,11 @@ use regex::Regex;
 use serde_json::{Map, Value};
 use windlass_protocol::{
     resource::FieldError,
-    schema::{ListType, Schema, SchemaKind},
+    schema::{ListType, Schema, SchemaKind, prune::field_path},
 };
 
 /// Problems that one object is told of; whoever makes more mistakes mends these first.
 const ERRORS_MAX: usize = 100;
-/// Unknown fields that one object is told of.
-const UNKNOWN_MAX: usize = 100;
 
 /// Every problem of a value below `path`.
 pub(super) fn check(schema: &Schema, value: &Value, path: &str, errors: &mut Vec<FieldError>) {
@@ -117,7 +115,7 @@ fn check_list(schema: &Schema, list: &[Value], path: &str, errors: &mut Vec<Fiel
 fn check_map(schema: &Schema, map: &Map<String, Value>, path: &str, errors: &mut Vec<FieldError>) {
     let missing = |field: &&String| map.get(*field).is_none_or(Value::is_null);
     for field in schema.required().iter().filter(missing) {
-        errors.push(FieldError::new(join(path, field), "Required value"));
+        errors.push(FieldError::new(field_path(path, field), "Required value"));
     }
     for (field, value) in map {
         let inner = match schema.field(field) {
@@ -126,49 +124,7 @@ fn check_map(schema: &Schema, map: &Map<String, Value>, path: &str, errors: &mut
             None => schema.values(),
         };
         if let Some(inner) = inner {
-            check(inner, value, &join(path, field), errors);
+            check(inner, value, &field_path(path, field), errors);
         }
     }
-}
-
-/// Takes away what the schema does not name and fields that are null, sets defaults, and gives the paths of the unknown.
-pub(super) fn prune(schema: &Schema, value: &mut Value, path: &str, unknown: &mut Vec<String>) {
-    match value {
-        Value::Array(list) => {
-            let Some(items) = schema.items() else { return };
-            for (index, item) in list.iter_mut().enumerate() {
-                prune(items, item, &format!("{path}[{index}]"), unknown);
-            }
-        }
-        Value::Object(map) if schema.kind() == SchemaKind::Object => prune_map(schema, map, path, unknown),
-        _ => {}
-    }
-}
-
-fn prune_map(schema: &Schema, map: &mut Map<String, Value>, path: &str, unknown: &mut Vec<String>) {
-    map.retain(|field, value| match (schema.field(field), schema.values()) {
-        (Some(_), _) => !value.is_null(),
-        (None, Some(_)) => true,
-        (None, None) if schema.preserves_unknown() => true,
-        (None, None) => {
-            if unknown.len() < UNKNOWN_MAX {
-                unknown.push(join(path, field));
-            }
-            false
-        }
-    });
-    for (field, value) in map.iter_mut() {
-        if let Some(inner) = schema.field(field).or_else(|| schema.values()) {
-            prune(inner, value, &join(path, field), unknown);
-        }
-    }
-    for (field, inner) in schema.fields() {
-        if let Some(default) = inner.default() {
-            map.entry(field).or_insert_with(|| default.clone());
-        }
-    }
-}
-
-fn join(path: &str, field: &str) -> String {
-    if path.is_empty() { field.to_owned() } else { format!("{path}.{field}") }
 }

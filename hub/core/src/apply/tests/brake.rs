@@ -9,8 +9,8 @@ use windlass_protocol::resource::{
 use super::*;
 use crate::{
     command::Undeletion,
-    generate::{Generated, GeneratorRun},
-    planner::sets::{self, GeneratorCount, SetPlan},
+    generate::{Generated, GeneratorCount, GeneratorRun},
+    planner::sets::{self, SetPlan},
 };
 
 const SET: &str = "set-uid";

@@ -9,10 +9,9 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::GeneratorCount;
 use crate::{
     command::{Part, Write},
-    generate::{GeneratorRun, conditions},
+    generate::{GeneratorCount, GeneratorRun, conditions},
     state::{ObjectKey, ObjectRecord},
 };
 

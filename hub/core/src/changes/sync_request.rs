@@ -1,0 +1,51 @@
+//! Classification of a requested sync, which both authorization and the audit log need.
+
+use serde_json::Value;
+use windlass_protocol::{application_status::{self, ApplicationStatus}, json};
+
+pub(crate) fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
+    object
+        .get(field)
+        .filter(|value| !value.is_null() && **value != "" && value.as_array().is_none_or(|list| !list.is_empty()))
+}
+
+/// Whether it deploys exactly what the history says was deployed before, and in no other way than the Application does: with force,
+/// or options of its own, it could delete anything.
+pub(crate) fn is_rollback(application: &Value, sync: &Value) -> bool {
+    let is_it = |entry: &Value| {
+        ["revision", "revisions"].into_iter().all(|field| given(sync, field) == given(entry, field))
+            && ["source", "sources", "manifests"]
+                .into_iter()
+                .all(|field| given(sync, field).is_none_or(|asked| Some(asked) == entry.get(field)))
+    };
+    let is_whole = given(sync, "source").or_else(|| given(sync, "sources")).is_some();
+    let is_own = |option: &Value| items(application.pointer("/spec/syncPolicy/syncOptions")).any(|own| own == option);
+    let is_plain = !is_forced(sync) && given(sync, "resources").is_none() && items(sync.get("syncOptions")).all(is_own);
+    is_plain
+        && (is_whole || names_revision(application, sync))
+        && ApplicationStatus::of(application).history().iter().any(is_it)
+}
+
+fn is_forced(sync: &Value) -> bool {
+    ["apply", "hook"]
+        .into_iter()
+        .any(|way| json::at(sync, &["syncStrategy", way, "force"]).is_some_and(|it| *it != false))
+}
+
+/// Whether it names a revision that is neither the target nor the commit that the target is at.
+pub(crate) fn names_revision(application: &Value, sync: &Value) -> bool {
+    let is_other = |asked: &Value, source: &str, known: Option<&Value>| {
+        let target = application.pointer(source).and_then(|source| given(source, "targetRevision")?.as_str());
+        asked != "" && asked != target.unwrap_or("HEAD") && Some(asked) != known
+    };
+    let compared = ApplicationStatus::of(application).sync();
+    let revision = json::at(application, application_status::path::SYNC_REVISION);
+    let mut several = items(sync.get("revisions")).enumerate();
+    given(sync, "revision").is_some_and(|asked| is_other(asked, "/spec/source", revision))
+        || several
+            .any(|(place, asked)| is_other(asked, &format!("/spec/sources/{place}"), compared.revisions().get(place)))
+}
+
+pub(crate) fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
+    list.and_then(Value::as_array).into_iter().flatten()
+}
