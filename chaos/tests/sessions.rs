@@ -23,7 +23,11 @@ use windlass_hub::{
     replica::wall_clock,
     trust::{self, operator_key},
 };
-use windlass_hub_core::{Command, ObjectKey, State, command::Write, state::ClusterRecord, state::TrustRecord};
+use windlass_hub_core::{
+    Command, ObjectKey, State,
+    command::Write,
+    state::{ClusterRecord, TrustRecord},
+};
 use windlass_protocol::{ids::Digest, resource::Kind, time::Millis};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -109,7 +113,7 @@ impl Hub {
     }
 
     async fn begin_rotation(&self) -> String {
-        let sealer = operator_key(&self.config, None).unwrap();
+        let sealer = operator_key(&self.config.trust(), None).unwrap();
         let mut serial = 100;
         let serials = || {
             serial += 1;

@@ -53,7 +53,7 @@ fn main() {
     let folder = folder.path();
     fs::write(folder.join("operator.key"), "07".repeat(32)).unwrap();
     fs::set_permissions(folder.join("operator.key"), Permissions::from_mode(0o600)).unwrap();
-    let sealer = operator_key(&config(folder), None).unwrap();
+    let sealer = operator_key(&config(folder).trust(), None).unwrap();
     let blobs = BlobStore::open(&folder.join("blobs"), BlobOptions::default()).unwrap();
     let limits = BundleLimits { resources: 100, manifest_bytes: 1 << 20, bundle_bytes: 4 << 20 };
     let bundles = Bundles::new(blobs, Arc::clone(&sealer), limits);
@@ -83,7 +83,7 @@ fn main() {
 
 fn restore_it(folder: &Path) {
     let config = config(folder);
-    let sealer = operator_key(&config, None).unwrap();
+    let sealer = operator_key(&config.trust(), None).unwrap();
     let began = Instant::now();
     let input = BufReader::new(File::open(folder.join("backup")).unwrap());
     let made = restore(&config, &sealer, input, AdminAccess::Keep, NOW).unwrap();

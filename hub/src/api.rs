@@ -71,7 +71,7 @@ mod webhook;
 mod write;
 
 pub use self::{
-    backend::{Backend, BackendError, JoinToken, MadeBySet, RepositoryFields},
+    backend::{Answer, Backend, BackendError, BackupStream, JoinToken, MadeBySet, RepositoryFields, ScopedRequest},
     context::{ApiContext, ApiLimits},
     entry::ApiServer,
     serve::{Remote, serve},

@@ -25,12 +25,15 @@ use windlass_protocol::{
 use windlass_transport::identity::RootPin;
 
 use crate::{
-    api::{ApiContext, ApiLimits, ApiServer, Backend, BackendError, JoinToken, MadeBySet, RepositoryFields},
+    api::{
+        Answer, ApiContext, ApiLimits, ApiServer, Backend, BackendError, BackupStream, JoinToken, MadeBySet,
+        RepositoryFields, ScopedRequest,
+    },
     app_of_apps,
-    backup::{BackupDesk, BackupError, BackupStream},
+    backup::{BackupDesk, BackupError},
     blobs::Bundles,
     config::{Config, Limits},
-    gateway::{Answer, Questions, Registry, ScopedRequest, new_join_token},
+    gateway::{Questions, Registry, new_join_token},
     generator_trees::{self, Trees},
     polls::Polls,
     previews::Previews,

@@ -27,7 +27,9 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio_util::sync::CancellationToken;
 use windlass_engine::Environment;
-use windlass_hub_core::{Command, Effect, State, app_of_apps, command::ENVELOPE_OBJECTS_MAX, rules};
+use windlass_hub_core::{
+    Command, Effect, State, access::hub_objects, app_of_apps, command::ENVELOPE_OBJECTS_MAX, rules,
+};
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
     ids::{Incarnation, NamespacedName, ReceiptSeq},
@@ -36,11 +38,12 @@ use windlass_protocol::{
 };
 
 use self::slot::Slot;
-pub(crate) use self::{compare::compare, port::Port};
 use crate::{
     calendar,
     replica::{CommandError, millis, wall_clock},
 };
+
+pub(crate) use self::{compare::compare, port::Port};
 
 /// Signals within this time share a pass.
 const GATHER: Duration = Duration::from_millis(10);
@@ -136,7 +139,7 @@ impl Syncer {
         };
         syncer.tell(Vec::new()).await.ok()?;
         tracing::info!(incarnation = %syncer.incarnation, "this hub syncs to the hub's own API");
-        for (object, application) in app_of_apps::managed_settings(&port.replica.state()) {
+        for (object, application) in hub_objects::managed_settings(&port.replica.state()) {
             let annotation = app_of_apps::HUB_OBJECTS;
             tracing::warn!(%object, %application, annotation, "an Application manages a setting of the hub; its project should list it");
         }

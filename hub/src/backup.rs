@@ -37,23 +37,24 @@ use windlass_protocol::{
     time::Millis,
 };
 
-pub(crate) use self::{desk::BackupDesk, destination::open_source};
-pub use self::{
-    desk::BackupStream,
-    error::BackupError,
-    restore::{AdminAccess, Restored, restore},
-    s3::S3Error,
-    task::{BACKUP_OBJECT, Backups},
+use self::{
+    destination::blocking,
+    records::{End, Record, RecordReader, RecordWriter},
 };
-
-use self::destination::blocking;
-use self::records::{End, Record, RecordReader, RecordWriter};
 use crate::{
     blobs::{Bundles, Contents},
     replica::Replica,
     sealing::Sealer,
     store::blobs::{BlobDigest, BlobLease},
     trust::{self, TrustMaterial},
+};
+
+pub(crate) use self::{desk::BackupDesk, destination::open_source};
+pub use self::{
+    error::BackupError,
+    restore::{AdminAccess, Restored, restore},
+    s3::S3Error,
+    task::{BACKUP_OBJECT, Backups},
 };
 
 /// Looks for a moment at which every blob of the state is here: a collection may run between two looks.

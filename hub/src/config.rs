@@ -16,15 +16,17 @@ use clap::Args;
 use ipnet::IpNet;
 use serde::Deserialize;
 
-pub use self::{
-    backup::{BackupSettings, S3Settings},
-    limits::Limits,
-    schedule::{Schedule, ScheduleError},
-};
 use crate::{
     outgoing::Addresses,
     providers::ProviderSettings,
     source::{POLL_JITTER, POLL_PERIOD},
+    trust::TrustConfig,
+};
+
+pub use self::{
+    backup::{BackupSettings, S3Settings},
+    limits::Limits,
+    schedule::{Schedule, ScheduleError},
 };
 
 /// Port of agents (UDP) and of the API (TCP).
@@ -212,6 +214,16 @@ pub enum ConfigError {
 }
 
 impl Config {
+    /// Returns the settings that concern keys and certificates.
+    #[must_use]
+    pub fn trust(&self) -> TrustConfig {
+        TrustConfig {
+            data: self.data.clone(),
+            operator_key_file: self.operator_key_file.clone(),
+            agent_certificate: self.agent_certificate,
+        }
+    }
+
     /// Reads the file, if one is named, and puts environment and flags over it.
     ///
     /// # Errors

@@ -33,16 +33,17 @@ use windlass_transport::{
     identity::Subject,
 };
 
-pub(crate) use self::enrol::new_join_token;
-pub use self::{
-    ask::{Answer, Questions, ScopedRequest},
-    registry::{Registry, SessionCommand},
-};
 use self::{
     outbox::{GroupLedger, Outbox},
     rules::RulesCache,
 };
 use crate::{blobs::Bundles, replica::Replica, trust::Trust};
+
+pub(crate) use self::enrol::new_join_token;
+pub use self::{
+    ask::Questions,
+    registry::{Registry, SessionCommand},
+};
 
 /// The session ends because the hub says so; the reason text tells why.
 pub(crate) const CLOSE_SESSION: CloseCode = CloseCode(CloseCode::FIRST_FREE);

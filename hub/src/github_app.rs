@@ -1,5 +1,7 @@
 //! Signs as a GitHub App: a JSON web token (RS256) that is good for ten minutes.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -34,6 +36,10 @@ fn key(pem: &str) -> Option<signature::RsaKeyPair> {
     signature::RsaKeyPair::from_der(&der).or_else(|_| signature::RsaKeyPair::from_pkcs8(&der)).ok()
 }
 
+/// Returns the current time in whole seconds, for the claims of a JWT.
+pub(crate) fn now() -> Millis {
+    Millis::from_secs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
+}
 #[cfg(test)]
 mod tests {
     use serde_json::Value;

@@ -5,11 +5,8 @@
 use std::{collections::BTreeMap, os::unix::fs::DirBuilderExt as _, path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, bail};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use serde_json::json;
 use windlass_hub_core::Command;
-use windlass_protocol::resource::CONTROL_NAMESPACE;
 use windlass_transport::identity::RootPin;
 
 use crate::{
@@ -21,7 +18,7 @@ use crate::{
     sealing::Sealer,
     state::LiveState,
     store::{Identity, Store, StoreId, StoreOptions, disk},
-    trust::{ADMIN_KUBECONFIG, Trust, TrustError, operator_key, write_private},
+    trust::{ADMIN_KUBECONFIG, Trust, TrustError, kubeconfig, operator_key, write_private},
 };
 
 /// A restore makes everything in this folder of the data directory first: while it is there, the directory is no place for a new
@@ -66,13 +63,13 @@ pub async fn init(config: &Config) -> anyhow::Result<Initialized> {
     disk::keep_private(&config.data);
     let random = SystemRandom::new();
     let made_key = !config.operator_key_file.exists();
-    let sealer = operator_key(config, Some(random_bytes(&random)?))?;
+    let sealer = operator_key(&config.trust(), Some(random_bytes(&random)?))?;
     let cluster = StoreId::random()?;
     let short: String = cluster.to_string().chars().take(12).collect();
     let trust_domain = config.trust_domain.clone().unwrap_or_else(|| format!("windlass-{short}"));
     let serial_random = random.clone();
     let serial = move || u128::from_be_bytes(random_bytes(&serial_random).unwrap_or([1; 16])) >> 1;
-    let trust = Trust::create(config, &sealer, &trust_domain, FIRST_NODE, wall_clock(), serial)?;
+    let trust = Trust::create(&config.trust(), &sealer, &trust_domain, FIRST_NODE, wall_clock(), serial)?;
     let identity = Identity { cluster, node: FIRST_NODE, store: StoreId::random()? };
     let store = tokio::task::spawn_blocking(move || Store::create(&store_folder, identity, &StoreOptions::default()))
         .await
@@ -104,7 +101,7 @@ async fn found(
     let (cluster_id, trust_domain) = (identity.cluster.to_string(), trust_domain.to_owned());
     let bootstrap = Command::Bootstrap { cluster_id, trust_domain, uids };
     replica.propose("hub", "init", Vec::new(), bootstrap).await?;
-    let record = Trust::founding_record(config)?;
+    let record = Trust::founding_record(&config.trust())?;
     replica.propose("hub", "init", Vec::new(), Command::SetTrust { trust: record }).await?;
     let announce = Command::AnnounceHub {
         node: FIRST_NODE,
@@ -129,24 +126,6 @@ pub(crate) fn write_kubeconfig(config: &Config, roots: &str, token: &AdminToken)
     let path = config.data.join(ADMIN_KUBECONFIG);
     write_private(&path, kubeconfig(&format!("https://{server}"), roots, token.expose()).as_bytes())?;
     Ok(path)
-}
-
-/// A kubeconfig for one server and one token.
-#[must_use]
-pub fn kubeconfig(server: &str, roots: &str, token: &str) -> String {
-    let config = json!({
-        "apiVersion": "v1",
-        "kind": "Config",
-        "current-context": "windlass",
-        "clusters": [{"name": "windlass", "cluster": {
-            "server": server, "certificate-authority-data": STANDARD.encode(roots),
-        }}],
-        "users": [{"name": "windlass", "user": {"token": token}}],
-        "contexts": [{"name": "windlass", "context": {
-            "cluster": "windlass", "user": "windlass", "namespace": CONTROL_NAMESPACE,
-        }}],
-    });
-    windlass_protocol::yaml::to_yaml(&config)
 }
 
 fn random_bytes<const N: usize>(random: &SystemRandom) -> anyhow::Result<[u8; N]> {

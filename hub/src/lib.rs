@@ -33,6 +33,7 @@ mod generator_trees;
 mod github_app;
 pub mod group;
 pub mod init;
+pub mod membership;
 pub mod node;
 mod outgoing;
 pub mod peer_requests;

@@ -21,7 +21,7 @@ use crate::{
     gateway::{Gateway, Registry},
     group::{
         GroupService,
-        announce::{SOFTWARE, announce, announcement},
+        announce::{announce, announcement},
         clock::tell_clock,
         compare::compare,
         elections::watch_elections,
@@ -29,6 +29,7 @@ use crate::{
         keys::{KeyKeeper, keep_keys},
         members,
     },
+    membership::{self, SOFTWARE},
     peers::{Expected, PeerTls, Peers, PeersConfig},
     previews::Previews,
     providers::{Now, Providers},
@@ -86,8 +87,8 @@ impl Node {
                 anyhow::bail!("cannot read {data}: {error}. It has to belong to the user that the hub runs as")
             }
         }
-        let sealer = operator_key(config, None)?;
-        let trust = Arc::new(Trust::load(config, &sealer)?);
+        let sealer = operator_key(&config.trust(), None)?;
+        let trust = Arc::new(Trust::load(&config.trust(), &sealer)?);
         let (replica, peers) = start_replica(config, &trust, &sealer).await?;
         let node = replica.raft().identity().node;
         let names = names(config);
@@ -144,7 +145,7 @@ impl Node {
     pub async fn stop(self) {
         // Before anything is closed: writes that wait for the new leader are still answered here.
         if self.replica.leads()
-            && let Err(reason) = members::yield_leadership(&self.replica, None).await
+            && let Err(reason) = membership::yield_leadership(&self.replica, None).await
         {
             tracing::debug!(reason, "leadership not handed over");
         }

@@ -24,7 +24,7 @@ use serde::Deserialize;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use windlass_hub_core::{
     State,
-    generate::provider::{Answer, Inquiry, Objects as Lookup, ProviderError, Request},
+    generate::provider::{Answer, ProviderError, Request},
 };
 
 use self::{client::Client, objects::Objects, question::Question};
@@ -32,6 +32,8 @@ use crate::{
     outgoing::Addresses,
     sealing::{SealError, Sealer},
 };
+
+pub use self::client::ask_once;
 
 /// Questions that are followed at a time: a matrix over the repositories of a large organisation fits.
 const QUESTIONS_MAX: usize = 20_000;
@@ -167,12 +169,4 @@ impl Providers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Question>> {
         self.questions.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Asks once, without a hub: for previews.
-///
-/// # Errors
-/// As for a set.
-pub async fn ask_once(request: &Request, objects: &(dyn Lookup + Sync)) -> Result<Answer, ProviderError> {
-    Client::new(Vec::new(), Addresses::default()).inquire(Inquiry::new(request, objects)?).await
 }

@@ -24,11 +24,11 @@ use windlass_protocol::{
     json,
 };
 
-pub use self::file::KeyFileProblem;
-pub(crate) use self::keys::{names, sealed_with};
-
 use self::keys::{Derived, Keys, OperatorKey};
 use crate::state::LiveState;
+
+pub use self::file::KeyFileProblem;
+pub(crate) use self::keys::{names, outdated, sealed_with};
 
 /// Bytes of an operator key.
 pub const OPERATOR_KEY_BYTES: usize = 32;

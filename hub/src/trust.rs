@@ -24,15 +24,16 @@ use std::{
     time::Duration,
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::json;
 use windlass_hub_core::state::{KeyId, TrustRecord};
-use windlass_protocol::{hex, ids::Digest, time::Millis};
+use windlass_protocol::{hex, ids::Digest, resource::CONTROL_NAMESPACE, time::Millis};
 use windlass_transport::identity::{
     HubNames, Identity, IdentityError, IssuingAuthority, KeyMaterial, RootPin, SubjectKey, TrustBundle, TrustDomain,
     TrustDomainName, Validity,
 };
 
 use crate::{
-    config::Config,
     replica::millis,
     sealing::{OPERATOR_KEY_BYTES, SealError, Sealer, sealed_with},
     store::disk,
@@ -50,6 +51,17 @@ const ISSUER_LIFE: Millis = Millis::from_secs(5 * 365 * 24 * 3600);
 /// A hub's own certificate holds for so long before and after it is made, which happens at each start: a hub whose clock is a year
 /// ahead is still believed, and believes the others. Some clients take none that holds for more than 825 days.
 const HUB_LIFE: Millis = Millis::from_secs(400 * 24 * 3600);
+
+/// The part of the hub's configuration that concerns keys and certificates.
+#[derive(Clone, Debug)]
+pub struct TrustConfig {
+    /// The hub's data directory.
+    pub data: PathBuf,
+    /// The file with the operator keys.
+    pub operator_key_file: PathBuf,
+    /// The lifetime of the certificates that this hub issues to agents.
+    pub agent_certificate: Duration,
+}
 
 /// Keys and certificates of this node; replaced while it runs.
 #[derive(Debug)]
@@ -98,7 +110,7 @@ impl Trust {
     /// # Errors
     /// [`TrustError`] when something cannot be made or written.
     pub fn create(
-        config: &Config,
+        config: &TrustConfig,
         sealer: &Sealer,
         trust_domain: &str,
         node: u64,
@@ -121,7 +133,7 @@ impl Trust {
     /// # Errors
     /// [`TrustError`] when something cannot be written.
     pub fn adopt(
-        config: &Config,
+        config: &TrustConfig,
         sealer: &Sealer,
         issuer_key: &KeyMaterial,
         chain: &str,
@@ -139,7 +151,7 @@ impl Trust {
     /// # Errors
     /// [`TrustError`] when the root cannot be opened, or something cannot be written.
     pub(crate) fn restore(
-        config: &Config,
+        config: &TrustConfig,
         sealer: &Sealer,
         root: &TrustRecord,
         node: u64,
@@ -156,7 +168,7 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError::Io`] when this node did not make the root.
-    pub fn founding_record(config: &Config) -> Result<TrustRecord, TrustError> {
+    pub fn founding_record(config: &TrustConfig) -> Result<TrustRecord, TrustError> {
         let folder = folder(config);
         let read = |name: &str| {
             let path = folder.join(name);
@@ -176,7 +188,7 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`] when a file is missing, or sealed with another operator key.
-    pub fn load(config: &Config, sealer: &Sealer) -> Result<Self, TrustError> {
+    pub fn load(config: &TrustConfig, sealer: &Sealer) -> Result<Self, TrustError> {
         let folder = folder(config);
         let keys = Keys::load(&folder, sealer)?;
         let agent_life = millis(config.agent_certificate);
@@ -264,7 +276,7 @@ impl Trust {
 ///
 /// # Errors
 /// [`TrustError::OperatorKey`] with what to do.
-pub fn operator_key(config: &Config, create: Option<[u8; OPERATOR_KEY_BYTES]>) -> Result<Arc<Sealer>, TrustError> {
+pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES]>) -> Result<Arc<Sealer>, TrustError> {
     let path = &config.operator_key_file;
     let bad = |message: String| TrustError::OperatorKey { path: path.clone(), message };
     if let (Some(key), false) = (create, path.exists()) {
@@ -330,7 +342,7 @@ fn context(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-fn folder(config: &Config) -> PathBuf {
+fn folder(config: &TrustConfig) -> PathBuf {
     config.data.join("trust")
 }
 
@@ -342,4 +354,22 @@ fn validity(now: Millis, life: Millis) -> Result<Validity, IdentityError> {
 fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> TrustError {
     let path = path.to_owned();
     move |source| TrustError::Io { action, path, source }
+}
+
+/// A kubeconfig for one server and one token.
+#[must_use]
+pub fn kubeconfig(server: &str, roots: &str, token: &str) -> String {
+    let config = json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "windlass",
+        "clusters": [{"name": "windlass", "cluster": {
+            "server": server, "certificate-authority-data": STANDARD.encode(roots),
+        }}],
+        "users": [{"name": "windlass", "user": {"token": token}}],
+        "contexts": [{"name": "windlass", "context": {
+            "cluster": "windlass", "user": "windlass", "namespace": CONTROL_NAMESPACE,
+        }}],
+    });
+    windlass_protocol::yaml::to_yaml(&config)
 }

@@ -1,28 +1,25 @@
 //! What the API asks of the rest of this hub: blobs, Git, agents, keys and backups lie behind one trait.
 
-use std::{fmt, time::Duration};
+use std::{fmt, io, time::Duration};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{future::BoxFuture, stream::BoxStream};
 use http::HeaderMap;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_engine::sync::Managed;
 use windlass_hub_core::ObjectKey;
 use windlass_protocol::{
-    ask::AskError,
+    ask::{AskError, AskRequest, AskScope},
     ids::{Digest, NamespacedName},
     resource::ApplicationSource,
     time::Millis,
 };
 use windlass_transport::identity::RootPin;
 
+use crate::{replica::CommandError, source::Authorship};
+
 pub use crate::repositories::RepositoryFields;
-use crate::{
-    backup::BackupStream,
-    gateway::{Answer, ScopedRequest},
-    replica::CommandError,
-    source::Authorship,
-};
 
 /// The rest of this hub, as the API needs it. What the replicated state answers is not asked here.
 pub trait Backend: Send + Sync {
@@ -139,3 +136,28 @@ impl fmt::Debug for JoinToken {
         f.debug_struct("JoinToken").field("expires_at", &self.expires_at).finish_non_exhaustive()
     }
 }
+
+/// A backup on its way: an error as its last piece means that it has no end.
+pub struct BackupStream {
+    /// The name for the file: when it was made.
+    pub name: String,
+    pub pieces: BoxStream<'static, io::Result<Bytes>>,
+}
+
+impl fmt::Debug for BackupStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BackupStream").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// A request with the limits of the Application's project.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ScopedRequest {
+    pub request: AskRequest,
+    pub scope: AskScope,
+    /// The hub cannot filter the result, so the request fails if the agent does not enforce the scope.
+    pub must_be_enforced: bool,
+}
+
+/// The parts of an agent's answer, as they come; an error is the last. Dropping it cancels the question.
+pub type Answer = BoxStream<'static, Result<Bytes, AskError>>;

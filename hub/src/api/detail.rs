@@ -6,11 +6,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 use serde_json::{Value, json, value::RawValue};
 use windlass_hub_core::{
-    ObjectKey, State, app_of_apps,
-    rules::{
-        access::check_hub_object,
-        withhold::{self, Corrections},
-    },
+    ObjectKey, State,
+    access::hub_objects::check_hub_object,
+    app_of_apps,
+    rules::withhold::{self, Corrections},
     status::reported_start,
 };
 use windlass_protocol::{

@@ -15,8 +15,8 @@ use super::{
     error::ApiError,
 };
 use crate::{
-    group::{keys::outdated, members},
-    sealing::Names,
+    membership,
+    sealing::{Names, outdated},
     trust,
 };
 
@@ -88,7 +88,7 @@ impl ApiServer {
         let this = replica.raft().identity().node;
         let mut away = Vec::new();
         for node in state.without_key(key).filter(|node| *node != this) {
-            if members::status_of(replica, node).await.is_none() {
+            if membership::status_of(replica, node).await.is_none() {
                 away.push(node);
             }
         }

@@ -17,7 +17,7 @@ use super::{
     route::HubAction,
 };
 use crate::{
-    group::{join::new_token, members},
+    membership::{self, new_token},
     peer_requests::MemberStatus,
     peers::PeerStatus,
     raft::{Role, Status},
@@ -63,10 +63,10 @@ impl ApiServer {
         nodes.extend(status.learners.keys().map(|node| (*node, "learner")));
         let asking = nodes.keys().filter(|node| **node != status.node).copied();
         let asking: FuturesUnordered<_> =
-            asking.map(|node| async move { (node, members::status_of(replica, node).await) }).collect();
+            asking.map(|node| async move { (node, membership::status_of(replica, node).await) }).collect();
         let mut said: BTreeMap<u64, MemberStatus> =
             asking.filter_map(|(node, said)| async move { Some((node, said?)) }).collect().await;
-        said.insert(status.node, members::own_status(replica, self.context.backend.sessions()));
+        said.insert(status.node, membership::own_status(replica, self.context.backend.sessions()));
         let peers = replica.peers().map(crate::peers::Peers::status).unwrap_or_default();
         let entry = |(node, kind): (u64, &str)| {
             let link = peers.iter().find(|peer| peer.node == node);
@@ -121,7 +121,7 @@ impl ApiServer {
                 replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
             }
             HubAction::Lead => {
-                members::transfer(replica, Some(node)).await.map_err(ApiError::unavailable)?;
+                membership::transfer(replica, Some(node)).await.map_err(ApiError::unavailable)?;
             }
         }
         let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 200});

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Propagation, ResumePoint, Scope,
 };
-use windlass_hub_core::{Command, ObjectKey, State, app_of_apps, status::RollingView};
+use windlass_hub_core::{Command, ObjectKey, State, access::hub_objects, app_of_apps, status::RollingView};
 use windlass_protocol::{
     application_status::{ApplicationStatus, ApplicationStatusMut},
     ids::{Incarnation, NamespacedName},
@@ -132,7 +132,7 @@ impl Port {
     pub(super) async fn apply(&self, application: &NamespacedName, apply: &Apply) -> Outcome {
         let applied = async {
             let key = object_key(&apply.key)?;
-            let allowed = app_of_apps::authorize(&self.replica.state(), application, &key, &apply.manifest);
+            let allowed = hub_objects::authorize(&self.replica.state(), application, &key, &apply.manifest);
             allowed.map_err(|error| Failure::new(FailureReason::Rejected, error.to_string()))?;
             let written = self.api.apply_for(application, &key, apply).await?;
             // As the next observation shows it: what was healthy before a change is not therefore healthy after it.

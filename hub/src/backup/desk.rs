@@ -1,17 +1,14 @@
 //! Backups that somebody asks for through the API: one at a time, streamed while they are made.
 
-use std::{fmt, io, sync::Arc};
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use futures::{
-    StreamExt as _,
-    stream::{self, BoxStream},
-};
+use futures::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use windlass_protocol::backup::file_name;
 
 use super::{Backup, BackupError, BackupSource, channel};
-use crate::replica::wall_clock;
+use crate::{api::BackupStream, replica::wall_clock};
 
 /// Backups being streamed at a time: each reads every blob.
 const STREAMS_MAX: usize = 2;
@@ -21,19 +18,6 @@ const STREAMS_MAX: usize = 2;
 pub(crate) struct BackupDesk {
     source: BackupSource,
     places: Arc<Semaphore>,
-}
-
-/// A backup on its way: an error as its last piece means that it has no end.
-pub struct BackupStream {
-    /// The name for the file: when it was made.
-    pub name: String,
-    pub pieces: BoxStream<'static, io::Result<Bytes>>,
-}
-
-impl fmt::Debug for BackupStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BackupStream").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 impl BackupDesk {

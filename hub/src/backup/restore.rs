@@ -187,7 +187,7 @@ fn fill<R: Read>(
 ) -> Result<Restored, BackupError> {
     let Content { header, mut state, end } = read(&config.data.join("blobs"), reader)?;
     let serial = sealer.random()?.iter().take(16).fold(0_u128, |serial, byte| serial << 8 | u128::from(*byte)) >> 1;
-    let trust = Trust::restore(config, sealer, state.trust(), NODE, now, serial)?;
+    let trust = Trust::restore(&config.trust(), sealer, state.trust(), NODE, now, serial)?;
     let identity = Identity { cluster: StoreId::random()?, node: NODE, store: StoreId::random()? };
     let hub = announcement(config, Some(NODE), config.agent_addresses());
     let founder = Founder { identity, key: trust.issuer_digest(), hub: &hub, now };

@@ -248,7 +248,7 @@ async fn a_restored_group_has_everything_and_a_later_epoch() {
         assert_eq!(manifests[1]["data"]["k"], "aHVudGVyMg==");
     }
     // Certificates of the old group stay good: the root is the same, the issuing key is new.
-    let trust = trust::Trust::load(&config, &world.sealer).unwrap();
+    let trust = trust::Trust::load(&config.trust(), &world.sealer).unwrap();
     assert_eq!(trust.bundle().pem(), world.trust.roots);
     let (_, kubeconfig) = made.admin.unwrap();
     assert!(std::fs::read_to_string(kubeconfig).unwrap().contains("wla_"));

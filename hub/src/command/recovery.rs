@@ -80,7 +80,7 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
     let serve = super::serve_command(&config);
     let restoring = tokio::task::spawn_blocking(move || -> anyhow::Result<_> {
-        let sealer = operator_key(&config, None)?;
+        let sealer = operator_key(&config.trust(), None)?;
         Ok(restore(&config, &sealer, open_source(&source, &settings)?, access, wall_clock())?)
     });
     let made = restoring.await??;
@@ -118,7 +118,7 @@ impl VerifyFlags {
 pub(super) async fn verify_backup(config: Config, flags: VerifyFlags) -> anyhow::Result<()> {
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
     let verifying = tokio::task::spawn_blocking(move || -> anyhow::Result<_> {
-        let sealer = operator_key(&config, None)?;
+        let sealer = operator_key(&config.trust(), None)?;
         Ok(verify(open_source(&source, &settings)?, &sealer)?)
     });
     let found = verifying.await??;

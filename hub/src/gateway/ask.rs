@@ -28,7 +28,12 @@ use windlass_transport::{
 };
 
 use super::Registry;
-use crate::{peers::PeerStream, raft::LinkError, replica::Replica};
+use crate::{
+    api::{Answer, ScopedRequest},
+    peers::PeerStream,
+    raft::LinkError,
+    replica::Replica,
+};
 
 /// Beyond the agent's own deadline, for the way there and back.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(ANSWER_SECONDS + 2);
@@ -42,18 +47,6 @@ const FORWARD_BYTES_MAX: usize = 1 << 20;
 const REPLY_BYTES_MAX: usize = PART_BYTES + 64 * 1024;
 /// From this state version on, every hub of the group decodes [`Forward::V2`].
 const SCOPED_FORWARD_VERSION: u32 = 7;
-
-/// A request with the limits of the Application's project.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ScopedRequest {
-    pub request: AskRequest,
-    pub scope: AskScope,
-    /// The hub cannot filter the result, so the request fails if the agent does not enforce the scope.
-    pub must_be_enforced: bool,
-}
-
-/// The parts of an agent's answer, as they come; an error is the last. Dropping it cancels the question.
-pub type Answer = BoxStream<'static, Result<Bytes, AskError>>;
 
 /// The way to ask the agent of one session. Clones share the bounds.
 #[derive(Clone, Debug)]

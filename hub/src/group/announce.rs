@@ -6,10 +6,8 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, STATE_VERSION, command::HubAnnouncement};
 use windlass_protocol::ids::Digest;
 
-use crate::{config::Config, replica::Replica};
+use crate::{config::Config, membership::SOFTWARE, replica::Replica};
 
-/// Name and version of this build, as hubs tell it to each other and to agents.
-pub const SOFTWARE: &str = concat!("windlass-hub/", env!("CARGO_PKG_VERSION"));
 /// Between two looks: the announcement waits for a leader, and for the state's version.
 const PERIOD: Duration = Duration::from_secs(1);
 

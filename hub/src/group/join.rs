@@ -20,6 +20,7 @@ use windlass_transport::{
 use super::announce::announcement;
 use crate::{
     config::Config,
+    membership::{parse_token, token_hash},
     peer_requests::{JoinAnswer, JoinRequest, decode, encode},
     peers::join_call,
     replica::{CommandError, Replica},
@@ -30,8 +31,6 @@ use crate::{
 
 /// Between two attempts, while the group has no leader or cannot be reached.
 const PAUSE: Duration = Duration::from_secs(2);
-/// What a hub token starts with.
-const TOKEN_PREFIX: &str = "wlh_";
 
 /// Admits hubs on behalf of the group.
 #[derive(Debug)]
@@ -69,7 +68,7 @@ impl Joins {
             Ok(key) => key,
             Err(error) => return refused(format!("the signing request is not usable: {error}")),
         };
-        let command = Command::AdmitHub { hash: hash(&token), key: Digest(key.digest()), store, hub };
+        let command = Command::AdmitHub { hash: token_hash(&token), key: Digest(key.digest()), store, hub };
         let reply = match replica.propose_for_stranger("hub:unknown", &remote.to_string(), command).await {
             Ok(reply) => reply,
             Err(CommandError::Rejected(rejection)) => return refused(rejection.to_string()),
@@ -103,30 +102,6 @@ impl Joins {
     }
 }
 
-/// A new hub token for the root with this pin, and its name in the log.
-///
-/// # Errors
-/// When the operating system gives no random numbers.
-pub fn new_token(replica: &Replica, pin: RootPin) -> Result<(String, Digest), CommandError> {
-    let secret: String = hex::encode(&replica.random_bytes::<32>()?);
-    let secret = format!("{TOKEN_PREFIX}{secret}");
-    let hash = hash(&secret);
-    // The pin goes with the secret: who has the token need not be told whom to believe.
-    Ok((format!("{secret}.{}", pin.to_string().trim_start_matches("sha256:")), hash))
-}
-
-fn hash(secret: &str) -> Digest {
-    Digest::of(secret.as_bytes())
-}
-
-/// Takes a token apart.
-fn parse_token(token: &str) -> anyhow::Result<(String, RootPin)> {
-    let parts = token.trim().split_once('.').filter(|(secret, _)| secret.starts_with(TOKEN_PREFIX));
-    let (secret, pin) = parts.context("this is no hub token: get one with `windlass hub token`")?;
-    let pin = format!("sha256:{pin}").parse().context("the hub token is cut: copy the whole line")?;
-    Ok((secret.to_owned(), pin))
-}
-
 /// Joins the group at `address`, trying for as long as `patience`, and makes this node's data directory. Does nothing in a directory that has joined already.
 ///
 /// # Errors
@@ -138,7 +113,7 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
         return Ok(());
     }
     let (token, pin) = parse_token(token)?;
-    let sealer = operator_key(config, None)?;
+    let sealer = operator_key(&config.trust(), None)?;
     let key = KeyMaterial::generate()?;
     // A token that is spent for a hub that cannot listen is of no use.
     drop(UdpSocket::bind(config.listen_peers).with_context(|| {
@@ -161,7 +136,7 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
     let JoinAnswer::V1 { node, cluster, trust_domain, issuer, roots } = answer else {
         bail!("the hub at {address} refused without a reason");
     };
-    Trust::adopt(config, &sealer, &key, &issuer, &roots)?;
+    Trust::adopt(&config.trust(), &sealer, &key, &issuer, &roots)?;
     let identity = Identity { cluster: StoreId::from_bytes(cluster), node, store };
     create(&folder, identity).await?;
     tracing::info!(node, trust_domain, "joined; this node follows as a learner until it has everything");

@@ -11,17 +11,16 @@ use anyhow::Context as _;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
-    Command, ObjectKey, ObjectRecord, State,
+    Command,
     command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX, Resealed},
     state::{HeldKeys, KeyId},
 };
-use windlass_protocol::resource::Kind;
 
-use super::members;
 use crate::{
     blobs::Bundles,
+    membership,
     replica::Replica,
-    sealing::{Sealer, sealed_with},
+    sealing::{Sealer, outdated},
     trust::Trust,
 };
 
@@ -103,7 +102,7 @@ impl KeyKeeper {
         let voters = self.replica.raft().status().borrow().voters.clone();
         let holds = |node: &u64| state.held_keys(*node).is_some_and(|keys| keys.held.contains(&key.id));
         for node in voters.into_keys().filter(holds) {
-            match members::yield_leadership(&self.replica, Some(node)).await {
+            match membership::yield_leadership(&self.replica, Some(node)).await {
                 Ok(()) => return,
                 Err(reason) => tracing::warn!(node, reason, "leadership not handed over"),
             }
@@ -176,12 +175,4 @@ impl KeyKeeper {
         }
         Ok(())
     }
-}
-
-/// The Secrets that are sealed with another key.
-pub(crate) fn outdated(state: &State, key: KeyId) -> impl Iterator<Item = (&ObjectKey, &ObjectRecord, &[u8])> {
-    state.objects(Kind::Secret, None).filter_map(move |(name, record)| {
-        let sealed = record.sealed.as_deref().filter(|sealed| sealed_with(sealed) != Some(key))?;
-        Some((name, &**record, sealed))
-    })
 }

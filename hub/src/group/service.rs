@@ -6,13 +6,11 @@ use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
 use tokio::io::AsyncRead;
 
-use super::{
-    join::Joins,
-    members::{own_status, yield_leadership},
-};
+use super::join::Joins;
 use crate::{
     blobs::Bundles,
     gateway::{Questions, Registry},
+    membership::{own_status, yield_leadership},
     peer_requests::{Ask, Told, decode_ask, encode},
     peers::{CallKind, PeerService},
     polls::{Polls, Unheard},

@@ -19,11 +19,12 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use windlass_hub_core::generate::provider::{
-    Answer, Authorization, Call, Connection, HEADERS, Inquiry, Method, ProviderError, Reads, Response,
+    Answer, Authorization, Call, Connection, HEADERS, Inquiry, Method, Objects as Lookup, ProviderError, Reads,
+    Request, Response,
 };
 use windlass_transport::servers::{self, Others};
 
-use crate::{github_app, outgoing::Addresses, replica::wall_clock, source::describe};
+use crate::{github_app, outgoing::Addresses, source::describe};
 
 /// Requests under way for one question: forges ask for few at a time.
 const CALLS_PER_INQUIRY: usize = 4;
@@ -161,7 +162,7 @@ async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result
                 Authorization::Header(name, value) => (*name, value.clone()),
                 Authorization::App(app) => (
                     "authorization",
-                    github_app::bearer(app, wall_clock()).map_err(|reason| unreachable(call, reason))?,
+                    github_app::bearer(app, github_app::now()).map_err(|reason| unreachable(call, reason))?,
                 ),
             };
             let value = HeaderValue::from_str(&value);
@@ -201,4 +202,12 @@ async fn read(call: &Call, mut response: reqwest::Response) -> Result<Response, 
         }
     }
     Ok(Response { status: status.as_u16(), headers, body })
+}
+
+/// Asks once, without a hub: for previews.
+///
+/// # Errors
+/// As for a set.
+pub async fn ask_once(request: &Request, objects: &(dyn Lookup + Sync)) -> Result<Answer, ProviderError> {
+    Client::new(Vec::new(), Addresses::default()).inquire(Inquiry::new(request, objects)?).await
 }

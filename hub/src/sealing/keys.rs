@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
-use windlass_hub_core::{apply::keys::HELD_KEYS_MAX, state::KeyId};
-use windlass_protocol::ids::Digest;
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, apply::keys::HELD_KEYS_MAX, state::KeyId};
+use windlass_protocol::{ids::Digest, resource::Kind};
 
 use super::{FORMAT, OPERATOR_KEY_BYTES, SealError};
 
@@ -139,4 +139,12 @@ pub(crate) fn names(keys: &[KeyId]) -> String {
 pub(crate) fn sealed_with(sealed: &[u8]) -> Option<KeyId> {
     let rest = sealed.strip_prefix(&[FORMAT])?;
     rest.first_chunk().copied().map(KeyId)
+}
+
+/// The Secrets that are sealed with another key.
+pub(crate) fn outdated(state: &State, key: KeyId) -> impl Iterator<Item = (&ObjectKey, &ObjectRecord, &[u8])> {
+    state.objects(Kind::Secret, None).filter_map(move |(name, record)| {
+        let sealed = record.sealed.as_deref().filter(|sealed| sealed_with(sealed) != Some(key))?;
+        Some((name, &**record, sealed))
+    })
 }

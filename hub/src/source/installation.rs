@@ -3,13 +3,13 @@
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use http::{Method, header};
 use reqwest::Url;
 use serde_json::Value;
-use windlass_protocol::{json, percent, time::Millis};
+use windlass_protocol::{json, percent};
 
 use super::{Credentials, Installation, SourceError, fetch::Server, normalize_url};
 use crate::github_app;
@@ -71,7 +71,7 @@ impl Server<'_> {
         let Installation { app, api, .. } = installation;
         let url = Url::parse(&format!("{}/{path}", api.trim_end_matches('/')));
         let url = url.map_err(|error| self.refused(format!("githubAppEnterpriseBaseUrl: {error}")))?;
-        let now = Millis::from_secs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+        let now = github_app::now();
         let bearer = github_app::bearer(app, now).map_err(|reason| self.refused(reason))?;
         let request = self.request(method, &url)?.header(header::AUTHORIZATION, bearer);
         let response = self.send(request.header(header::ACCEPT, "application/vnd.github+json").body(""))?;

@@ -29,11 +29,11 @@ use windlass_protocol::{
 use super::{failure, records::Records};
 use crate::{
     api::{
+        Answer, ScopedRequest,
         entry::{ApiServer, Asked},
         error::ApiError,
         read::off_thread,
     },
-    gateway::{Answer, ScopedRequest},
     replica::Replica,
 };
 

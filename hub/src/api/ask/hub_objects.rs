@@ -9,10 +9,12 @@ use tokio::{
 };
 use windlass_engine::{Apply, ApplyMode, DryRun, action::Validation, sync::Managed};
 use windlass_hub_core::{
-    ObjectKey, State, app_of_apps,
+    ObjectKey, State,
+    access::hub_objects::check_hub_object,
+    app_of_apps,
     rules::{
         self,
-        access::{ProjectAccess, check_hub_object, masked_annotations},
+        access::{ProjectAccess, masked_annotations},
     },
 };
 use windlass_interpreter::Scripts;

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use windlass_protocol::ask::{AskError, AskFailure, Lines};
 
 use super::failure;
-use crate::{api::error::ApiError, gateway::Answer};
+use crate::api::{Answer, error::ApiError};
 
 /// Lines of an answer that is collected; more are refused.
 pub(super) const LINES_MAX: usize = 10_000;

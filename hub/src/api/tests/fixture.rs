@@ -23,8 +23,6 @@ use windlass_transport::identity::RootPin;
 use crate::{
     accounts::{ADMIN_ACCOUNT, new_accounts},
     api::*,
-    backup::BackupStream,
-    gateway,
     outgoing::Addresses,
     raft::{NoPeers, Peer, RaftConfig, RaftNode, Role},
     replica::{Replica, wall_clock},
@@ -252,11 +250,7 @@ impl Backend for Stub {
         3
     }
 
-    fn ask_agent<'a>(
-        &'a self,
-        _: &'a str,
-        _: gateway::ScopedRequest,
-    ) -> BoxFuture<'a, Result<gateway::Answer, AskError>> {
+    fn ask_agent<'a>(&'a self, _: &'a str, _: ScopedRequest) -> BoxFuture<'a, Result<crate::api::Answer, AskError>> {
         Box::pin(async { Err(AskError::new(AskFailure::Unreachable, "nobody is connected")) })
     }
 

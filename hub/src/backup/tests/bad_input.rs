@@ -8,7 +8,7 @@ fn refused(world: &World, file: &[u8], key: &[u8; 32]) -> String {
     let folder = tempfile::tempdir_in(world.folder.path()).unwrap();
     let config = target(&folder.path().join("data"), key);
     let before = listing(folder.path());
-    let sealer = trust::operator_key(&config, None).unwrap();
+    let sealer = trust::operator_key(&config.trust(), None).unwrap();
     let error = restore(&config, &sealer, file, AdminAccess::Keep, NOW).unwrap_err().to_string();
     assert_eq!(listing(folder.path()), before, "{error}: something was left on the disk");
     assert!(!error.contains('\n') && error.len() < 300, "{error}");

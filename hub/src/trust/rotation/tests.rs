@@ -6,14 +6,18 @@ use windlass_transport::identity::TrustDomainName;
 
 use super::*;
 use crate::{
-    config::{Config, Flags},
     sealing::OPERATOR_KEY_BYTES,
+    trust::{TrustConfig, kubeconfig},
 };
 
 const NOW: Millis = Millis::from_secs(2_000_000_000);
 
-fn config(folder: &Path) -> Config {
-    Config::load(&Flags { data: Some(folder.to_owned()), ..Flags::default() }).unwrap()
+fn config(folder: &Path) -> TrustConfig {
+    TrustConfig {
+        data: folder.to_owned(),
+        operator_key_file: folder.join("operator.key"),
+        agent_certificate: std::time::Duration::from_secs(3_600),
+    }
 }
 
 fn sealer(byte: u8) -> Sealer {
@@ -90,7 +94,7 @@ fn the_administrators_kubeconfig_follows() {
     let trust = Trust::create(&config, &sealer, "fleet.example", 1, NOW, serials()).unwrap();
     let founding = Trust::founding_record(&config).unwrap();
     let path = folder.path().join(ADMIN_KUBECONFIG);
-    let written = |roots: &str| format!("# ours\n{}", crate::init::kubeconfig("https://hub:7444", roots, "wla_1"));
+    let written = |roots: &str| format!("# ours\n{}", kubeconfig("https://hub:7444", roots, "wla_1"));
     fs::write(&path, written(&founding.roots)).unwrap();
 
     let begun = begin(&founding, &sealer, NOW, serials()).unwrap();
