@@ -20,13 +20,15 @@ use windlass_hub::{
     config::{Config, Flags},
     init::init,
     node::Node,
-    replica::wall_clock,
-    trust::{self, operator_key},
 };
 use windlass_hub_core::{
     Command, ObjectKey, State,
     command::Write,
     state::{ClusterRecord, TrustRecord},
+};
+use windlass_hub_state::{
+    replica::wall_clock,
+    trust::{self, operator_key},
 };
 use windlass_protocol::{ids::Digest, resource::Kind, time::Millis};
 

@@ -21,14 +21,15 @@ use std::{
 use serde_json::{Value, json};
 use windlass_hub::{
     backup::{AdminAccess, Backup, restore, verify},
-    blobs::{BundleLimits, Bundles},
     config::{Config, Flags},
-    store::blobs::{BlobOptions, BlobStore},
-    trust::{TrustMaterial, operator_key},
 };
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, State,
     command::{Planned, TargetChange, Write},
+};
+use windlass_hub_state::{
+    blobs::{BundleLimits, Bundles},
+    trust::{TrustMaterial, operator_key},
 };
 use windlass_protocol::{
     ids::{NamespacedName, RequestId},
@@ -36,6 +37,7 @@ use windlass_protocol::{
     resource::{Kind, RolloutCause},
     time::Millis,
 };
+use windlass_store::blobs::{BlobOptions, BlobStore};
 use windlass_transport::identity::{KeyMaterial, TrustDomain, TrustDomainName, Validity};
 
 const NOW: Millis = Millis::from_secs(1_767_323_045);

@@ -16,10 +16,13 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a measurement that fails has nothing to say")]
 
 #[allow(dead_code, clippy::indexing_slicing, reason = "the tests of the sources use all of it, as tests do")]
-#[path = "../src/source/tests/fixture.rs"]
+#[path = "../source/src/tests/fixture.rs"]
 mod fixture;
 #[allow(dead_code, reason = "another benchmark uses the rest")]
 mod stage;
+#[allow(dead_code, reason = "the tests of the sources use the rest")]
+#[path = "../source/src/tests/work.rs"]
+mod work;
 
 use std::{
     fs,
@@ -35,13 +38,13 @@ use windlass_hub::{
     config::{Config, Flags},
     init,
     node::Node,
-    source,
 };
 use windlass_hub_core::{
     Command, ObjectKey, State,
     command::{Part, Write},
 };
 use windlass_protocol::resource::Kind;
+use windlass_source::{CommitId, RefState, Repository, SourceConfig, Sources};
 
 use self::stage::{Times, create, memory};
 

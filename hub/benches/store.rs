@@ -29,16 +29,14 @@ use std::{
 };
 
 use serde_json::json;
-use windlass_hub::{
-    raft::{NoPeers, Peer, RaftConfig, RaftNode, Replicated, RestoreError, SnapshotSource},
-    state::LiveState,
-    store::{Identity, Store, StoreId, StoreOptions},
-};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey,
     command::{ENVELOPE_BYTES_MAX, Write as ObjectWrite},
 };
+use windlass_hub_state::live::LiveState;
 use windlass_protocol::{codec, ids::RequestId, resource::Kind, time::Millis};
+use windlass_raft::{NoPeers, Peer, RaftConfig, RaftNode, Replicated, RestoreError, SnapshotSource};
+use windlass_store::{Identity, Store, StoreId, StoreOptions};
 
 const LENGTH: Duration = Duration::from_secs(3);
 

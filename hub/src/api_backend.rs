@@ -7,12 +7,30 @@ use futures::future::BoxFuture;
 use http::HeaderMap;
 use serde_json::Value;
 use windlass_engine::sync::Managed;
+use windlass_generate::{GenerateCause, GenerateError, Generated};
+use windlass_hub_api::{
+    Answer, ApiContext, ApiLimits, ApiServer, Backend, BackendError, BackupStream, JoinToken, MadeBySet,
+    RepositoryFields, ScopedRequest,
+};
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord,
-    generate::{self, GenerateCause, GenerateError, Generated},
     planner::{Applications, Prepared},
     projects::SourceRules,
     validate::OBJECT_BYTES_MAX,
+};
+use windlass_hub_planner::{
+    generator_trees::{self, Trees},
+    polls::Polls,
+    previews::Previews,
+    providers::Providers,
+    rendering::{Named, Opened, Renderer},
+};
+use windlass_hub_state::{
+    blobs::Bundles,
+    replica::{Replica, millis},
+    repositories::Repositories,
+    sealing::{SealError, Sealer},
+    trust::Trust,
 };
 use windlass_protocol::{
     ask::AskError,
@@ -22,31 +40,17 @@ use windlass_protocol::{
     sources,
     status::conditions,
 };
+use windlass_source::{
+    Authorship, CommitId, SourceError, Sources,
+    webhook::{self, Event, WebhookError},
+};
 use windlass_transport::identity::RootPin;
 
 use crate::{
-    api::{
-        Answer, ApiContext, ApiLimits, ApiServer, Backend, BackendError, BackupStream, JoinToken, MadeBySet,
-        RepositoryFields, ScopedRequest,
-    },
     app_of_apps,
     backup::{BackupDesk, BackupError},
-    blobs::Bundles,
     config::{Config, Limits},
     gateway::{Questions, Registry, new_join_token},
-    generator_trees::{self, Trees},
-    polls::Polls,
-    previews::Previews,
-    providers::Providers,
-    rendering::{Named, Opened, Renderer},
-    replica::{Replica, millis},
-    repositories::Repositories,
-    sealing::{SealError, Sealer},
-    source::{
-        Authorship, CommitId, SourceError, Sources,
-        webhook::{self, Event, WebhookError},
-    },
-    trust::Trust,
 };
 
 /// The parts of this node that answer the API.
@@ -246,7 +250,10 @@ impl Backend for NodeBackend {
                 let (limits, turn) = (self.previews.limits, self.previews.turn().await);
                 let generating = tokio::task::spawn_blocking(move || {
                     let _turn = turn;
-                    (generate::generate_again(&name, &spec, &clusters, &trees, &limits, &BTreeMap::new()), trees)
+                    (
+                        windlass_generate::generate_again(&name, &spec, &clusters, &trees, &limits, &BTreeMap::new()),
+                        trees,
+                    )
                 });
                 let (run, back) = generating.await.map_err(|error| BackendError::Internal(error.to_string()))?;
                 trees = back;

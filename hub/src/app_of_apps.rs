@@ -30,6 +30,10 @@ use windlass_engine::Environment;
 use windlass_hub_core::{
     Command, Effect, State, access::hub_objects, app_of_apps, command::ENVELOPE_OBJECTS_MAX, rules,
 };
+use windlass_hub_state::{
+    calendar,
+    replica::{CommandError, millis, wall_clock},
+};
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
     ids::{Incarnation, NamespacedName, ReceiptSeq},
@@ -38,10 +42,6 @@ use windlass_protocol::{
 };
 
 use self::slot::Slot;
-use crate::{
-    calendar,
-    replica::{CommandError, millis, wall_clock},
-};
 
 pub(crate) use self::{compare::compare, port::Port};
 

@@ -13,9 +13,9 @@
 //! A restore never deletes anything on a cluster: the epoch is raised, and what the backup does not know is Orphaned.
 
 mod channel;
-mod desk;
 mod destination;
 mod error;
+mod on_demand;
 mod records;
 mod restore;
 mod s3;
@@ -31,25 +31,25 @@ use std::{
 };
 
 use windlass_hub_core::{State, snapshot, state::KeyId};
+use windlass_hub_state::{
+    blobs::{Bundles, Contents},
+    replica::Replica,
+    sealing::Sealer,
+    trust::{self, TrustMaterial},
+};
 use windlass_protocol::{
     backup::{Compression, Header},
     ids::Digest,
     time::Millis,
 };
+use windlass_store::blobs::{BlobDigest, BlobLease};
 
 use self::{
     destination::blocking,
     records::{End, Record, RecordReader, RecordWriter},
 };
-use crate::{
-    blobs::{Bundles, Contents},
-    replica::Replica,
-    sealing::Sealer,
-    store::blobs::{BlobDigest, BlobLease},
-    trust::{self, TrustMaterial},
-};
 
-pub(crate) use self::{desk::BackupDesk, destination::open_source};
+pub(crate) use self::{destination::open_source, on_demand::BackupDesk};
 pub use self::{
     error::BackupError,
     restore::{AdminAccess, Restored, restore},

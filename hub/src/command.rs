@@ -6,6 +6,7 @@ use std::{io::Write as _, process::ExitCode, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
+use windlass_hub_state::trust::ADMIN_KUBECONFIG;
 
 use self::recovery::{RestoreFlags, VerifyFlags, restore_group, verify_backup};
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
     init::init,
     node::Node,
     telemetry,
-    trust::ADMIN_KUBECONFIG,
 };
 
 /// How long work that nothing waits for may hold up the end of the program.

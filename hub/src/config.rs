@@ -15,13 +15,9 @@ use std::{
 use clap::Args;
 use ipnet::IpNet;
 use serde::Deserialize;
-
-use crate::{
-    outgoing::Addresses,
-    providers::ProviderSettings,
-    source::{POLL_JITTER, POLL_PERIOD},
-    trust::TrustConfig,
-};
+use windlass_hub_planner::providers::ProviderSettings;
+use windlass_hub_state::trust::TrustConfig;
+use windlass_source::{Addresses, POLL_JITTER, POLL_PERIOD};
 
 pub use self::{
     backup::{BackupSettings, S3Settings},

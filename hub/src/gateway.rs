@@ -27,6 +27,7 @@ use windlass_hub_core::{
     Effect, State,
     rules::{Concerned, concerned},
 };
+use windlass_hub_state::{blobs::Bundles, replica::Replica, trust::Trust};
 use windlass_protocol::message::GoAway;
 use windlass_transport::{
     endpoint::{CloseCode, Connection, Listener, Peer},
@@ -37,7 +38,6 @@ use self::{
     outbox::{GroupLedger, Outbox},
     rules::RulesCache,
 };
-use crate::{blobs::Bundles, replica::Replica, trust::Trust};
 
 pub(crate) use self::enrol::new_join_token;
 pub use self::{

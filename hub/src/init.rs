@@ -6,20 +6,19 @@ use std::{collections::BTreeMap, os::unix::fs::DirBuilderExt as _, path::PathBuf
 
 use anyhow::{Context as _, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
+use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminToken, new_accounts};
 use windlass_hub_core::Command;
-use windlass_transport::identity::RootPin;
-
-use crate::{
-    accounts::{ADMIN_ACCOUNT, AdminToken, new_accounts},
-    config::Config,
-    group::announce::announcement,
-    raft::{NoPeers, Peer, RaftConfig, RaftNode},
+use windlass_hub_state::{
+    live::LiveState,
     replica::{Replica, wall_clock},
     sealing::Sealer,
-    state::LiveState,
-    store::{Identity, Store, StoreId, StoreOptions, disk},
     trust::{ADMIN_KUBECONFIG, Trust, TrustError, kubeconfig, operator_key, write_private},
 };
+use windlass_raft::{NoPeers, Peer, RaftConfig, RaftNode};
+use windlass_store::{Identity, Store, StoreId, StoreOptions, disk};
+use windlass_transport::identity::RootPin;
+
+use crate::{config::Config, group::announce::announcement};
 
 /// A restore makes everything in this folder of the data directory first: while it is there, the directory is no place for a new
 /// group.

@@ -5,7 +5,31 @@ use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
 use anyhow::Context as _;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use windlass_hub_planner::{
+    Planner,
+    previews::Previews,
+    providers::{Now, Providers},
+    rendering::{Renderer, Surroundings},
+};
+use windlass_hub_state::{
+    blobs::{BundleLimits, Bundles, Hubs},
+    live::LiveState,
+    membership::{self, SOFTWARE},
+    replica::{Replica, wall_clock},
+    sealing::Sealer,
+    trust::{Listeners, Trust, keep, operator_key},
+};
+use windlass_raft::{
+    RaftConfig, RaftNode,
+    peers::{Expected, PeerTls, Peers, PeersConfig},
+};
 use windlass_render::Limits as RenderLimits;
+use windlass_source::{LocalAccess, Remotes, SourceConfig, Sources};
+use windlass_store::{
+    Identity, Store, StoreId, StoreOptions,
+    blobs::{BlobOptions, BlobStore},
+    disk,
+};
 use windlass_transport::{
     endpoint::{Listener, ListenerLimits, PeerAdmission, RestartKey, ServerTls},
     https::{ClientAuthority, HttpsLimits, HttpsListener},
@@ -16,7 +40,6 @@ use crate::{
     api_backend::{self, NodeBackend},
     app_of_apps::{Port, sync_parents},
     backup::{BackupDesk, BackupSource, Backups},
-    blobs::{BundleLimits, Bundles, Hubs},
     config::Config,
     gateway::{Gateway, Registry},
     group::{
@@ -29,23 +52,6 @@ use crate::{
         keys::{KeyKeeper, keep_keys},
         members,
     },
-    membership::{self, SOFTWARE},
-    peers::{Expected, PeerTls, Peers, PeersConfig},
-    previews::Previews,
-    providers::{Now, Providers},
-    raft::{RaftConfig, RaftNode},
-    rendering::{Renderer, Surroundings},
-    replica::{Replica, wall_clock},
-    sealing::Sealer,
-    source::{LocalAccess, Remotes, SourceConfig, Sources},
-    state::LiveState,
-    store::{
-        Identity, Store, StoreId, StoreOptions,
-        blobs::{BlobOptions, BlobStore},
-        disk,
-    },
-    tasks::{self, Planner},
-    trust::{Listeners, Trust, keep, operator_key},
 };
 
 /// Sessions and requests get this long to end by themselves.
@@ -264,21 +270,25 @@ impl Parts {
     ) -> anyhow::Result<()> {
         tasks.spawn(self.gateway.run(listener, shutdown.clone()));
         tasks.spawn(self.planner.run(shutdown.clone()));
-        tasks.spawn(tasks::tick(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
         tasks.spawn(tell_clock(self.replica.clone(), shutdown.clone()));
         tasks.spawn(watch_elections(self.replica.clone(), config.heartbeat, shutdown.clone()));
-        tasks.spawn(tasks::listen(self.replica.clone(), config.agent_silence, shutdown.clone()));
-        tasks.spawn(tasks::collect_owned(self.replica.clone(), shutdown.clone()));
-        tasks.spawn(tasks::write_events(self.replica.clone(), shutdown.clone()));
-        tasks.spawn(tasks::repair_blobs(self.bundles.clone(), shutdown.clone()));
-        tasks.spawn(tasks::collect_garbage(self.replica.clone(), self.bundles, shutdown.clone()));
-        tasks.spawn(crate::accounts::sweep(self.replica.clone(), Arc::clone(&self.sealer), shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::listen(self.replica.clone(), config.agent_silence, shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::collect_owned(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::write_events(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::repair_blobs(self.bundles.clone(), shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::collect_garbage(self.replica.clone(), self.bundles, shutdown.clone()));
+        tasks.spawn(windlass_hub_api::accounts::sweep(
+            self.replica.clone(),
+            Arc::clone(&self.sealer),
+            shutdown.clone(),
+        ));
         if let Some(backups) = self.backups {
             tasks.spawn(backups.run(shutdown.clone()));
         }
         let api =
             || api_backend::api(config, self.replica.clone(), Arc::clone(&self.sealer), Arc::clone(&self.backend));
-        tasks.spawn(crate::api::serve(https, api().router(), shutdown.clone()));
+        tasks.spawn(windlass_hub_api::serve(https, api().router(), shutdown.clone()));
         let port = Port {
             replica: self.replica.clone(),
             bundles: self.backend.bundles.clone(),
@@ -424,3 +434,6 @@ fn source_config(config: &Config) -> SourceConfig {
 fn reachable(address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() { SocketAddr::from(([127, 0, 0, 1], address.port())) } else { address }
 }
+
+#[cfg(test)]
+mod tests;

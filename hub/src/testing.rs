@@ -1,19 +1,7 @@
 //! What tests of several modules need.
 
-use std::path::Path;
-
 use windlass_hub_core::{Command, Envelope, State};
 use windlass_protocol::{ids::RequestId, time::Millis};
-
-use crate::store::{Identity, Store, StoreOptions};
-
-/// The store in a directory, made at the first call.
-pub(crate) fn store(directory: &Path, identity: Identity, options: &StoreOptions) -> Store {
-    match Store::peek(directory).unwrap() {
-        Some(_) => Store::open(directory, options).unwrap(),
-        None => Store::create(directory, identity, options).unwrap(),
-    }
-}
 
 /// Applies a command, which must be accepted, as if Raft had committed it.
 pub(crate) fn apply(state: &mut State, now: Millis, command: Command) {

@@ -14,7 +14,7 @@ mod image;
 mod tally;
 
 use bytes::Bytes;
-use windlass_hub::store::blobs::BlobDigest;
+use windlass_store::blobs::BlobDigest;
 
 pub use self::{
     group::{Group, Member},

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use windlass_hub::source::{Chart, Credentials, Repository, SourceConfig, SourceError, Sources, TlsOptions};
+use windlass_source::{Chart, Credentials, Repository, SourceConfig, SourceError, Sources, TlsOptions};
 use windlass_tests::{Certified, OciRegistry, WAIT_DEADLINE, Workdir, scenario, wait_until};
 use windlass_transport::identity::{HubNames, IssuingAuthority, KeyMaterial, TrustDomain, TrustDomainName, Validity};
 

@@ -104,7 +104,7 @@ impl Fleet {
         self.create(Kind::Cluster, &cluster).await?;
         let token = format!("wlj_{}", URL_SAFE_NO_PAD.encode(self.node.replica.random_bytes::<32>()?));
         let hash = Digest::of(token.as_bytes());
-        let expires_at = windlass_hub::replica::wall_clock().plus(Millis::from_secs(600));
+        let expires_at = windlass_hub_state::replica::wall_clock().plus(Millis::from_secs(600));
         let command = Command::AddToken { hash, cluster: name.to_owned(), expires_at };
         self.node.replica.propose("test", "test", Vec::new(), command).await?;
         let (data, hubs) = (self.folder.path().join(name), vec![self.node.agents_address.to_string()]);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
-use windlass_hub::replica::CommandError;
 use windlass_hub_core::command::Command;
+use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{ids::Digest, resource::Kind};
 use windlass_tests::scenario;
 

@@ -15,12 +15,10 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::Parser as _;
 use windlass_chaos::shim::Marker;
-use windlass_hub::{
-    raft::{ProposeError, Role},
-    store::{
-        Store,
-        blobs::{BlobDigest, BlobOptions, BlobStore},
-    },
+use windlass_raft::{ProposeError, Role};
+use windlass_store::{
+    Store,
+    blobs::{BlobDigest, BlobOptions, BlobStore},
 };
 use windlass_tests::power::{Group, Member, Random, Tally, blob};
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use windlass_generate::{GenerateError, GenerateLimits, Generated, SourceFile, SourceUnavailable, Sources, generate};
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State,
     command::{Joined, Write},
-    generate::{GenerateError, GenerateLimits, Generated, SourceFile, SourceUnavailable, Sources, generate},
     planner::{self, Applications, Asked, Observed, PlanLimits, Plans, Prepared},
     windows::Calendar,
 };

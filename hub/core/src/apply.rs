@@ -4,39 +4,18 @@
 //! An envelope is applied to a cheap clone that replaces the state only on success. What follows from a change (status of an
 //! Application, progress of a Rollout) is computed once, at the end of the envelope.
 
-mod answers;
-mod app_of_apps;
-mod assignments;
+mod applications;
 mod audit;
-mod bootstrap;
-mod candidates;
-mod checks;
-mod decisions;
-mod elsewhere;
-mod emergency;
-mod exits;
-mod gates;
-pub mod hubs;
-mod identity;
-mod joining;
-pub mod keys;
+mod idempotency;
+mod membership;
 mod objects;
-mod operations;
-mod plans;
-mod proofs;
-mod quarantine;
-mod receipts;
-mod releases;
-mod rerendering;
-mod returns;
-mod rollouts;
-mod sets;
-mod silence;
-mod sources;
-mod successors;
-mod voices;
+mod rollout;
 
-pub use self::plans::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX};
+pub use self::{
+    applications::plans::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
+    membership::keys::HELD_KEYS_MAX,
+};
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -224,7 +203,7 @@ impl Transaction {
                 self.receipts(cluster, *incarnation, *up_to, receipts).map(done)
             }
             Command::Withdraw { set, set_uid, parts, part, total, changes } => {
-                let scope = sets::Scope { parts, part: *part, total: *total };
+                let scope = applications::sets::Scope { parts, part: *part, total: *total };
                 self.withdraw(set, set_uid, &scope, changes).map(done)
             }
             Command::Undelete { set, set_uid, applications, rollout, rollout_uid } => {
@@ -232,7 +211,8 @@ impl Transaction {
             }
             Command::Stage { plan, part, changes } => self.stage(plan, *part, changes).map(done),
             Command::Activate { rollout, rollout_uid, owner, cause, parts, changes } => {
-                let plan = plans::Activation { rollout, uid: rollout_uid, owner, cause: *cause, parts: *parts };
+                let plan =
+                    applications::plans::Activation { rollout, uid: rollout_uid, owner, cause: *cause, parts: *parts };
                 self.activate(&plan, changes).map(done)
             }
             Command::Proceed { plan, part } => self.proceed(plan, *part).map(done),

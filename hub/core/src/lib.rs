@@ -19,8 +19,6 @@ pub mod effect;
 pub mod explain;
 pub mod feature;
 pub mod gating;
-pub mod generate;
-pub mod managed;
 pub mod notes;
 pub mod planner;
 pub mod projects;

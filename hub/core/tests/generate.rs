@@ -8,7 +8,7 @@ mod limits;
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
-use windlass_hub_core::generate::{
+use windlass_generate::{
     ClusterView, GenerateError, GenerateLimits, Generated, GeneratorRun, Selection, SourceFile, SourceUnavailable,
     Sources, conditions, generate, generate_again,
 };

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use windlass_generate::{GenerateLimits, SourceFile, SourceUnavailable, Sources, generate, generate_again};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, State,
     command::{Part, Write},
-    generate::{GenerateLimits, SourceFile, SourceUnavailable, Sources, generate, generate_again},
     planner::{Applications, Prepared, cluster_secrets, sets},
 };
 use windlass_protocol::{

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use windlass_hub_core::generate::{
+use windlass_generate::{
     ClusterView, GenerateLimits, Generated, ProviderError, SourceFile, SourceUnavailable, Sources, generate,
     provider::{Answer, Chosen, Inquiry, Objects, Request, Response},
 };

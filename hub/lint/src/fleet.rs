@@ -7,14 +7,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use windlass_hub_core::{
-    generate::{
-        ClusterView, GenerateLimits, Generated, GeneratorRun, Selection, SourceFile, SourceUnavailable, Sources,
-        generate,
-    },
-    planner::sets::capacity,
-    projects::ResolvedDestination,
+use windlass_generate::{
+    ClusterView, GenerateLimits, Generated, GeneratorRun, Selection, SourceFile, SourceUnavailable, Sources, generate,
 };
+use windlass_hub_core::{planner::sets::capacity, projects::ResolvedDestination};
 use windlass_protocol::{
     ids::NamespacedName,
     json,

@@ -7,10 +7,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use windlass_hub_core::{
-    gating::{Extent, Member, Policy, Reach, Role, Rolling},
-    generate::ClusterView,
-};
+use windlass_generate::ClusterView;
+use windlass_hub_core::gating::{Extent, Member, Policy, Reach, Role, Rolling};
 use windlass_protocol::{
     ids::NamespacedName,
     json,

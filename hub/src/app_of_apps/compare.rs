@@ -6,6 +6,11 @@ use windlass_engine::{
     Environment, Failure, FailureReason, Outcome, Reconciler, Work, prepare::owner_label, sync::Managed,
 };
 use windlass_hub_core::{ObjectKey, State, app_of_apps, rules};
+use windlass_hub_state::{
+    blobs::{BundleError, Bundles},
+    calendar,
+    sealing::Sealer,
+};
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
     ids::NamespacedName,
@@ -15,11 +20,6 @@ use windlass_protocol::{
 };
 
 use super::port;
-use crate::{
-    blobs::{BundleError, Bundles},
-    calendar,
-    sealing::Sealer,
-};
 
 /// One look at each kind of the hub, and what the machine wants kept between them.
 const ACTIONS_MAX: usize = 64;

@@ -15,6 +15,7 @@ use windlass_engine::{
     prepare,
 };
 use windlass_hub_core::{Command, ObjectKey, State, app_of_apps, planner::Applications, state::AssignmentRecord};
+use windlass_hub_state::blobs::BundleError;
 use windlass_protocol::{
     ids::{Digest, Incarnation},
     json as fields,
@@ -23,9 +24,9 @@ use windlass_protocol::{
     status::{HealthStatus, OperationPhase, SyncStatus},
     time::Millis,
 };
+use windlass_store::blobs::BlobLease;
 
 use super::port::Port;
-use crate::{blobs::BundleError, store::blobs::BlobLease};
 
 const GROUP: &str = "windlass.io";
 const VERSION: &str = "v1alpha1";

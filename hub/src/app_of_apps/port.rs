@@ -7,7 +7,13 @@ use serde_json::{Value, json};
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Propagation, ResumePoint, Scope,
 };
+use windlass_hub_api::ApiServer;
 use windlass_hub_core::{Command, ObjectKey, State, access::hub_objects, app_of_apps, status::RollingView};
+use windlass_hub_state::{
+    blobs::Bundles,
+    replica::{CommandError, Replica},
+    sealing::Sealer,
+};
 use windlass_protocol::{
     application_status::{ApplicationStatus, ApplicationStatusMut},
     ids::{Incarnation, NamespacedName},
@@ -17,12 +23,6 @@ use windlass_protocol::{
 };
 
 use super::part;
-use crate::{
-    api::ApiServer,
-    blobs::Bundles,
-    replica::{CommandError, Replica},
-    sealing::Sealer,
-};
 
 /// Kinds that an Application may have here; Namespaces for `CreateNamespace=true`.
 const SERVED: [Kind; 6] =

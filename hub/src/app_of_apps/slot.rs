@@ -15,13 +15,13 @@ use windlass_protocol::{
     rules::ApplicationRules,
     time::Millis,
 };
+use windlass_store::blobs::BlobLease;
 
 use super::{
     Clock,
     part::{self, Parts},
     port::{self, Port},
 };
-use crate::store::blobs::BlobLease;
 
 /// Actions of one machine before others get their turn.
 const ACTIONS_PER_TURN: usize = 256;

@@ -8,10 +8,12 @@ use std::{
     sync::Arc,
 };
 
+use windlass_hub_state::sealing::Sealer;
 use windlass_protocol::backup::is_file_name;
+use windlass_store::disk;
 
 use super::{Backup, BackupError, Summary, channel, s3::S3, verify};
-use crate::{config::S3Settings, sealing::Sealer, store::disk};
+use crate::config::S3Settings;
 
 /// Ends the name of a file that is not whole yet.
 const PARTIAL: &str = ".partial";

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use windlass_hub_core::{Rejection, snapshot::SnapshotError};
+use windlass_hub_state::{blobs::BundleError, sealing::SealError, trust::TrustError};
 use windlass_protocol::backup::BackupError as Outside;
+use windlass_store::{StoreError, blobs::BlobError};
 
 use super::s3::S3Error;
-use crate::{blobs::BundleError, sealing::SealError, store::StoreError, store::blobs::BlobError, trust::TrustError};
 
 /// Why a backup was not made, or could not be used.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +59,7 @@ pub enum BackupError {
     State(#[from] SnapshotError),
     /// A snapshot could not be written.
     #[error(transparent)]
-    Snapshot(#[from] crate::raft::SnapshotError),
+    Snapshot(#[from] windlass_raft::SnapshotError),
     #[error(transparent)]
     Blob(#[from] BlobError),
     #[error(transparent)]

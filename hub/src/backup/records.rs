@@ -13,13 +13,13 @@ use std::io::{self, Read, Write};
 
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use serde::{Deserialize, Serialize};
+use windlass_hub_state::{sealing::Sealer, trust::TrustMaterial};
 use windlass_protocol::{backup::Header, ids::Digest};
 
 use super::{
     BackupError,
     stream::{OpenedReader, SealedWriter},
 };
-use crate::{sealing::Sealer, trust::TrustMaterial};
 
 const TRUST: u8 = 1;
 const STATE: u8 = 2;

@@ -14,17 +14,25 @@ use std::{
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use windlass_hub_api::accounts::{ACCOUNTS_SECRET, ADMIN_ACCOUNT, AdminToken, new_accounts, token_hash};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, State,
     command::{HubAnnouncement, Part, Write},
     snapshot, state,
 };
+use windlass_hub_state::{live::picture, sealing::Sealer, trust::Trust};
 use windlass_protocol::{
     backup::Header,
     ids::{Digest, Epoch, RequestId, StateRevision},
     json,
     resource::{CONTROL_NAMESPACE, Kind},
     time::Millis,
+};
+use windlass_raft::{Peer, found_from};
+use windlass_store::{
+    Identity, Store, StoreId, StoreOptions,
+    blobs::{BlobDigest, BlobOptions, BlobStore},
+    disk,
 };
 use windlass_transport::identity::RootPin;
 
@@ -33,19 +41,9 @@ use super::{
     records::{End, Record, RecordReader},
 };
 use crate::{
-    accounts::{ACCOUNTS_SECRET, ADMIN_ACCOUNT, AdminToken, new_accounts, token_hash},
     config::Config,
     group::announce::announcement,
     init::{RESTORING, write_kubeconfig},
-    raft::{Peer, found_from},
-    sealing::Sealer,
-    state::picture,
-    store::{
-        Identity, Store, StoreId, StoreOptions,
-        blobs::{BlobDigest, BlobOptions, BlobStore},
-        disk,
-    },
-    trust::Trust,
 };
 
 /// The parts, in the order in which they are moved: with the last one the directory belongs to a node.

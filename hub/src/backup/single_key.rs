@@ -8,10 +8,10 @@ use windlass_hub_core::{
     Command, Envelope, State,
     command::{ENVELOPE_OBJECTS_MAX, Resealed},
 };
+use windlass_hub_state::sealing::Sealer;
 use windlass_protocol::{ids::RequestId, resource::Kind, time::Millis};
 
 use super::BackupError;
-use crate::sealing::Sealer;
 
 /// Returns the state with every Secret encrypted with the current operator key.
 pub(super) fn reencrypt_secrets(state: Arc<State>, sealer: &Sealer, now: Millis) -> Result<Arc<State>, BackupError> {

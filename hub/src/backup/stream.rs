@@ -6,10 +6,10 @@
 use std::io::{self, Read, Write};
 
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_protocol::backup::{BackupError as Outside, CHUNK_BYTES, FrameReader, FrameWriter, Header, TAG_BYTES};
 
 use super::BackupError;
-use crate::sealing::{SealError, Sealer};
 
 /// Seals what is written to it.
 pub(super) struct SealedWriter<W: Write> {

@@ -13,7 +13,11 @@ use std::{
 
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use windlass_hub_core::{Command, ObjectKey, State, command::Part, command::Write};
+use windlass_hub_core::{
+    Command, ObjectKey, State,
+    command::{Part, Write},
+};
+use windlass_hub_state::replica::wall_clock;
 use windlass_protocol::{
     backup::file_name,
     json,
@@ -22,7 +26,7 @@ use windlass_protocol::{
 };
 
 use super::{Backup, BackupError, BackupSource, Summary, destination::Destination, s3::S3};
-use crate::{config::BackupSettings, replica::wall_clock};
+use crate::config::BackupSettings;
 
 /// Name of the ConfigMap in the control namespace that says how scheduled backups went.
 pub const BACKUP_OBJECT: &str = "windlass-backup";

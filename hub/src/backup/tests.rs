@@ -15,25 +15,23 @@ use windlass_hub_core::{
     command::{Part, Planned, TargetChange, Withdrawal, Write},
     state::TrustRecord,
 };
+use windlass_hub_state::{blobs::BundleLimits, live::LiveState, sealing::Sealer};
 use windlass_protocol::{
     ids::NamespacedName,
     message::{AssignmentPolicy, Automated, BundleRef},
     resource::{APPROVED_ANNOTATION, Kind, RolloutCause, UNDELETE_HOLD_ANNOTATION},
     time::Millis,
 };
+use windlass_raft::{NoPeers, RaftConfig, RaftNode, Role};
+use windlass_store::{
+    Store, StoreOptions,
+    blobs::{BlobOptions, BlobStore},
+};
 use windlass_transport::identity::{KeyMaterial, TrustDomain, TrustDomainName, Validity};
 
 use super::*;
 use crate::{
-    blobs::BundleLimits,
     config::{Config, Flags},
-    raft::{NoPeers, RaftConfig, RaftNode, Role},
-    sealing::Sealer,
-    state::LiveState,
-    store::{
-        Store, StoreOptions,
-        blobs::{BlobOptions, BlobStore},
-    },
     testing,
 };
 
@@ -328,7 +326,7 @@ fn a_backup_during_a_key_rotation_needs_only_the_new_key() {
     let (mut reader, mut keys) = (RecordReader::start(bytes.as_slice(), &new).unwrap(), Vec::new());
     loop {
         match reader.next().unwrap() {
-            Record::Blob(_, content) => keys.extend(crate::sealing::sealed_with(&content)),
+            Record::Blob(_, content) => keys.extend(windlass_hub_state::sealing::sealed_with(&content)),
             Record::End(_) => break,
             Record::Trust(_) | Record::State(_) => {}
         }

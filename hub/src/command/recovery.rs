@@ -3,12 +3,11 @@
 use std::{io::Write as _, path::PathBuf};
 
 use clap::Args;
+use windlass_hub_state::{replica::wall_clock, trust::operator_key};
 
 use crate::{
     backup::{AdminAccess, open_source, restore, verify},
     config::{Config, Flags, S3Settings},
-    replica::wall_clock,
-    trust::operator_key,
 };
 
 /// What `restore` takes.

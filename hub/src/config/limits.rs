@@ -1,7 +1,7 @@
 //! The section `[limits]`: what one hub takes on.
 
 use serde::Deserialize;
-use windlass_hub_core::generate::GenerateLimits;
+use windlass_generate::GenerateLimits;
 
 use super::ConfigError;
 

@@ -13,7 +13,9 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout, timeout_at},
 };
+use windlass_hub_api::{Answer, ScopedRequest};
 use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_state::replica::Replica;
 use windlass_protocol::{
     ask::{
         ANSWER_SECONDS, ASKS_MAX, AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, FOLLOW_SECONDS,
@@ -22,18 +24,13 @@ use windlass_protocol::{
     codec, json,
     resource::{ClusterPhase, Kind},
 };
+use windlass_raft::{LinkError, peers::PeerStream};
 use windlass_transport::{
     endpoint::Connection,
     stream::{FrameReceiver, FrameSender},
 };
 
 use super::Registry;
-use crate::{
-    api::{Answer, ScopedRequest},
-    peers::PeerStream,
-    raft::LinkError,
-    replica::Replica,
-};
 
 /// Beyond the agent's own deadline, for the way there and back.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(ANSWER_SECONDS + 2);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use windlass_hub_core::{Command, Rejection};
+use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{
     ids::Digest,
     message::{EnrolReply, EnrolRequest, Enrolled, Retry, StreamOpen},
@@ -12,7 +13,6 @@ use windlass_protocol::{
 use windlass_transport::{endpoint::Connection, identity::SubjectKey};
 
 use super::{GOODBYE, Gateway};
-use crate::replica::CommandError;
 
 /// A stranger has this long for everything: enrolment is one question and one answer, and who only holds a connection open must
 /// not keep a place.

@@ -24,15 +24,16 @@ use windlass_hub_core::{
     Command, State,
     command::{ReceiptBatch, SessionChange},
 };
+use windlass_hub_state::replica::{CommandError, Replica};
 use windlass_protocol::{
     ids::{Epoch, Generation, Incarnation},
     json::Json,
 };
 
 use self::pending::{Batch, Pending};
-pub(super) use self::{judge::Admission, pending::RECEIPTS_BYTES_MAX};
 use super::Registry;
-use crate::replica::{CommandError, Replica};
+
+pub(super) use self::{judge::Admission, pending::RECEIPTS_BYTES_MAX};
 
 /// Between two batches that are not full: twenty entries of the log a second at most, however many agents report.
 const PERIOD: Duration = Duration::from_millis(50);

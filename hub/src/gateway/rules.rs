@@ -3,9 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use windlass_hub_core::{State, rules::CommonRules};
+use windlass_hub_state::calendar;
 use windlass_protocol::rules::RulesDocument;
-
-use crate::calendar;
 
 /// The part that all clusters have in common, as of the newest state that was looked at.
 #[derive(Debug, Default)]

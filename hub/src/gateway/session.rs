@@ -17,6 +17,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, State, agent_upgrade, command::ReceiptBatch, desired, feature::Feature};
+use windlass_hub_state::blobs::BundleError;
 use windlass_protocol::{
     ask, handshake,
     ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq},
@@ -26,13 +27,13 @@ use windlass_protocol::{
     },
     session::{HubAction, HubSession},
 };
+use windlass_store::blobs::BlobLease;
 use windlass_transport::{
     endpoint::Connection,
     identity::{PeerIdentity, SubjectKey},
     stream::{FrameReceiver, FrameSender},
 };
 
-pub(super) use self::admission::is_probe;
 use self::{admission::refused, blobs::BlobStream};
 use super::{
     GOODBYE, Gateway, SessionCommand,
@@ -41,7 +42,8 @@ use super::{
     outbox::{RECEIPTS_BYTES_MAX, Verdict},
     registry::Registration,
 };
-use crate::{blobs::BundleError, store::blobs::BlobLease};
+
+pub(super) use self::admission::is_probe;
 
 /// Receipts of one session in one entry of the log.
 const RECEIPTS_MAX: usize = 500;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, STATE_VERSION, command::HubAnnouncement};
+use windlass_hub_state::{membership::SOFTWARE, replica::Replica};
 use windlass_protocol::ids::Digest;
 
-use crate::{config::Config, membership::SOFTWARE, replica::Replica};
+use crate::config::Config;
 
 /// Between two looks: the announcement waits for a leader, and for the state's version.
 const PERIOD: Duration = Duration::from_secs(1);

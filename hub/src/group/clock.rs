@@ -7,9 +7,8 @@ use windlass_hub_core::{
     Command,
     state::{CLOCKS_DIFFER_MAX, apart},
 };
+use windlass_hub_state::replica::{Replica, wall_clock};
 use windlass_protocol::time::Millis;
-
-use crate::replica::{Replica, wall_clock};
 
 /// Between two looks at the clock.
 const PERIOD: Duration = Duration::from_secs(5);

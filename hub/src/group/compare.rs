@@ -5,9 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, Effect, State, snapshot, state::Hashes};
+use windlass_hub_state::replica::Replica;
 use windlass_protocol::ids::Digest;
-
-use crate::replica::Replica;
 
 /// Pause before a hash is stated again that no leader took.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -4,8 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::replica::Replica;
+use windlass_hub_state::replica::Replica;
 
 /// So many elections within [`WINDOW`] are no accident.
 const MANY: usize = 4;

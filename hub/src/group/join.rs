@@ -11,23 +11,23 @@ use anyhow::{Context as _, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::time::Instant;
 use windlass_hub_core::{Command, command::HubAnnouncement};
+use windlass_hub_state::{
+    membership::{parse_token, token_hash},
+    peer_requests::{JoinAnswer, JoinRequest, decode, encode},
+    replica::{CommandError, Replica},
+    sealing::{Sealer, names},
+    trust::{SigningRoot, Trust, operator_key},
+};
 use windlass_protocol::{hex, ids::Digest};
+use windlass_raft::peers::join_call;
+use windlass_store::{Identity, Store, StoreId, StoreOptions};
 use windlass_transport::{
     endpoint::{Closed, DialError},
     identity::{KeyMaterial, RootPin, SubjectKey},
 };
 
 use super::announce::announcement;
-use crate::{
-    config::Config,
-    membership::{parse_token, token_hash},
-    peer_requests::{JoinAnswer, JoinRequest, decode, encode},
-    peers::join_call,
-    replica::{CommandError, Replica},
-    sealing::{Sealer, names},
-    store::{Identity, Store, StoreId, StoreOptions},
-    trust::{SigningRoot, Trust, operator_key},
-};
+use crate::config::Config;
 
 /// Between two attempts, while the group has no leader or cannot be reached.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -15,8 +15,7 @@ use windlass_hub_core::{
     command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX, Resealed},
     state::{HeldKeys, KeyId},
 };
-
-use crate::{
+use windlass_hub_state::{
     blobs::Bundles,
     membership,
     replica::Replica,

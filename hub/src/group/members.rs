@@ -7,13 +7,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, Effect, State, state::HubRecord};
-
-use crate::{
+use windlass_hub_state::{
     blobs::Bundles,
     membership::{LAG_MAX, status_of},
-    raft::{Peer, Role, Status},
     replica::Replica,
 };
+use windlass_raft::{Peer, Role, Status};
 
 /// Between two looks, besides the signals.
 const PERIOD: Duration = Duration::from_secs(1);

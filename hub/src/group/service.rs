@@ -5,18 +5,20 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
 use tokio::io::AsyncRead;
-
-use super::join::Joins;
-use crate::{
+use windlass_hub_planner::polls::{Polls, Unheard};
+use windlass_hub_state::{
     blobs::Bundles,
-    gateway::{Questions, Registry},
     membership::{own_status, yield_leadership},
     peer_requests::{Ask, Told, decode_ask, encode},
-    peers::{CallKind, PeerService},
-    polls::{Polls, Unheard},
-    raft::{ProposeError, ReadError},
     replica::Replica,
 };
+use windlass_raft::{
+    ProposeError, ReadError,
+    peers::{CallKind, PeerService},
+};
+
+use super::join::Joins;
+use crate::gateway::{Questions, Registry};
 
 /// This hub's answers to the others.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 //! Each member lives in a folder of its own, `1`, `2`, `3`, below one data directory.
 
 #[allow(dead_code, reason = "the hub's own tests use the rest of it")]
-#[path = "../../../hub/src/raft/memory_network.rs"]
+#[path = "../../../hub/raft/src/memory_network.rs"]
 mod memory_network;
 
 use std::{
@@ -14,12 +14,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use windlass_hub::{
-    raft::{
-        LinkError, NodeId, Peer, PeerFuture, PeerLink, PeerNetwork, RaftConfig, RaftNode, Role, SnapshotStream, Status,
-    },
-    store::{Identity, Store, StoreId, StoreOptions},
+use windlass_raft::{
+    LinkError, NodeId, Peer, PeerFuture, PeerLink, PeerNetwork, RaftConfig, RaftNode, Role, SnapshotStream, Status,
 };
+use windlass_store::{Identity, Store, StoreId, StoreOptions};
 
 use self::memory_network::MemoryNetwork;
 use super::Tally;

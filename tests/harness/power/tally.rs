@@ -9,7 +9,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use windlass_hub::raft::{Replicated, RestoreError, SnapshotSource};
+use windlass_raft::{Replicated, RestoreError, SnapshotSource};
 
 /// Counts the commands of each client.
 #[derive(Debug, Default)]

@@ -6,7 +6,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kube::{Client, Config, config::KubeConfigOptions, config::Kubeconfig};
+use kube::{
+    Client, Config,
+    config::{KubeConfigOptions, Kubeconfig},
+};
 use ring::hmac;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -73,7 +76,7 @@ impl Hub {
         serve
             .args(["serve", "--config"])
             .arg(&config)
-            .env("RUST_LOG", "warn,windlass=debug,windlass_hub::api::entry=info");
+            .env("RUST_LOG", "warn,windlass=debug,windlass_hub_api::server::entry=info");
         let process = Process::start("windlass-hub", dir.path(), serve)?;
         let kubeconfig = data.join("admin.kubeconfig");
         let mut read = Kubeconfig::read_from(&kubeconfig).context("read the hub's kubeconfig")?;

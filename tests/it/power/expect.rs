@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use windlass_chaos::shim::Event;
-use windlass_hub::store::blobs::{BlobOptions, BlobStore};
+use windlass_store::blobs::{BlobOptions, BlobStore};
 use windlass_tests::power::{Group, Member, blob};
 
 use super::ELECTION;

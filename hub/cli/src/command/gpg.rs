@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use serde_json::{Value, json};
-use windlass_hub::source::{GPG_KEYS_CONFIG_MAP, GpgKey};
 use windlass_protocol::json;
+use windlass_source::{GPG_KEYS_CONFIG_MAP, GpgKey};
 
 use super::{
     list::{self, Columns},

@@ -22,8 +22,9 @@ use tokio::process::{Child, Command};
 use windlass_hub::{
     command::{Cli, run},
     config::{Config as HubConfig, Flags},
-    init::{init, kubeconfig},
+    init::init,
 };
+use windlass_hub_state::trust::kubeconfig;
 
 const COUNT: u64 = 3;
 /// The time limit for a hub to start and join the Raft cluster.

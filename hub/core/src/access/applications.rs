@@ -3,7 +3,6 @@
 use serde_json::Value;
 use windlass_protocol::{
     application,
-    application_status::{self, ApplicationStatus},
     ids::NamespacedName,
     json,
     manifest::ResourceKey,

@@ -2,6 +2,7 @@
 //! name only what its author could read without it.
 
 use serde_json::{Value, json};
+use windlass_generate::ClusterView;
 use windlass_protocol::{
     ids::NamespacedName,
     json,
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::{
     ObjectKey, ObjectRecord, State,
-    generate::ClusterView,
     projects::{self, ResolvedDestination, normalize_url},
 };
 

@@ -2,6 +2,7 @@
 
 use serde::Deserialize as _;
 use serde_json::Value;
+use windlass_generate::normalize;
 use windlass_protocol::{
     application, application_status, json, manifest,
     resource::{
@@ -20,7 +21,6 @@ use crate::{
     app_of_apps::{CHILD_PROJECTS, HUB_OBJECTS},
     changes::{self, FieldChange},
     command::{Part, Write},
-    generate::normalize,
     projects::{self, ResolvedDestination},
 };
 

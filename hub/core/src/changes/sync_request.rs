@@ -1,7 +1,10 @@
 //! Classification of a requested sync, which both authorization and the audit log need.
 
 use serde_json::Value;
-use windlass_protocol::{application_status::{self, ApplicationStatus}, json};
+use windlass_protocol::{
+    application_status::{self, ApplicationStatus},
+    json,
+};
 
 pub(crate) fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
     object

@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde_json::Value;
+use windlass_generate::ClusterView;
 use windlass_protocol::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
@@ -26,7 +27,6 @@ use crate::{
     command::{Planned, TargetChange},
     feature::Feature,
     gating::Rolling,
-    generate::ClusterView,
     projects::{self, ClusterEntry, DestinationError, Destinations, ResolvedDestination, SourceRules},
     state::{ObjectKey, ObjectRecord, State},
 };

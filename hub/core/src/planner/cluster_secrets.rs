@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use windlass_generate::normalize;
 use windlass_protocol::{
     json,
     resource::{
@@ -17,7 +18,6 @@ use windlass_protocol::{
 
 use crate::{
     command::{Part, Write},
-    generate::normalize,
     state::{ObjectKey, ObjectRecord, State},
 };
 

@@ -13,6 +13,7 @@ use std::{
 };
 
 use serde_json::Value;
+use windlass_generate::{GenerateError, Generated, GeneratorRun};
 use windlass_protocol::{
     ids::Digest,
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
@@ -24,7 +25,6 @@ use crate::{
     brake,
     command::{Command, Part, Undeletion, Withdrawal, Write},
     feature::Feature,
-    generate::{GenerateError, Generated, GeneratorRun},
     state::{ObjectKey, ObjectRecord, State},
 };
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use windlass_generate::ApplicationSetCondition;
 use windlass_protocol::{
     ids::NamespacedName,
     json,
@@ -14,7 +15,6 @@ use windlass_protocol::{
 
 use crate::{
     gating::{Governed, Rolling},
-    generate::ApplicationSetCondition,
     state::{AssignmentRecord, GatesRecord, ObjectKey, ObjectRecord, RolloutRecord, State, Wait},
 };
 

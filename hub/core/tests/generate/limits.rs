@@ -3,13 +3,11 @@
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use serde_json::{Map, Value, json};
-use windlass_hub_core::{
-    generate::{
-        GenerateCause, GenerateLimits, Generated, GeneratorRun, Interruption, Selection, SizeLimit, SourceFile,
-        SourceUnavailable, Sources, conditions, generate_again,
-    },
-    planner::sets::capacity,
+use windlass_generate::{
+    GenerateCause, GenerateLimits, Generated, GeneratorRun, Interruption, Selection, SizeLimit, SourceFile,
+    SourceUnavailable, Sources, conditions, generate_again,
 };
+use windlass_hub_core::planner::sets::capacity;
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
     resource::{ApplicationSetSpec, GitItem, parse},

@@ -8,9 +8,9 @@ use std::{
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use windlass_generate::{GenerateLimits, Generated, Selection, SourceFile, SourceUnavailable, Sources, generate};
 use windlass_hub_core::{
     ObjectKey,
-    generate::{GenerateLimits, Generated, Selection, SourceFile, SourceUnavailable, Sources, generate},
     projects::{ResolvedDestination, check_application},
     validate::{Scope, prune, validate},
 };

@@ -1,10 +1,8 @@
 //! The reference guide's ApplicationSets and projects, read from `../shared/showcase` beside the checkout.
 
 use serde_json::Value;
-use windlass_hub_core::{
-    generate::Generated,
-    projects::{ResolvedDestination, permitted},
-};
+use windlass_generate::Generated;
+use windlass_hub_core::projects::{ResolvedDestination, permitted};
 use windlass_protocol::{
     manifest::{self, Scope},
     resource::AppProjectSpec,

@@ -17,9 +17,10 @@ use windlass_protocol::{
     resource::Kind,
     time::Millis,
 };
+use windlass_raft::ProposeError;
 
 use super::*;
-use crate::{raft::ProposeError, testing};
+use crate::testing;
 
 const NODE: u64 = 2;
 const KEY: Digest = Digest([7; 32]);

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
-use windlass_hub_core::generate::{
+use windlass_generate::{
     ClusterView, GenerateLimits, Generated, ProviderError, Selection, SourceFile, SourceUnavailable, Sources,
     generate_again,
     provider::{Answer, Request},
@@ -305,8 +305,8 @@ mod fetch {
     };
 
     use tokio::runtime::Handle;
-    use windlass_hub::source::{Repository, SourceConfig, Sources};
     use windlass_render::Tree;
+    use windlass_source::{Repository, SourceConfig, Sources};
 
     /// The timeout for fetching a repository. It is short because the user is waiting and `--repo` may provide a
     /// fallback.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
-use windlass_hub_core::generate::{
+use windlass_generate::{
     ProviderError,
     provider::{Answer, Chosen, Objects, Request},
 };
@@ -18,13 +18,13 @@ const TOKEN: &str = "WINDLASS_PROVIDER_TOKEN";
 #[cfg(feature = "demo")]
 pub(super) fn ask(objects: &[Value], request: &Request) -> Result<Answer, ProviderError> {
     let given = Given(objects);
-    tokio::runtime::Handle::current().block_on(windlass_hub::providers::ask_once(request, &given))
+    tokio::runtime::Handle::current().block_on(windlass_source::providers::ask_once(request, &given))
 }
 
 /// Validates the query and then fails, because this build has no HTTP client for providers.
 #[cfg(not(feature = "demo"))]
 pub(super) fn ask(objects: &[Value], request: &Request) -> Result<Answer, ProviderError> {
-    windlass_hub_core::generate::provider::Inquiry::new(request, &Given(objects))?;
+    windlass_generate::provider::Inquiry::new(request, &Given(objects))?;
     Err(ProviderError::NoNetwork)
 }
 

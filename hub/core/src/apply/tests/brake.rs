@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use windlass_generate::{Generated, GeneratorCount, GeneratorRun};
 use windlass_protocol::resource::{
     APPROVED_ANNOTATION, ApplicationSetSpec, GENERATORS_ANNOTATION, UNDELETED_ANNOTATION, WITHHELD_ANNOTATION,
 };
@@ -9,7 +10,6 @@ use windlass_protocol::resource::{
 use super::*;
 use crate::{
     command::Undeletion,
-    generate::{Generated, GeneratorCount, GeneratorRun},
     planner::sets::{self, SetPlan},
 };
 

@@ -8,7 +8,7 @@ use windlass_protocol::{
 use super::{CLUSTER, Hub};
 use crate::{
     Command, Effect, Envelope, Rejection, STATE_VERSION, STATE_VERSION_MIN, State,
-    apply::hubs::RESTORE_REVISIONS,
+    apply::membership::hubs::RESTORE_REVISIONS,
     command::{HubAnnouncement, SessionChange},
     snapshot,
     state::{CLOCKS_DIFFER_MAX, HubRecord, TrustRecord},

@@ -3,7 +3,7 @@
 //! A run of the generators only measures the Applications that it renders. This check adds those that it skipped as unchanged, and
 //! those of other sets.
 
-use crate::generate::{GenerateCause, GenerateError, GenerateLimits, GeneratorRun, SizeLimit};
+use windlass_generate::{GenerateCause, GenerateError, GenerateLimits, GeneratorRun, SizeLimit};
 
 /// All sets together may generate this multiple of the limit of one set, so that one set cannot block the others.
 const HUB_FACTOR: usize = 2;
@@ -11,7 +11,7 @@ const HUB_FACTOR: usize = 2;
 /// of one set.
 const APPLICATION_BYTES_MIN: usize = 2_000;
 
-/// Returns the bytes that an Application of this [size](crate::generate::Generated::stored_bytes) adds to the hub-wide total.
+/// Returns the bytes that an Application of this [size](windlass_generate::Generated::stored_bytes) adds to the hub-wide total.
 #[must_use]
 pub fn charged_bytes(size: usize) -> usize {
     size.max(APPLICATION_BYTES_MIN)

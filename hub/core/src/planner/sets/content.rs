@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use windlass_generate::{Generated, IgnoredFields};
 use windlass_protocol::{
     json, manifest,
     resource::{ApplicationSetSpec, REFRESH_ANNOTATION},
@@ -14,7 +15,6 @@ use windlass_protocol::{
 
 use crate::{
     gating::Rolling,
-    generate::{Generated, IgnoredFields},
     planner::owners,
     state::{ObjectKey, ObjectRecord, State},
 };

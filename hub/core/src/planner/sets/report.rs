@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use windlass_generate::{GeneratorCount, GeneratorRun, conditions};
 use windlass_protocol::{
     json,
     resource::{APPROVED_ANNOTATION, GENERATORS_ANNOTATION, WITHHELD_ANNOTATION},
@@ -11,7 +12,6 @@ use windlass_protocol::{
 
 use crate::{
     command::{Part, Write},
-    generate::{GeneratorCount, GeneratorRun, conditions},
     state::{ObjectKey, ObjectRecord},
 };
 

@@ -2,6 +2,7 @@
 
 use windlass_protocol::{
     ask::{AskedAssignment, LogQuery, ObjectChange},
+    ids::NamespacedName,
     message::KindPattern,
 };
 

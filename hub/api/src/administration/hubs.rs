@@ -1,0 +1,163 @@
+//! The hubs through the API: status of the group, join tokens for hubs, removal, transfer of leadership.
+
+use std::collections::BTreeMap;
+
+use axum::body::Body;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::Command;
+use windlass_hub_state::{
+    membership::{self, new_token},
+    peer_requests::MemberStatus,
+};
+use windlass_protocol::time::Millis;
+use windlass_raft::{Role, Status, peers::PeerStatus};
+
+use crate::{
+    server::{
+        body,
+        entry::{ApiServer, Asked, require_method},
+        error::ApiError,
+        response,
+        route::HubAction,
+    },
+    subresources::join_token::token_seconds,
+};
+
+impl ApiServer {
+    /// `GET .../hubstatus`
+    pub(crate) async fn hub_status(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::GET)?;
+        self.read_key_file();
+        let status = self.context.replica.raft().status().borrow().clone();
+        let hubs = self.hubs(&status).await;
+        let state = self.context.replica.state();
+        let meta = state.meta();
+        let members = |voters: bool| -> Vec<&Value> {
+            let kind = if voters { "voter" } else { "learner" };
+            hubs.iter().filter(|hub| hub.get("kind").and_then(Value::as_str) == Some(kind)).collect()
+        };
+        let age = status.quorum_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        let answer = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "HubStatus", "metadata": {},
+            "status": {
+                "clusterId": meta.cluster_id, "trustDomain": meta.trust_domain, "version": env!("CARGO_PKG_VERSION"),
+                "node": status.node, "role": role(status.role), "leader": status.leader, "term": status.term,
+                "lastLog": status.last_log, "applied": status.applied, "snapshot": status.snapshot,
+                "purged": status.purged, "voters": members(true), "learners": members(false), "hubs": hubs,
+                "quorumAgeMilliseconds": age, "failure": status.failure, "problems": self.context.problems(),
+                "revision": meta.revision, "epoch": meta.epoch, "stateVersion": meta.version,
+                "trustVersion": state.trust().version,
+                "sessions": self.context.backend.sessions(),
+                "keyId": self.context.sealer.key_id().map(|key| key.to_string()).ok(),
+            },
+        });
+        Ok(response::json(StatusCode::OK, &answer))
+    }
+
+    /// Every hub that the state or Raft knows, with what it says about itself.
+    async fn hubs(&self, status: &Status) -> Vec<Value> {
+        let replica = &self.context.replica;
+        let state = replica.state();
+        let mut nodes: BTreeMap<u64, &str> = state.hubs().map(|(node, _)| (node, "joining")).collect();
+        nodes.extend(status.voters.keys().map(|node| (*node, "voter")));
+        nodes.extend(status.learners.keys().map(|node| (*node, "learner")));
+        let asking = nodes.keys().filter(|node| **node != status.node).copied();
+        let asking: FuturesUnordered<_> =
+            asking.map(|node| async move { (node, membership::status_of(replica, node).await) }).collect();
+        let mut said: BTreeMap<u64, MemberStatus> =
+            asking.filter_map(|(node, said)| async move { Some((node, said?)) }).collect().await;
+        said.insert(status.node, membership::own_status(replica, self.context.backend.sessions()));
+        let peers = replica.peers().map(windlass_raft::peers::Peers::status).unwrap_or_default();
+        let entry = |(node, kind): (u64, &str)| {
+            let link = peers.iter().find(|peer| peer.node == node);
+            let record = state.hub(node);
+            let known = status.voters.get(&node).or_else(|| status.learners.get(&node));
+            let name = record.map(|hub| hub.name.clone()).or_else(|| known.map(|peer| peer.name.clone()));
+            let address = record.map(|hub| hub.address.clone()).or_else(|| known.map(|peer| peer.address.clone()));
+            let mut value = json!({
+                "node": node, "kind": kind, "name": name, "address": address,
+                "leader": status.leader == Some(node),
+                "agents": record.map(|hub| hub.agents.clone()), "stateVersion": record.map(|hub| hub.state_version),
+                "joinedAt": record.map(|hub| hub.joined_at.rfc3339()),
+            });
+            describe(&mut value, said.get(&node), link);
+            value
+        };
+        nodes.into_iter().map(entry).collect()
+    }
+
+    /// `POST .../hubtokens`
+    pub(crate) async fn hub_token(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::POST)?;
+        let bytes = self.read_body(body).await?;
+        let seconds = token_seconds(&body::optional_object(&asked.headers, &bytes)?)?;
+        let replica = &self.context.replica;
+        let (token, hash) = new_token(replica, self.context.backend.root_pin())?;
+        let expires_at = replica.time_of_day().plus(Millis::from_secs(seconds));
+        let command = Command::AddHubToken { hash, expires_at };
+        replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
+        let state = replica.state();
+        let addresses: Vec<&str> = state.hubs().map(|(_, hub)| hub.address.as_str()).collect();
+        let answer = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "HubToken", "metadata": {},
+            "status": {"token": token, "expirationTimestamp": expires_at.rfc3339(), "hubs": addresses},
+        });
+        Ok(response::json(StatusCode::CREATED, &answer))
+    }
+
+    /// `POST .../hubs/NODE/remove` and `.../lead`
+    pub(crate) async fn hub_action(
+        &self,
+        asked: &Asked,
+        node: &str,
+        action: HubAction,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::POST)?;
+        let node: u64 = node.parse().map_err(|_| ApiError::bad_request(format!("{node:?} is no node id")))?;
+        let replica = &self.context.replica;
+        match action {
+            HubAction::Remove => {
+                let command = Command::RemoveHub { node };
+                replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
+            }
+            HubAction::Lead => {
+                membership::transfer(replica, Some(node)).await.map_err(ApiError::unavailable)?;
+            }
+        }
+        let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 200});
+        Ok(response::json(StatusCode::OK, &status))
+    }
+}
+
+fn describe(value: &mut Value, said: Option<&MemberStatus>, link: Option<&PeerStatus>) {
+    let Some(entry) = value.as_object_mut() else { return };
+    entry.insert("up".to_owned(), json!(said.is_some()));
+    if let Some(said) = said {
+        let hash = said.hash.map(|(applied, hash)| json!({"applied": applied, "hash": hash.to_string()}));
+        entry.extend([
+            ("version".to_owned(), json!(said.software)),
+            ("applied".to_owned(), json!(said.applied)),
+            ("lastLog".to_owned(), json!(said.last_log)),
+            ("snapshot".to_owned(), json!(said.snapshot)),
+            ("sessions".to_owned(), json!(said.sessions)),
+            ("stateHash".to_owned(), json!(hash)),
+        ]);
+    }
+    if let Some(link) = link {
+        let rtt = link.rtt.map(|rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX));
+        entry.insert("rttMicroseconds".to_owned(), json!(rtt));
+        entry.insert("problem".to_owned(), json!(link.problem));
+    }
+}
+
+const fn role(role: Role) -> &'static str {
+    match role {
+        Role::Learner => "Learner",
+        Role::Follower => "Follower",
+        Role::Candidate => "Candidate",
+        Role::Leader => "Leader",
+        Role::Stopped => "Stopped",
+    }
+}

@@ -1,0 +1,122 @@
+//! The operator keys of the hubs: which one seals, who holds which, and the change to a new one.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use windlass_hub_core::{Command, State, state::KeyId};
+use windlass_hub_state::{
+    membership,
+    sealing::{Names, outdated},
+    trust,
+};
+use windlass_protocol::json;
+
+use crate::server::{
+    body,
+    entry::{ApiServer, Asked, require_method},
+    error::ApiError,
+    response,
+};
+
+/// Hubs look at their files every five seconds; then it goes through the log.
+const TOLD_WITHIN: Duration = Duration::from_secs(8);
+const LOOK: Duration = Duration::from_millis(200);
+
+impl ApiServer {
+    /// `GET .../hubkeys`
+    pub(crate) async fn hub_keys(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::GET)?;
+        self.read_key_file();
+        self.keys_as_of_now().await
+    }
+
+    /// `POST .../hubkeys/rotate`: the newest key in the file of this hub becomes the group's. Done already is no error,
+    /// except after a theft.
+    pub(crate) async fn rotate_hub_key(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::POST)?;
+        let bytes = self.read_body(body).await?;
+        let question = body::optional_object(&asked.headers, &bytes)?;
+        let is_set = |flag: &str| json::at(&question, &["spec", flag]).and_then(Value::as_bool).unwrap_or_default();
+        let names = if is_set("afterTheft") { Names::Renewed } else { Names::Stay };
+        let (replica, sealer) = (&self.context.replica, &self.context.sealer);
+        self.read_key_file();
+        if sealer.held().is_empty() {
+            sealer.require_in_file()?;
+        }
+        replica.read_barrier().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
+        let present = sealer.key_id()?;
+        let newest = sealer.held().last().copied().unwrap_or(present);
+        let state = self.once_held(newest).await;
+        let away = if is_set("force") { self.away(&state, newest).await } else { Vec::new() };
+        let change = trust::change_key(state.trust(), sealer, (newest, names), away);
+        if let Some(change) = change.map_err(|error| ApiError::internal(error.to_string()))? {
+            let command = Command::ChangeKey { change: Box::new(change) };
+            replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
+            tracing::info!(from = %present, to = %newest, ?names, "the operator key is replaced");
+        } else if matches!(names, Names::Renewed) {
+            return Err(ApiError::bad_request(format!(
+                "nothing has changed: {newest}, the newest key in this hub's file, is in use already; if that one was stolen, add a \
+                 new key to the file of every hub first"
+            )));
+        }
+        self.keys_as_of_now().await
+    }
+
+    /// Reads the key file now, so that a response reflects a change that was just made to it.
+    pub(crate) fn read_key_file(&self) {
+        self.context.sealer.refresh(&self.context.operator_key_file);
+    }
+
+    /// Gives hubs the time to read their files and to say that they hold a key.
+    async fn once_held(&self, key: KeyId) -> Arc<State> {
+        let replica = &self.context.replica;
+        let end = Instant::now() + TOLD_WITHIN;
+        loop {
+            let state = replica.state();
+            if Instant::now() >= end || state.without_key(key).next().is_none() {
+                return state;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    /// Hubs that nobody has heard of the key from, and that do not answer now.
+    async fn away(&self, state: &State, key: KeyId) -> Vec<u64> {
+        let replica = &self.context.replica;
+        let this = replica.raft().identity().node;
+        let mut away = Vec::new();
+        for node in state.without_key(key).filter(|node| *node != this) {
+            if membership::status_of(replica, node).await.is_none() {
+                away.push(node);
+            }
+        }
+        away
+    }
+
+    async fn keys_as_of_now(&self) -> Result<Response<Body>, ApiError> {
+        let replica = &self.context.replica;
+        replica.read_barrier().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
+        let (state, key) = (replica.state(), self.context.sealer.key_id()?);
+        let texts = |keys: &[KeyId]| keys.iter().map(KeyId::to_string).collect::<Vec<_>>();
+        let hubs = state.hubs().map(|(node, hub)| {
+            let keys = state.held_keys(node);
+            json!({
+                "node": node, "name": hub.name, "disk": keys.map(|keys| keys.disk.to_string()),
+                "held": keys.map(|keys| texts(&keys.held)),
+            })
+        });
+        let secrets = outdated(&state, key).count();
+        let done = secrets == 0 && state.hubs().all(|(node, _)| state.held_keys(node).is_some_and(|it| it.disk == key));
+        let answer = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "HubKeys", "metadata": {},
+            "status": {
+                "keyId": key.to_string(), "held": texts(&self.context.sealer.held()), "secretsLeft": secrets,
+                "done": done, "problems": self.context.key_file_problems(), "hubs": hubs.collect::<Vec<_>>(),
+            },
+        });
+        Ok(response::json(StatusCode::OK, &answer))
+    }
+}

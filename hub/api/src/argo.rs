@@ -1,0 +1,175 @@
+//! Argo CD's REST gateway: its paths, parameters and shapes under `/api/v1/`, so that what speaks to Argo CD speaks to a hub.
+//!
+//! Every request becomes one or more requests of the resource API, sent through the same door as a client's: accounts, limits,
+//! admission and the log are those of [`crate::server::entry`]. Nothing here reads or writes a state around it, but for what a refresh
+//! waits for, and for the projects' rules that Argo CD checks before it stores an Application.
+//!
+//! Errors are grpc-gateway's: `{"error", "code", "message"}` with the code of gRPC.
+
+mod applications;
+pub(crate) mod badge;
+mod cluster_update;
+mod clusters;
+mod error;
+mod fields;
+mod gate;
+mod listing;
+mod live;
+mod operations;
+mod parameters;
+mod projects;
+mod repositories;
+mod revisions;
+mod routes;
+mod secrets;
+mod session;
+mod sets;
+mod stream;
+mod warnings;
+pub(crate) mod webhook;
+
+use axum::body::Body;
+use http::{HeaderMap, Method, Response, header, request::Parts};
+use windlass_hub_core::access::Need;
+use windlass_protocol::percent;
+
+use self::{
+    error::{ArgoError, Code},
+    gate::Gate,
+};
+use crate::server::entry::ApiServer;
+
+type Answered = Result<Response<Body>, ArgoError>;
+
+/// First segments below `/api/v1` that are Argo CD's; the others are Kubernetes' own.
+const ROOTS: &[&str] = &[
+    "account",
+    "applications",
+    "applicationsets",
+    "certificates",
+    "clusters",
+    "gpgkeys",
+    "projects",
+    "repocreds",
+    "repositories",
+    "session",
+    "settings",
+    "stream",
+    "write-repocreds",
+    "write-repositories",
+];
+
+/// The segments of a path of the gateway, decoded; `None` for any other path.
+pub(super) fn path(path: &str) -> Option<Vec<String>> {
+    if path.trim_end_matches('/') == "/api/version" {
+        return Some(vec!["version".to_owned()]);
+    }
+    let rest = path.strip_prefix("/api/v1/")?;
+    let segments: Vec<String> = rest.split('/').filter(|part| !part.is_empty()).map(percent::decode).collect();
+    segments.first().filter(|root| ROOTS.contains(&root.as_str()))?;
+    Some(segments)
+}
+
+/// The headers of a request, with Argo CD's cookie as a bearer token where that counts.
+pub(super) fn credentials(parts: &Parts) -> HeaderMap {
+    let mut headers = parts.headers.clone();
+    if let Some(token) = gate::cookie(&headers).filter(|_| path(parts.uri.path()).is_some()) {
+        headers.entry(header::AUTHORIZATION).or_insert(token);
+    }
+    headers
+}
+
+impl ApiServer {
+    /// Answers a path of the gateway; the text is the account that asked.
+    pub(super) async fn argo(&self, path: Vec<String>, parts: Parts, body: Body) -> (Response<Body>, String) {
+        let mut gate = match Gate::new(self, parts) {
+            Ok(gate) => gate,
+            Err(error) => return (error.response(), String::new()),
+        };
+        let segments: Vec<&str> = path.iter().map(String::as_str).collect();
+        if let Some(answer) = self.argo_public(&gate, &segments).await {
+            return (answer.unwrap_or_else(|error| error.response()), String::new());
+        }
+        if gate.method == Method::POST && segments == ["session"] {
+            let answer = session::create(&gate, body).await;
+            return (answer.unwrap_or_else(|error| error.response()), String::new());
+        }
+        let account = match gate.identity().await {
+            Ok(identity) => identity.name.clone(),
+            Err(error) => return (error.response(), String::new()),
+        };
+        let answer = match parameters::admit(&mut gate, &segments, body).await {
+            Ok(body) => answer(&gate, &account, &segments, body).await,
+            Err(error) => Err(error),
+        };
+        let mut response = answer.unwrap_or_else(|error| error.response());
+        gate.add_warnings(&mut response);
+        (response, account)
+    }
+
+    /// What anybody may ask.
+    async fn argo_public(&self, gate: &Gate<'_>, path: &[&str]) -> Option<Answered> {
+        match (gate.method.as_str(), path) {
+            ("GET", ["version"]) => Some(Ok(session::version())),
+            ("DELETE", ["session"]) => Some(session::delete(gate).await),
+            ("GET", ["session", "userinfo"]) => Some(Ok(session::user_info(gate).await)),
+            ("GET", ["settings"]) => Some(session::settings(gate).await),
+            _ => None,
+        }
+    }
+}
+
+async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> Answered {
+    match path {
+        ["account", "can-i", resource, action, object @ ..] => can_i(gate, resource, action, &object.join("/")).await,
+        ["settings", "plugins"] => Ok(gate::json(&serde_json::json!({"plugins": []}))),
+        ["settings", "warnings"] if gate.method == Method::GET => warnings::list(gate).await,
+        ["account", rest @ ..] => session::accounts(gate, rest, body).await,
+        ["applications", rest @ ..] => applications::answer(gate, account, rest, body).await,
+        ["applicationsets", rest @ ..] => sets::answer(gate, rest, body).await,
+        ["projects", project, "roles", role, "token", rest @ ..] => {
+            session::role_tokens(gate, project, role, rest, body).await
+        }
+        ["projects", rest @ ..] => projects::answer(gate, rest, body).await,
+        ["clusters", rest @ ..] => clusters::answer(gate, rest, body).await,
+        ["repositories", rest @ ..] => repositories::answer(gate, rest, body).await,
+        ["repocreds", rest @ ..] => repositories::credentials(gate, rest, body).await,
+        ["write-repositories" | "write-repocreds", ..] => Err(unimplemented(
+            "write credentials are not supported, because Windlass never pushes to Git. Credentials for reading are at \
+             /api/v1/repositories and /api/v1/repocreds",
+        )),
+        ["stream", "applications"] => stream::applications(gate).await,
+        ["stream", "applications", name, "resource-tree"] => stream::resource_tree(gate, name).await,
+        _ => Err(ArgoError::no_such_path()),
+    }
+}
+
+/// `GET /api/v1/account/can-i/RESOURCE/ACTION/OBJECT`
+async fn can_i(gate: &Gate<'_>, resource: &str, action: &str, object: &str) -> Answered {
+    let (state, _) = gate.api.read_state(None).await?;
+    let rights = gate.api.policies.rights(&state, gate.identity().await?);
+    let need = || Need::parse(resource, action, object).map_err(|error| ArgoError::invalid(error.to_string()));
+    let is_allowed = rights.are_unlimited() || rights.suffice(&need()?);
+    Ok(gate::json(&serde_json::json!({"value": if is_allowed { "yes" } else { "no" }})))
+}
+
+/// The refusal of what the gateway has and Windlass has not.
+fn unimplemented(what: &str) -> ArgoError {
+    ArgoError::new(Code::Unimplemented, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_of_kubernetes_stay_its_own() {
+        let found = |text: &str| path(text);
+        assert_eq!(found("/api/v1/namespaces/a/secrets"), None);
+        assert_eq!(found("/api/v1/events"), None);
+        assert_eq!(found("/api/version"), Some(vec!["version".to_owned()]));
+        let cluster = found("/api/v1/clusters/https%3A%2F%2Fa.example%3a6443").unwrap();
+        assert_eq!(cluster, ["clusters", "https://a.example:6443"]);
+        assert_eq!(found("/api/v1/repositories/100%/x%2").unwrap(), ["repositories", "100%", "x%2"]);
+    }
+}

@@ -1,0 +1,343 @@
+//! Applications: list, get, create, update, patch and delete as Argo CD's gateway does them.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord,
+    planner::{self, Prepared},
+};
+use windlass_hub_state::repositories::Repositories;
+use windlass_protocol::{
+    json, percent,
+    resource::{Kind, REFRESH_ANNOTATION, RESOURCES_FINALIZER},
+};
+
+use super::{
+    Answered,
+    error::{ArgoError, Code},
+    fields::Fields,
+    gate::{self, Gate, collection, object},
+    listing, live, operations,
+};
+
+/// How long a `get` with `refresh` waits for the comparison; then it answers with what is known.
+const REFRESH_TIME_MAX: Duration = Duration::from_secs(30);
+const FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreground";
+const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
+
+/// `/api/v1/applications...`
+pub(super) async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> Answered {
+    // `project` is a precondition of every route of an Application.
+    if let Some(name) = path.first()
+        && named_project(gate)?.is_some()
+    {
+        fetch(gate, name).await?;
+    }
+    match (gate.method.as_str(), path) {
+        ("GET", []) => listing::applications(gate).await,
+        ("POST", []) => create(gate, &gate.body(body).await?).await,
+        ("GET", [name]) => get(gate, name).await,
+        ("PUT", [name]) => update(gate, name, &gate.body(body).await?).await,
+        ("PUT", [name, "spec"]) => update_spec(gate, name, &gate.body(body).await?).await,
+        ("PATCH", [name]) => patch(gate, name, &gate.body(body).await?).await,
+        ("DELETE", [name]) => delete(gate, name).await,
+        ("POST", [name, "sync"]) => operations::sync(gate, account, name, &gate.body(body).await?).await,
+        ("POST", [name, "rollback"]) => operations::rollback(gate, account, name, &gate.body(body).await?).await,
+        ("DELETE", [name, "operation"]) => operations::terminate(gate, name).await,
+        (_, [name, rest @ ..]) => live::answer(gate, name, rest, body).await,
+        _ => Err(ArgoError::no_such_path()),
+    }
+}
+
+/// What a list or a stream is narrowed to beside labels.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Filter {
+    name: String,
+    projects: Vec<String>,
+    repository: String,
+}
+
+impl Filter {
+    pub(super) fn of(gate: &Gate<'_>) -> Self {
+        let projects = gate.all("projects").into_iter().chain(gate.all("project"));
+        Self {
+            name: gate.query("name").to_owned(),
+            projects: projects.map(str::to_owned).collect(),
+            repository: same_url(gate.query("repo")),
+        }
+    }
+
+    pub(super) fn takes(&self, application: &Value) -> bool {
+        let project = windlass_protocol::application::project(application);
+        (self.name.is_empty() || self.name == gate::name(application))
+            && (self.projects.is_empty() || self.projects.iter().any(|known| known == project))
+            && (self.repository.is_empty() || self.is_from(application))
+    }
+
+    fn is_from(&self, application: &Value) -> bool {
+        let one = json::at(application, &["spec", "source"]).into_iter();
+        let several = json::at(application, &["spec", "sources"]).and_then(Value::as_array).into_iter().flatten();
+        one.chain(several).any(|source| same_url(json::text(source, &["repoURL"])) == self.repository)
+    }
+}
+
+/// Two texts that name one repository become equal.
+pub(super) fn same_url(url: &str) -> String {
+    let url = url.trim().trim_end_matches('/');
+    url.strip_suffix(".git").unwrap_or(url).to_lowercase()
+}
+
+/// The label selector as a parameter of the resource API.
+pub(super) fn labels(gate: &Gate<'_>, mark: char) -> String {
+    match gate.query("selector") {
+        "" => String::new(),
+        selector => format!("{mark}labelSelector={}", percent::encode(selector)),
+    }
+}
+
+/// Reads an Application; a project that is named must be its own.
+pub(super) async fn fetch(gate: &Gate<'_>, name: &str) -> Result<Value, ArgoError> {
+    let application = gate.get(&object(Kind::Application, gate.namespace(), name)).await?;
+    require_project(gate, &application)?;
+    Ok(application)
+}
+
+/// Returns the project that a request for one Application names.
+fn named_project<'a>(gate: &'a Gate<'_>) -> Result<Option<&'a str>, ArgoError> {
+    match [gate.all("project"), gate.all("projects")].concat().as_slice() {
+        [] => Ok(None),
+        [project] => Ok(Some(*project)),
+        _ => {
+            Err(ArgoError::invalid("multiple projects specified - the get endpoint accepts either zero or one project"))
+        }
+    }
+}
+
+/// Fails if the request names a project and the Application is in another one.
+fn require_project(gate: &Gate<'_>, application: &Value) -> Result<(), ArgoError> {
+    if named_project(gate)?.is_some_and(|named| named != windlass_protocol::application::project(application)) {
+        return Err(ArgoError::new(Code::PermissionDenied, "permission denied"));
+    }
+    Ok(())
+}
+
+async fn get(gate: &Gate<'_>, name: &str) -> Answered {
+    let mut application = fetch(gate, name).await?;
+    let refresh = gate.query("refresh");
+    if !refresh.is_empty() && refresh != "false" {
+        let kind = if refresh == "hard" { "hard" } else { "normal" };
+        let path = object(Kind::Application, gate.namespace(), name);
+        gate.merge(&path, &json!({"metadata": {"annotations": {REFRESH_ANNOTATION: kind}}})).await?;
+        refreshed(gate, name).await;
+        application = fetch(gate, name).await?;
+    }
+    Ok(gate::json(&Fields::parse(gate.query("fields"), &[]).apply(application)))
+}
+
+/// Waits until the hub has taken the annotation away, or long enough.
+async fn refreshed(gate: &Gate<'_>, name: &str) {
+    let replica = &gate.api.context.replica;
+    let key = ObjectKey::new(Kind::Application, gate.namespace(), name);
+    let mut revisions = replica.live().revision();
+    let done = revisions.wait_for(|_| {
+        let state = replica.state();
+        !state.object(&key).is_some_and(|record| planner::asks_refresh(record))
+    });
+    // What is known is the answer, whether it is new or not.
+    let _ = tokio::time::timeout(REFRESH_TIME_MAX, done).await;
+}
+
+async fn create(gate: &Gate<'_>, application: &Value) -> Answered {
+    let mut application = application.clone();
+    require_project(gate, &application)?;
+    let namespace = gate.namespace().to_owned();
+    json::set(&mut application, &["metadata", "namespace"], json!(namespace));
+    let name = gate::name(&application).to_owned();
+    validate(gate, &namespace, &application).await?;
+    match gate.post(&collection(Kind::Application, &namespace), &application).await {
+        Ok(created) => Ok(gate::json(&created)),
+        Err(error) if error.reason == "AlreadyExists" => {
+            let path = object(Kind::Application, &namespace, &name);
+            let existing = fetch(gate, &name).await?;
+            let same = existing.get("spec") == application.get("spec");
+            if same && metadata_is_in(&application, &existing) {
+                return Ok(gate::json(&existing));
+            }
+            if gate.flag("upsert") != Some(true) {
+                let message = "existing application spec is different, use upsert flag to force update";
+                return Err(ArgoError::invalid(message));
+            }
+            let updated = gate.change(&path, |existing| {
+                take_over(existing, &application, true);
+                Ok(())
+            });
+            Ok(gate::json(&updated.await?))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether labels, annotations and finalizers of one are all in the other.
+pub(super) fn metadata_is_in(wanted: &Value, existing: &Value) -> bool {
+    let map = |field: &str| {
+        let wanted = json::at(wanted, &["metadata", field]).and_then(Value::as_object).into_iter().flatten();
+        let mut all = wanted.map(|(key, value)| json::at(existing, &["metadata", field, key]) == Some(value));
+        all.all(|known| known)
+    };
+    let finalizers = json::at(wanted, &["metadata", "finalizers"]);
+    map("labels")
+        && map("annotations")
+        && finalizers.is_none_or(|wanted| json::at(existing, &["metadata", "finalizers"]) == Some(wanted))
+}
+
+/// Puts spec, labels, annotations and finalizers of one object into another, as Argo CD updates; merged for an upsert.
+pub(super) fn take_over(existing: &mut Value, wanted: &Value, merge: bool) {
+    if let Some(spec) = wanted.get("spec") {
+        json::set(existing, &["spec"], spec.clone());
+    }
+    for field in ["labels", "annotations"] {
+        let wanted = json::at(wanted, &["metadata", field]).and_then(Value::as_object).cloned().unwrap_or_default();
+        let mut map = json::at(existing, &["metadata", field]).and_then(Value::as_object).cloned().unwrap_or_default();
+        if !merge {
+            map.clear();
+        }
+        map.extend(wanted);
+        if map.is_empty() {
+            json::remove(existing, &["metadata", field]);
+        } else {
+            json::set(existing, &["metadata", field], Value::Object(map));
+        }
+    }
+    match json::at(wanted, &["metadata", "finalizers"]) {
+        Some(finalizers) => json::set(existing, &["metadata", "finalizers"], finalizers.clone()),
+        None if !merge => drop(json::remove(existing, &["metadata", "finalizers"])),
+        None => {}
+    }
+}
+
+/// Before clients give the hub up, and blame it: they wait for 60 s.
+const READ_TIME_MAX: Duration = Duration::from_secs(45);
+
+/// Refuses what could not be deployed, with Argo CD's sentences, unless `validate=false`.
+async fn validate(gate: &Gate<'_>, namespace: &str, application: &Value) -> Result<(), ArgoError> {
+    if gate.flag("validate") == Some(false) {
+        return Ok(());
+    }
+    let name = gate::name(application).to_owned();
+    let key = ObjectKey::new(Kind::Application, namespace, name.as_str());
+    let record = ObjectRecord::unstored(application);
+    let state = gate.api.context.replica.state();
+    let invalid = |problems: String| ArgoError::invalid(format!("application spec for {name} is invalid: {problems}"));
+    let Prepared::Blocked(change) =
+        Repositories::new(&state, &gate.api.context.sealer).applications(&state).prepare(&key.name, &record)
+    else {
+        let path = format!("{}/manifests", object(Kind::Application, namespace, &name));
+        return match tokio::time::timeout(READ_TIME_MAX, gate.post(&path, application)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) if error.code == Code::PermissionDenied => Err(error),
+            Ok(Err(error)) => Err(invalid(format!("InvalidSpecError: {}", error.message))),
+            Err(_) => Err(invalid(format!(
+                "InvalidSpecError: its repository gave no manifests within {} s; without validation it can be created all the same",
+                READ_TIME_MAX.as_secs()
+            ))),
+        };
+    };
+    // Who may not write learns nothing; a shape that is refused is refused in its own words.
+    let tried = if state.object(&key).is_some() {
+        let path = format!("{}?dryRun=All", object(Kind::Application, namespace, &name));
+        gate.json_patch(&path, json!([{"op": "add", "path": "/spec", "value": application.get("spec")}]).to_string())
+            .await
+    } else {
+        gate.post(&format!("{}?dryRun=All", collection(Kind::Application, namespace)), application).await
+    };
+    match tried {
+        Err(error) if error.reason != "AlreadyExists" => return Err(error),
+        _ => {}
+    }
+    let texts: Vec<String> =
+        change.conditions.iter().map(|condition| format!("{}: {}", condition.kind, condition.message)).collect();
+    Err(invalid(texts.join(";")))
+}
+
+async fn update(gate: &Gate<'_>, name: &str, application: &Value) -> Answered {
+    let mut named = application.clone();
+    let own = gate.namespace().to_owned();
+    json::set(&mut named, &["metadata", "namespace"], json!(own));
+    json::set(&mut named, &["metadata", "name"], json!(name));
+    let path = object(Kind::Application, &own, name);
+    gate.get(&path).await?;
+    validate(gate, &own, &named).await?;
+    let updated = gate.change(&path, |existing| {
+        take_over(existing, &named, false);
+        Ok(())
+    });
+    Ok(gate::json(&updated.await?))
+}
+
+async fn update_spec(gate: &Gate<'_>, name: &str, spec: &Value) -> Answered {
+    let mut application = fetch(gate, name).await?;
+    json::set(&mut application, &["spec"], spec.clone());
+    validate(gate, gate.namespace(), &application).await?;
+    let path = object(Kind::Application, gate.namespace(), name);
+    let updated = gate.change(&path, |existing| {
+        json::set(existing, &["spec"], spec.clone());
+        Ok(())
+    });
+    Ok(gate::json(updated.await?.get("spec").unwrap_or(&Value::Null)))
+}
+
+/// `{"patch": "<text>", "patchType": "json" | "merge"}`
+async fn patch(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
+    let path = object(Kind::Application, gate.namespace(), name);
+    let text = json::text(question, &["patch"]);
+    let patched = match json::text(question, &["patchType"]) {
+        "" | "json" => gate.json_patch(&path, text.to_owned()).await?,
+        "merge" => {
+            let patch: Value = serde_json::from_str(text)
+                .map_err(|error| ArgoError::invalid(format!("error decoding the patch: {error}")))?;
+            gate.merge(&path, &patch).await?
+        }
+        other => {
+            let message = format!("Patch type '{other}' is not supported");
+            return Err(ArgoError::invalid(message));
+        }
+    };
+    Ok(gate::json(&patched))
+}
+
+async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
+    let path = object(Kind::Application, gate.namespace(), name);
+    let application = fetch(gate, name).await?;
+    // The Application that passed the checks is the one that is deleted.
+    let mut options = json!({"preconditions": {"uid": json::text(&application, &["metadata", "uid"])}});
+    let policy = gate.query("propagationPolicy").to_lowercase();
+    let finalizer = match policy.as_str() {
+        "" => RESOURCES_FINALIZER,
+        "foreground" => FINALIZER_FOREGROUND,
+        "background" => FINALIZER_BACKGROUND,
+        other => return Err(ArgoError::invalid(format!("invalid propagation policy: {other}"))),
+    };
+    let cascade = gate.flag("cascade");
+    if !policy.is_empty() && cascade != Some(true) {
+        gate.warn("the query parameter `propagationPolicy` has no effect without `cascade=true`".to_owned());
+    }
+    match cascade {
+        None => {}
+        Some(false) => json::set(&mut options, &["propagationPolicy"], json!("Orphan")),
+        Some(true) => {
+            let changed = gate.change(&path, |application| {
+                let old = json::at(application, &["metadata", "finalizers"]).and_then(Value::as_array).cloned();
+                let theirs = |one: &Value| !one.as_str().is_some_and(|name| name.starts_with(RESOURCES_FINALIZER));
+                let mut finalizers: Vec<Value> = old.unwrap_or_default().into_iter().filter(theirs).collect();
+                finalizers.push(json!(finalizer));
+                json::set(application, &["metadata", "finalizers"], Value::Array(finalizers));
+                Ok(())
+            });
+            changed.await?;
+        }
+    }
+    gate.delete(&path, &options).await?;
+    Ok(gate::json(&json!({})))
+}

@@ -1,0 +1,249 @@
+//! What an Application is made of: its tree, manifests, live objects, Events, logs and actions. The agent's answers come through
+//! the resource API's routes that ask it.
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::Method;
+use serde_json::{Value, json};
+use windlass_hub_core::windows::{CHANGES_MAX, HORIZON, Windows, is_open};
+use windlass_hub_state::calendar;
+use windlass_protocol::{
+    application_status::ApplicationStatus,
+    json, percent,
+    resource::{AppProjectSpec, Kind, SyncWindow},
+    sources,
+};
+
+use super::{
+    Answered, applications,
+    error::ArgoError,
+    gate::{self, Gate, object},
+    revisions, stream, unimplemented,
+};
+
+/// Parameters that say which object of a cluster is meant, as the gateway and the resource API name them.
+const OBJECT: &[&str] = &["group", "version", "kind", "namespace", "resourceName"];
+/// Parameters that clients send with a question about logs.
+const LOGS: &[&str] = &[
+    "group",
+    "kind",
+    "namespace",
+    "resourceName",
+    "podName",
+    "container",
+    "follow",
+    "tailLines",
+    "sinceSeconds",
+    "previous",
+    "filter",
+];
+
+/// `/api/v1/applications/NAME/...`, but for what changes the Application.
+pub(super) async fn answer(gate: &Gate<'_>, name: &str, path: &[&str], body: Body) -> Answered {
+    match (gate.method.as_str(), path) {
+        ("GET", ["resource-tree"]) => resource_tree(gate, name).await.map(|tree| gate::json(&tree)),
+        ("GET", ["managed-resources"]) => managed_resources(gate, name).await,
+        ("GET", ["manifests"]) => manifests(gate, name).await,
+        ("GET", ["events"]) => {
+            let query = forward(gate, &["resourceNamespace", "resourceName", "resourceUID"], &[]);
+            part(gate, name, "events", &query).await.map(|events| gate::json(&events))
+        }
+        ("GET", ["logs"]) => logs(gate, name, "").await,
+        ("GET", ["pods", pod, "logs"]) => logs(gate, name, pod).await,
+        ("GET", ["resource"]) => resource(gate, name).await,
+        ("GET", ["resource", "actions"]) => {
+            let query = forward(gate, OBJECT, &[]);
+            part(gate, name, "actions", &query).await.map(|actions| gate::json(&actions))
+        }
+        ("POST", ["resource", "actions"]) => run_old_action(gate, name, body).await,
+        ("POST", ["resource", "actions", "v2"]) => {
+            let question = gate.body(body).await?;
+            run_action(gate, name, &question).await
+        }
+        ("GET", ["links"] | ["resource", "links"]) => {
+            applications::fetch(gate, name).await?;
+            Ok(gate::json(&json!({"items": []})))
+        }
+        ("GET", ["syncwindows"]) => sync_windows(gate, name).await,
+        ("GET", ["revisions", revision, "metadata"]) => revisions::metadata(gate, name, revision).await,
+        ("DELETE", ["resource"]) => {
+            let query = forward(gate, OBJECT, &[("orphan", gate.query("orphan")), ("force", gate.query("force"))]);
+            gate.delete(&format!("{}{query}", managed(gate, name)), &json!({})).await?;
+            Ok(gate::json(&json!({})))
+        }
+        ("POST", ["resource"]) => patch_resource(gate, name, body).await,
+        ("GET", ["revisions", _, "chartdetails" | "ocimetadata"] | ["server-side-diff"]) => {
+            Err(unimplemented("Windlass has no such answer yet"))
+        }
+        _ => Err(ArgoError::no_such_path()),
+    }
+}
+
+/// Asks one of the routes beside an Application.
+async fn part(gate: &Gate<'_>, name: &str, part: &str, query: &str) -> Result<Value, ArgoError> {
+    gate.get(&format!("{}/{part}{query}", object(Kind::Application, gate.namespace(), name))).await
+}
+
+/// Parameters as they came, and more.
+fn forward(gate: &Gate<'_>, names: &[&str], more: &[(&str, &str)]) -> String {
+    let given = names.iter().map(|name| (*name, gate.query(name))).chain(more.iter().copied());
+    let pairs: Vec<String> = given
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| format!("{name}={}", percent::encode(value)))
+        .collect();
+    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
+}
+
+/// The tree of an Application, narrowed to an object where one is named.
+pub(super) async fn resource_tree(gate: &Gate<'_>, name: &str) -> Result<Value, ArgoError> {
+    let mut tree = part(gate, name, "resourcetree", "").await?;
+    let wanted: Vec<(&str, &str)> = ["group", "kind", "namespace", "name", "version"]
+        .into_iter()
+        .map(|field| (field, gate.query(field)))
+        .filter(|(_, value)| !value.is_empty())
+        .collect();
+    if let Some(nodes) = tree.get_mut("nodes").and_then(Value::as_array_mut) {
+        nodes.retain(|node| wanted.iter().all(|(field, value)| json::text(node, &[field]) == *value));
+    }
+    Ok(tree)
+}
+
+async fn managed_resources(gate: &Gate<'_>, name: &str) -> Answered {
+    let query = forward(gate, &["group", "kind", "namespace", "name"], &[]);
+    part(gate, name, "managedresources", &query).await.map(|resources| gate::json(&resources))
+}
+
+async fn manifests(gate: &Gate<'_>, name: &str) -> Answered {
+    let application = applications::fetch(gate, name).await?;
+    let known = ApplicationStatus::of(&application).sync().revision();
+    let asked = json!({"revisions": gate.all("revisions"), "sourcePositions": gate.all("sourcePositions")});
+    let revisions =
+        sources::join_asked(&super::operations::by_position(&asked, sources::of_application(&application).len())?);
+    let mut list = part(gate, name, "manifests", &forward(gate, &["revision"], &[("revision", &revisions)])).await?;
+    let texts: Vec<String> = gate::items(&mut list).iter().map(Value::to_string).collect();
+    let destination = |field: &str| json::text(&application, &["spec", "destination", field]);
+    Ok(gate::json(&json!({
+        "manifests": texts, "revision": known, "namespace": destination("namespace"), "server": destination("server"),
+        "sourceType": ApplicationStatus::of(&application).source_type(), "commands": [],
+    })))
+}
+
+async fn logs(gate: &Gate<'_>, name: &str, pod: &str) -> Answered {
+    let since = match gate.query("sinceTime.seconds").parse::<u64>() {
+        Ok(seconds) => windlass_protocol::time::Millis::from_secs(seconds).rfc3339(),
+        Err(_) => gate.query("sinceTime").to_owned(),
+    };
+    let mut more = vec![("sinceTime", since.as_str())];
+    if !pod.is_empty() {
+        more.push(("podName", pod));
+    }
+    let names: Vec<&str> = LOGS.iter().copied().filter(|field| pod.is_empty() || *field != "podName").collect();
+    let query = forward(gate, &names, &more);
+    let path = format!("{}/logs{query}", object(Kind::Application, gate.namespace(), name));
+    let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
+    // Errors within a stream are grpc-gateway's, too.
+    let result = |line: Value| match line.get("error") {
+        Some(status) => {
+            let code = status.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok());
+            let code = code.and_then(|code| http::StatusCode::from_u16(code).ok());
+            let error = ArgoError::of_status(code.unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR), status);
+            Some(json!({"error": error.body()}))
+        }
+        None => Some(json!({"result": line})),
+    };
+    Ok(stream::respond(gate, response.into_body(), result))
+}
+
+/// One live object: `{"manifest": "<json>"}`
+async fn resource(gate: &Gate<'_>, name: &str) -> Answered {
+    let resource = gate.query("resourceName");
+    let query = forward(gate, &["group", "kind", "namespace"], &[("name", resource)]);
+    let mut list = part(gate, name, "managedresources", &query).await?;
+    let found = gate::items(&mut list).into_iter().find(|item| json::text(item, &["name"]) == resource);
+    let state = found.as_ref().map(|item| json::text(item, &["liveState"])).unwrap_or_default();
+    if state.is_empty() || state == "null" {
+        let (kind, group) = (gate.query("kind"), gate.query("group"));
+        let message = format!("{kind} {group} {resource} not found as part of application {name}");
+        return Err(ArgoError::invalid(message));
+    }
+    Ok(gate::json(&json!({"manifest": state})))
+}
+
+/// The patch is the body, as a JSON text.
+async fn patch_resource(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
+    let bytes: Bytes = gate.api.read_body(body).await?;
+    let patch = match serde_json::from_slice::<Value>(&bytes) {
+        Ok(Value::String(patch)) => patch,
+        Ok(patch) => patch.to_string(),
+        Err(error) => return Err(ArgoError::invalid(format!("the body of the request is not JSON: {error}"))),
+    };
+    let kind = match gate.query("patchType") {
+        "" | "merge" | "application/merge-patch+json" => "application/merge-patch+json",
+        "strategic" | "application/strategic-merge-patch+json" => "application/strategic-merge-patch+json",
+        "json" | "application/json-patch+json" => "application/json-patch+json",
+        other => return Err(ArgoError::invalid(format!("Patch type '{other}' is not supported"))),
+    };
+    gate.send(Method::PATCH, &format!("{}{}", managed(gate, name), forward(gate, OBJECT, &[])), kind, patch).await?;
+    resource(gate, name).await
+}
+
+/// Where the objects of an Application are.
+fn managed(gate: &Gate<'_>, name: &str) -> String {
+    format!("{}/managedresources", object(Kind::Application, gate.namespace(), name))
+}
+
+/// The older form: the object in the query, and the action's name alone as a JSON text in the body.
+async fn run_old_action(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
+    let bytes: Bytes = gate.api.read_body(body).await?;
+    let body: Value = serde_json::from_slice(&bytes)
+        .map_err(|error| ArgoError::invalid(format!("the body of the request is not JSON: {error}")))?;
+    let action = body.as_str().unwrap_or_else(|| json::text(&body, &["action"]));
+    let mut question = json!({"action": action});
+    for field in OBJECT {
+        json::set(&mut question, &[field], json!(gate.query(field)));
+    }
+    run_action(gate, name, &question).await
+}
+
+async fn run_action(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
+    let namespace = match json::text(question, &["appNamespace"]) {
+        "" => gate.namespace(),
+        namespace => namespace,
+    };
+    let mut forwarded = json!({});
+    for field in OBJECT.iter().chain(&["action"]) {
+        json::set(&mut forwarded, &[field], json!(json::text(question, &[field])));
+    }
+    if let Some(parameters) = question.get("resourceActionParameters").filter(|list| !list.is_null()) {
+        json::set(&mut forwarded, &["parameters"], parameters.clone());
+    }
+    gate.post(&format!("{}/actions", object(Kind::Application, namespace, name)), &forwarded).await?;
+    Ok(gate::json(&json!({})))
+}
+
+/// Windows of the project that speak of this Application, which of them are open, and whether a person may sync now.
+async fn sync_windows(gate: &Gate<'_>, name: &str) -> Answered {
+    let application = applications::fetch(gate, name).await?;
+    let project = windlass_protocol::application::project(&application);
+    // Who may get an Application learns its windows, also without a right to its project.
+    let key = windlass_hub_core::ObjectKey::new(Kind::AppProject, gate::or_control(""), project);
+    let project = gate.api.context.replica.state().object(&key).map(|record| record.value());
+    let spec = project.and_then(|project| project.get("spec").cloned()).unwrap_or_default();
+    let spec: AppProjectSpec = serde_json::from_value(spec).unwrap_or_default();
+    let destination = json::at(&application, &["spec", "destination"]).cloned().unwrap_or_default();
+    let windows = Windows::of(&spec, name, &serde_json::from_value(destination).unwrap_or_default());
+    let moment = calendar::moment(&gate.api.context.replica.state());
+    let show = |window: &SyncWindow| {
+        json!({"kind": window.kind, "schedule": window.schedule, "duration": window.duration,
+            "manualSync": window.manual_sync})
+    };
+    let active = windows.iter().filter(|window| is_open(window, moment).unwrap_or_default());
+    let until = moment.now.plus(HORIZON);
+    let table = windows.timetable(moment.calendar, moment.now, until, CHANGES_MAX);
+    let can_sync = windows.is_empty() || table.at(moment.now).is_none_or(|closed| closed.by_hand);
+    Ok(gate::json(&json!({
+        "assignedWindows": windows.iter().map(show).collect::<Vec<_>>(),
+        "activeWindows": active.map(show).collect::<Vec<_>>(),
+        "canSync": can_sync,
+    })))
+}

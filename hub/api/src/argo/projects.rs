@@ -1,0 +1,146 @@
+//! Projects of the gateway.
+
+use axum::body::Body;
+use serde_json::{Value, json};
+use windlass_hub_core::windows;
+use windlass_hub_state::calendar;
+use windlass_protocol::{
+    json,
+    resource::{CONTROL_NAMESPACE, Kind},
+};
+
+use super::{
+    Answered, clusters,
+    error::ArgoError,
+    gate::{self, Gate, collection, object},
+    repositories,
+};
+
+/// `/api/v1/projects...`
+pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+    let address = |name: &str| object(Kind::AppProject, CONTROL_NAMESPACE, name);
+    match (gate.method.as_str(), path) {
+        ("GET", []) => list(gate).await,
+        ("POST", []) => create(gate, &gate.body(body).await?).await,
+        ("GET", [name]) => gate.get(&address(name)).await.map(|project| gate::json(&project)),
+        ("PUT", [name]) => update(gate, name, &gate.body(body).await?).await,
+        ("DELETE", [name]) => delete(gate, name).await,
+        ("GET", [name, "detailed"]) => detailed(gate, name).await,
+        ("GET", [name, "events"]) => events(gate, name).await,
+        ("GET", [name, "links" | "globalprojects"]) => {
+            // Global projects are a setting that the hub does not have.
+            gate.get(&address(name)).await?;
+            Ok(gate::json(&json!({"items": []})))
+        }
+        ("GET", [name, "syncwindows"]) => {
+            let project = gate.get(&address(name)).await?;
+            let mut windows = json::at(&project, &["spec", "syncWindows"]).cloned().unwrap_or_else(|| json!([]));
+            for window in windows.as_array_mut().into_iter().flatten() {
+                // Beyond Argo CD's fields: whoever shows windows need not know cron and time zones.
+                let open =
+                    windows::is_open(&windows::read(window), calendar::moment(&gate.api.context.replica.state()));
+                json::set(window, &["active"], open.map_or(Value::Null, Value::Bool));
+            }
+            Ok(gate::json(&json!({"windows": windows})))
+        }
+        _ => Err(ArgoError::no_such_path()),
+    }
+}
+
+async fn list(gate: &Gate<'_>) -> Answered {
+    let mut list = gate.get(&collection(Kind::AppProject, CONTROL_NAMESPACE)).await?;
+    let name = gate.query("name");
+    let items: Vec<Value> =
+        gate::items(&mut list).into_iter().filter(|one| name.is_empty() || gate::name(one) == name).collect();
+    let revision = json::text(&list, &["metadata", "resourceVersion"]);
+    Ok(gate::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
+}
+
+/// `{"project": {...}, "upsert": true}`
+async fn create(gate: &Gate<'_>, question: &Value) -> Answered {
+    let project = payload(question)?;
+    match gate.post(&collection(Kind::AppProject, CONTROL_NAMESPACE), project).await {
+        Err(error) if error.reason == "AlreadyExists" => {
+            let name = gate::name(project);
+            let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
+            let existing = gate.get(&path).await?;
+            if existing.get("spec") == project.get("spec") {
+                return Ok(gate::json(&existing));
+            }
+            if question.get("upsert") != Some(&json!(true)) {
+                let message = "existing project spec is different, use upsert flag to force update";
+                return Err(ArgoError::invalid(message));
+            }
+            replace_spec(gate, &path, project).await
+        }
+        done => done.map(|project| gate::json(&project)),
+    }
+}
+
+async fn update(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
+    let project = payload(question)?;
+    let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
+    let named = json::text(project, &["metadata", "resourceVersion"]);
+    let existing = gate.get(&path).await?;
+    if !named.is_empty() && named != json::text(&existing, &["metadata", "resourceVersion"]) {
+        // The author has read an older one: the resource API says so in its own words.
+        let mut stale = existing;
+        json::set(&mut stale, &["metadata", "resourceVersion"], json!(named));
+        json::set(&mut stale, &["spec"], project.get("spec").cloned().unwrap_or_default());
+        return gate.put(&path, &stale).await.map(|project| gate::json(&project));
+    }
+    replace_spec(gate, &path, project).await
+}
+
+fn payload(question: &Value) -> Result<&Value, ArgoError> {
+    let project = question.get("project").filter(|project| project.is_object());
+    project.ok_or_else(|| ArgoError::invalid("missing payload 'project' in request"))
+}
+
+async fn replace_spec(gate: &Gate<'_>, path: &str, project: &Value) -> Answered {
+    let updated = gate.change(path, |existing| {
+        super::applications::take_over(existing, project, true);
+        Ok(())
+    });
+    Ok(gate::json(&updated.await?))
+}
+
+async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
+    if name == "default" {
+        return Err(ArgoError::invalid("name 'default' is reserved and cannot be deleted"));
+    }
+    let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
+    gate.get(&path).await?;
+    // Those count, too, that the caller may not get.
+    let state = gate.api.context.replica.state();
+    let count = state.objects(Kind::Application, None).filter(|(_, record)| record.project() == name).count();
+    if count > 0 {
+        return Err(ArgoError::invalid(format!("project is referenced by {count} applications")));
+    }
+    gate.delete(&path, &json!({})).await?;
+    Ok(gate::json(&json!({})))
+}
+
+/// The project with the clusters and repositories that are reserved for it.
+async fn detailed(gate: &Gate<'_>, name: &str) -> Answered {
+    let project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
+    let own = |one: &Value| json::text(one, &["project"]) == name;
+    let clusters: Vec<Value> = clusters::all(gate).await?.into_iter().filter(own).collect();
+    let repositories: Vec<Value> = repositories::all(gate, "repository").await?.into_iter().filter(own).collect();
+    Ok(gate::json(&json!({
+        "project": project, "globalProjects": [], "clusters": clusters, "repositories": repositories,
+    })))
+}
+
+async fn events(gate: &Gate<'_>, name: &str) -> Answered {
+    let project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
+    let uid = json::text(&project, &["metadata", "uid"]);
+    let mut list = gate.get(&collection(Kind::Event, CONTROL_NAMESPACE)).await?;
+    let about = |event: &Value| {
+        json::text(event, &["involvedObject", "kind"]) == "AppProject"
+            && json::text(event, &["involvedObject", "name"]) == name
+            && matches!(json::text(event, &["involvedObject", "uid"]), own if own.is_empty() || own == uid)
+    };
+    let items: Vec<Value> = gate::items(&mut list).into_iter().filter(about).collect();
+    Ok(gate::json(&json!({"metadata": {}, "items": items})))
+}

@@ -1,0 +1,181 @@
+//! Sessions, the version, settings and accounts of the gateway.
+
+use axum::body::Body;
+use http::{HeaderValue, Response, header};
+use serde_json::{Value, json};
+use windlass_hub_core::{access::Origin, rules::access::is_impersonation_enabled};
+use windlass_protocol::{
+    json, percent,
+    resource::{CONTROL_NAMESPACE, Kind},
+    schema::ARGO_VERSION,
+};
+
+use super::{
+    Answered,
+    error::{ArgoError, Code},
+    gate::{self, Gate, object},
+};
+use crate::authentication::{NOT_REVOCABLE, require_same_site};
+
+const ACCOUNTS: &str = "/apis/windlass.io/v1alpha1/accounts";
+/// Argo CD's sentence for whoever is not who he says.
+const WRONG: &str = "Invalid username or password";
+/// `path`, `SameSite` and `httpOnly` as Argo CD sets them.
+const COOKIE_ATTRIBUTES: &str = "path=/; SameSite=lax; httpOnly; Secure";
+
+/// `POST /api/v1/session`
+pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
+    require_same_site(&gate.headers)?;
+    let question = gate.body(body).await?;
+    let (user, password) = (json::text(&question, &["username"]), json::text(&question, &["password"]));
+    if user.is_empty() || password.is_empty() {
+        return Err(ArgoError::new(Code::Unauthenticated, "no credentials supplied"));
+    }
+    let token = Box::pin(gate.api.lasting_token(user, password, gate.address())).await;
+    let token = token.map_err(ArgoError::from).map_err(|error| match error.code {
+        Code::Unauthenticated => ArgoError::new(Code::Unauthenticated, WRONG),
+        _ => error,
+    })?;
+    let mut response = gate::json(&json!({"token": token}));
+    if let Ok(cookie) = HeaderValue::from_str(&format!("argocd.token={token}; {COOKIE_ATTRIBUTES}")) {
+        response.headers_mut().insert(header::SET_COOKIE, cookie);
+    }
+    Ok(response)
+}
+
+/// `DELETE /api/v1/session`
+pub(super) async fn delete(gate: &Gate<'_>) -> Answered {
+    let mut response = match gate.api.sign_out(&gate.credentials(), gate.address()).await {
+        Ok(_) => gate::json(&json!({"token": ""})),
+        // The token stays valid, but the browser should still forget it.
+        Err(error) if error.reason == NOT_REVOCABLE => ArgoError::invalid(error.message).response(),
+        Err(error) => return Err(error.into()),
+    };
+    let gone = format!("argocd.token=; Max-Age=0; {COOKIE_ATTRIBUTES}");
+    if let Ok(cookie) = HeaderValue::from_str(&gone) {
+        response.headers_mut().insert(header::SET_COOKIE, cookie);
+    }
+    Ok(response)
+}
+
+/// `GET /api/v1/session/userinfo`
+pub(super) async fn user_info(gate: &Gate<'_>) -> Response<Body> {
+    let account = if gate.has_token() { gate.identity().await } else { Err(ArgoError::no_such_path()) };
+    match account {
+        Ok(who) => {
+            let settings = gate.api.sign_in_settings(&gate.api.context.replica.state()).ok();
+            let provider = settings.and_then(|it| it.provider.clone().ok()).filter(|_| who.origin == Origin::Provider);
+            let issuer = provider.as_ref().map_or("argocd", |provider| &provider.config.issuer);
+            gate::json(&json!({"loggedIn": true, "username": who.name, "iss": issuer, "groups": who.groups}))
+        }
+        Err(error) if error.code == Code::ResourceExhausted => error.response(),
+        Err(_) => gate::json(&json!({"loggedIn": false})),
+    }
+}
+
+/// `GET /api/version`
+pub(super) fn version() -> Response<Body> {
+    let version = env!("CARGO_PKG_VERSION");
+    gate::json(&json!({
+        "Version": format!("{ARGO_VERSION}+windlass.{version}"),
+        "BuildDate": "", "GitCommit": "", "GitTag": "", "GitTreeState": "", "GoVersion": "", "Compiler": "rustc",
+        "Platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
+        "KustomizeVersion": "v5 (built in)", "HelmVersion": "", "KubectlVersion": "", "JsonnetVersion": "",
+        "ExtraBuildInfo": format!("Windlass {version}"),
+    }))
+}
+
+/// `GET /api/v1/settings`: without an account only what a page of sign-in needs, as in Argo CD.
+pub(super) async fn settings(gate: &Gate<'_>) -> Answered {
+    let mut settings = json!({
+        "url": "", "userLoginsDisabled": false, "execEnabled": false, "passwordPattern": "",
+        "googleAnalytics": {"anonymizeUsers": true}, "help": {}, "plugins": null, "uiCssURL": "",
+        "dexConfig": null, "oidcConfig": null,
+    });
+    json::set(
+        &mut settings,
+        &["statusBadgeEnabled"],
+        super::badge::is_enabled(&gate.api.context.replica.state()).into(),
+    );
+    if let Ok(provider) = &gate.api.sign_in_settings(&gate.api.context.replica.state())?.provider {
+        let config = &provider.config;
+        let shown = json!({
+            "name": config.name, "issuer": config.issuer, "clientID": config.client_id,
+            "cliClientID": config.cli_client_id, "scopes": config.scopes,
+        });
+        json::set(&mut settings, &["oidcConfig"], shown);
+    }
+    if gate.has_token() {
+        gate.identity().await?;
+        let path = object(Kind::ConfigMap, CONTROL_NAMESPACE, "argocd-cm");
+        let config = match gate.get(&path).await {
+            Ok(config) => config.get("data").cloned().unwrap_or_default(),
+            // An account without a role may still see the rest.
+            Err(error) if matches!(error.code, Code::NotFound | Code::PermissionDenied) => Value::Null,
+            Err(error) => return Err(error),
+        };
+        let text = |field: &str, default: &str| match json::text(&config, &[field]) {
+            "" => json!(default),
+            text => json!(text),
+        };
+        for (field, value) in [
+            ("url", text("url", "")),
+            ("appLabelKey", text("application.instanceLabelKey", "app.kubernetes.io/instance")),
+            ("trackingMethod", text("application.resourceTrackingMethod", "annotation")),
+            ("installationID", text("installationID", "")),
+            ("controllerNamespace", json!(CONTROL_NAMESPACE)),
+            ("appsInAnyNamespaceEnabled", json!(true)),
+            ("impersonationEnabled", json!(is_impersonation_enabled(&gate.api.context.replica.state()))),
+            ("hydratorEnabled", json!(false)),
+            ("kustomizeVersions", json!([])),
+            ("resourceOverrides", json!({})),
+            ("configManagementPlugins", json!([])),
+        ] {
+            json::set(&mut settings, &[field], value);
+        }
+    }
+    Ok(gate::json(&settings))
+}
+
+/// `/api/v1/account...`
+pub(super) async fn accounts(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+    let who = gate.identity().await?;
+    let own = Some(who.subject.as_str()).filter(|_| who.origin == Origin::Account);
+    let at = |name: &str, rest: &str| format!("{ACCOUNTS}/{}{rest}", percent::encode(name));
+    let answer = match (gate.method.as_str(), path) {
+        ("GET", []) => match (gate.get(ACCOUNTS).await, own) {
+            (Err(error), Some(own)) if error.code == Code::PermissionDenied => {
+                json!({"items": [gate.get(&at(own, "")).await?]})
+            }
+            (all, _) => all?,
+        },
+        ("GET", [name]) => gate.get(&at(name, "")).await?,
+        ("PUT", ["password"]) => {
+            let question = gate.body(body).await?;
+            let name = Some(json::text(&question, &["name"])).filter(|name| !name.is_empty()).or(own);
+            let name = name.ok_or_else(|| ArgoError::invalid("name: only local accounts have a password here"))?;
+            gate.put(&at(name, "/password"), &question).await?
+        }
+        ("POST", [name, "token"]) => gate.post(&at(name, "/tokens"), &gate.body(body).await?).await?,
+        ("DELETE", [name, "token", id]) => {
+            gate.delete(&at(name, &format!("/tokens/{}", percent::encode(id))), &json!({})).await?
+        }
+        _ => return Err(ArgoError::no_such_path()),
+    };
+    Ok(gate::json(&answer))
+}
+
+/// `/api/v1/projects/PROJECT/roles/ROLE/token...`
+pub(super) async fn role_tokens(gate: &Gate<'_>, project: &str, role: &str, path: &[&str], body: Body) -> Answered {
+    let project = object(Kind::AppProject, CONTROL_NAMESPACE, project);
+    let tokens = format!("{project}/roles/{}/tokens", percent::encode(role));
+    let answer = match (gate.method.as_str(), path) {
+        ("POST", []) => gate.post(&tokens, &gate.body(body).await?).await?,
+        ("DELETE", [issued_at]) => {
+            let id = Some(gate.query("id")).filter(|id| !id.is_empty()).unwrap_or(issued_at);
+            gate.delete(&format!("{tokens}/{}", percent::encode(id)), &json!({})).await?
+        }
+        _ => return Err(ArgoError::no_such_path()),
+    };
+    Ok(gate::json(&answer))
+}

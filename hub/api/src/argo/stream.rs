@@ -1,0 +1,143 @@
+//! Streams of the gateway: one JSON object a line, or server-sent events for whoever asks for them, as Argo CD's pages do.
+
+use std::collections::VecDeque;
+
+use axum::body::{Body, BodyDataStream};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream::unfold};
+use http::{HeaderValue, Method, Response, header};
+use serde_json::{Value, json};
+use windlass_protocol::{json, percent, resource::Kind};
+
+use super::{
+    Answered,
+    applications::{Filter, labels},
+    error::ArgoError,
+    fields::Fields,
+    gate::{Gate, collection},
+};
+use crate::subresources::tree::tree;
+
+/// Bytes of a line that is put together: an object of the API, with room.
+const LINE_BYTES_MAX: usize = 8 << 20;
+
+/// `GET /api/v1/stream/applications`
+pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
+    let mut path =
+        format!("{}?watch=1{}", collection(Kind::Application, gate.query("appNamespace")), labels(gate, '&'));
+    if !gate.query("name").is_empty() {
+        path.push_str(&format!("&fieldSelector={}", percent::encode(&format!("metadata.name={}", gate.query("name")))));
+    }
+    if !gate.query("resourceVersion").is_empty() {
+        path.push_str(&format!("&resourceVersion={}", percent::encode(gate.query("resourceVersion"))));
+    }
+    let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
+    let filter = Filter::of(gate);
+    let fields = Fields::parse(gate.query("fields"), &["result", "application"]);
+    Ok(respond(gate, response.into_body(), move |mut event| {
+        let kind = json::text(&event, &["type"]).to_owned();
+        let object = event.get_mut("object").map(Value::take).unwrap_or_default();
+        match kind.as_str() {
+            "ERROR" => Some(failed(&object)),
+            "BOOKMARK" => None,
+            _ if !filter.takes(&object) => None,
+            _ => Some(json!({"result": {"type": kind, "application": fields.apply(object)}})),
+        }
+    }))
+}
+
+/// `GET /api/v1/stream/applications/NAME/resource-tree`: the tree again whenever the Application changes.
+pub(super) async fn resource_tree(gate: &Gate<'_>, name: &str) -> Answered {
+    // What cannot be read now is an error, not an empty stream.
+    super::live::resource_tree(gate, name).await?;
+    let path = collection(Kind::Application, gate.namespace());
+    let selector = percent::encode(&format!("metadata.name={name}"));
+    let path = format!("{path}?watch=1&fieldSelector={selector}");
+    let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
+    let replica = gate.api.context.replica.clone();
+    let view = gate.api.view(replica.state(), gate.api.policies.rights(&replica.state(), gate.identity().await?));
+    Ok(respond(gate, response.into_body(), move |event| {
+        let view = view.of(replica.state());
+        let object = event.get("object").unwrap_or(&Value::Null);
+        match json::text(&event, &["type"]) {
+            "ERROR" => Some(failed(object)),
+            "ADDED" | "MODIFIED" => Some(json!({"result": tree(&view, object, Vec::new())})),
+            _ => None,
+        }
+    }))
+}
+
+fn failed(status: &Value) -> Value {
+    let code = status.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok());
+    let code = code.and_then(|code| http::StatusCode::from_u16(code).ok());
+    let error = ArgoError::of_status(code.unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR), status);
+    json!({"error": error.body()})
+}
+
+/// A stream whose lines become other ones; `None` leaves one out.
+pub(super) fn respond(
+    gate: &Gate<'_>,
+    body: Body,
+    turn: impl Fn(Value) -> Option<Value> + Send + 'static,
+) -> Response<Body> {
+    let accept = gate.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let events = accept.contains("text/event-stream");
+    let lines = Lines { body: body.into_data_stream(), held: Vec::new(), ready: VecDeque::new(), ended: false };
+    let write = move |value: &Value| if events { format!("data: {value}\n\n") } else { format!("{value}\n") };
+    let stream = unfold((lines, turn, write), |(mut lines, turn, write)| async move {
+        loop {
+            let line = lines.next().await?;
+            let Ok(value) = serde_json::from_slice::<Value>(&line) else { continue };
+            if let Some(turned) = turn(value) {
+                let bytes = Bytes::from(write(&turned));
+                return Some((Ok::<_, std::convert::Infallible>(bytes), (lines, turn, write)));
+            }
+        }
+    });
+    let mut response = Response::new(Body::from_stream(stream));
+    let media = if events { "text/event-stream" } else { "application/json" };
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
+    response
+}
+
+/// Whole lines of a body, as they come.
+struct Lines {
+    body: BodyDataStream,
+    held: Vec<u8>,
+    ready: VecDeque<Vec<u8>>,
+    ended: bool,
+}
+
+impl Lines {
+    async fn next(&mut self) -> Option<Vec<u8>> {
+        loop {
+            if let Some(line) = self.ready.pop_front() {
+                return Some(line);
+            }
+            if self.ended {
+                return None;
+            }
+            match self.body.next().await {
+                Some(Ok(chunk)) => self.take(&chunk),
+                Some(Err(_)) | None => {
+                    self.ended = true;
+                    let rest = std::mem::take(&mut self.held);
+                    self.ready.extend(Some(rest).filter(|rest| !rest.is_empty()));
+                }
+            }
+        }
+    }
+
+    fn take(&mut self, chunk: &[u8]) {
+        for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
+            self.held.extend_from_slice(piece);
+            if piece.ends_with(b"\n") {
+                self.ready.push_back(std::mem::take(&mut self.held));
+            }
+        }
+        // A line without an end is no line of ours.
+        self.ended |= self.held.len() > LINE_BYTES_MAX;
+    }
+}

@@ -1,0 +1,53 @@
+//! `GET /api/v1/settings/warnings`: the stored settings that have no effect, for the web UI. Argo CD has no such route.
+//!
+//! It covers the kinds that have no conditions for these warnings, and only the objects that the caller may read.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use windlass_hub_core::{planner::cluster_secrets, settings};
+use windlass_protocol::resource::Kind;
+
+use super::{
+    Answered,
+    gate::{self, Gate},
+};
+use crate::kubernetes::{object::View, read::off_thread};
+
+const KINDS: [Kind; 5] = [Kind::ConfigMap, Kind::Secret, Kind::AppProject, Kind::ApplicationSet, Kind::Cluster];
+/// Most different warnings in a response.
+const WARNINGS_MAX: usize = 200;
+/// Most objects that are named for one warning. Every cluster Secret of a fleet may have the same one.
+const OBJECTS_MAX: usize = 5;
+
+/// Returns `{"items": [{"message", "objects", "count"}], "truncated"}`.
+pub(super) async fn list(gate: &Gate<'_>) -> Answered {
+    let (state, _) = gate.api.read_state(None).await?;
+    let rights = gate.api.policies.rights(&state, gate.identity().await?);
+    let view = gate.api.view(state, rights);
+    Ok(gate::json(&off_thread(move || Ok(collect(&view))).await?))
+}
+
+fn collect(view: &View) -> Value {
+    let mut by_message: BTreeMap<String, (Vec<String>, usize)> = BTreeMap::new();
+    let mut is_truncated = false;
+    let objects = KINDS.into_iter().flat_map(|kind| view.state.objects(kind, None));
+    for (key, record) in objects.filter(|(key, record)| view.shows(key, record)) {
+        // A Secret that cannot be decrypted is reported wherever it is used.
+        let Ok(object) = view.stored(key, record) else { continue };
+        let link = cluster_secrets::secret_warning(&view.state, key, &object);
+        for message in settings::warnings(key, &object).into_iter().chain(link) {
+            if by_message.len() >= WARNINGS_MAX && !by_message.contains_key(&message) {
+                is_truncated = true;
+                continue;
+            }
+            let (names, count) = by_message.entry(message).or_default();
+            *count += 1;
+            if names.len() < OBJECTS_MAX {
+                names.push(key.to_string());
+            }
+        }
+    }
+    let item = |(message, (objects, count))| json!({"message": message, "objects": objects, "count": count});
+    json!({"items": by_message.into_iter().map(item).collect::<Vec<_>>(), "truncated": is_truncated})
+}

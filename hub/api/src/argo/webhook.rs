@@ -1,0 +1,27 @@
+//! Deliveries of Git hosts. They carry no account: the signature is checked behind [`crate::Backend`].
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode, request::Parts};
+use serde_json::json;
+use windlass_source::webhook::MAX_BODY_BYTES;
+
+use crate::server::{body, entry::ApiServer, error::ApiError, response};
+
+impl ApiServer {
+    /// `POST /api/webhook`
+    pub(crate) async fn webhook(&self, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {
+        if parts.method != Method::POST {
+            return Err(ApiError::method_not_allowed());
+        }
+        let _place = self
+            .webhooks
+            .try_acquire()
+            .map_err(|_| ApiError::too_many_requests("too many deliveries at a time, please try again later"))?;
+        let bytes = body::read(body, MAX_BODY_BYTES, self.context.limits.body_timeout).await?;
+        let message = self.context.backend.deliver_webhook(parts.headers, bytes).await?;
+        let status = json!({
+            "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "message": message, "code": 200,
+        });
+        Ok(response::json(StatusCode::OK, &status))
+    }
+}

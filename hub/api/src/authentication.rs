@@ -1,0 +1,229 @@
+//! Who asks: a bearer token, else the cookie of a session, else a client certificate. Errors never say what was wrong with one.
+//!
+//! An address that keeps sending wrong tokens gets 429; a right token always passes, since another process behind the same address
+//! must not be able to lock it out.
+
+pub mod accounts;
+mod browser;
+mod credentials;
+mod passwords;
+mod sign_in;
+mod single_sign_on;
+mod throttle;
+
+use std::{
+    net::IpAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use http::{HeaderMap, Method, StatusCode, header};
+use windlass_hub_core::{
+    State,
+    access::{Identity, Origin},
+};
+
+use self::{
+    accounts::{
+        oidc::OidcError,
+        sessions::{Basis, Proven, Purpose, Session, Ticket},
+        settings::Settings,
+        tokens::TokenHash,
+        vault::{Vault, VaultError},
+    },
+    passwords::Guesses,
+    throttle::Throttle,
+};
+use crate::server::{context::ApiContext, entry::ApiServer, error::ApiError, serve::Remote};
+
+pub(super) use self::{
+    browser::{is_cross_site, require_same_site},
+    credentials::CredentialRoute,
+    sign_in::{NOT_REVOCABLE, SignInRoute},
+};
+
+/// Knows the accounts, and who has failed lately.
+pub(super) struct Authenticator {
+    vault: Vault,
+    settings: Mutex<Option<Arc<Settings>>>,
+    failures: Throttle<IpAddr>,
+    guesses: Guesses,
+}
+
+impl Authenticator {
+    pub(super) fn new(context: &ApiContext) -> Self {
+        Self {
+            vault: Vault { replica: context.replica.clone(), sealer: Arc::clone(&context.sealer) },
+            settings: Mutex::default(),
+            failures: Throttle::new(context.limits.failures_per_minute, Duration::from_secs(60)),
+            guesses: Guesses::default(),
+        }
+    }
+
+    /// Counts a wrong credential.
+    fn failed(&self, address: Option<IpAddr>) -> ApiError {
+        let counted = address.map(|address| self.failures.count(throttle::network(address), Instant::now()));
+        counted.and_then(Result::err).unwrap_or_else(ApiError::unauthorized)
+    }
+
+    /// Whether this address may still make the hub ask others on its behalf.
+    fn admit(&self, address: Option<IpAddr>) -> Result<(), ApiError> {
+        address.map_or(Ok(()), |address| self.failures.admit(&throttle::network(address), Instant::now()))
+    }
+}
+
+impl ApiServer {
+    /// Who sends these headers.
+    pub(super) async fn identify(
+        &self,
+        headers: &HeaderMap,
+        method: &Method,
+        remote: Option<&Remote>,
+    ) -> Result<Identity, ApiError> {
+        let (vault, address) = (self.vault()?, remote.map(|remote| remote.address.ip()));
+        let is_write = !matches!(*method, Method::GET | Method::HEAD);
+        let identity = if let Some(token) = bearer(headers) {
+            match Ticket::read(vault, Purpose::Bearer, token) {
+                Some(ticket) => self.session_of(&ticket, address).await?.map(|(_, identity)| identity),
+                None => {
+                    let proven = self.prove_token(token, address).await?;
+                    if proven.is_none() {
+                        self.note_dead_token(address);
+                    }
+                    proven.map(|proven| proven.identity)
+                }
+            }
+        } else if let Some(ticket) = browser::ticket(vault, headers) {
+            if is_write {
+                browser::require_csrf_token(vault, headers, &ticket)?;
+            }
+            self.session_of(&ticket, address).await?.map(|(_, identity)| identity)
+        } else if let Some(certificate) = remote.and_then(|remote| remote.certificate.as_deref()) {
+            // A browser shows its certificate whichever page asks.
+            require_same_site(headers)?;
+            // A connection may outlive it.
+            (vault.now() <= certificate.not_after).then(|| Identity {
+                origin: Origin::Certificate,
+                groups: certificate.organizations.clone(),
+                ..Identity::account(&certificate.common_name)
+            })
+        } else {
+            None
+        };
+        identity.ok_or_else(|| self.authenticator.failed(address))
+    }
+
+    /// Fails without the group's key or state, where a right credential would be called wrong.
+    fn vault(&self) -> Result<&Vault, ApiError> {
+        self.context.sealer.key_id()?;
+        if self.context.replica.state().meta().cluster_id.is_empty() {
+            return Err(ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "ServiceUnavailable",
+                "this hub is joining its group",
+            ));
+        }
+        Ok(&self.authenticator.vault)
+    }
+
+    /// Read again only when one of their objects has changed.
+    pub(super) fn sign_in_settings(&self, state: &State) -> Result<Arc<Settings>, ApiError> {
+        let mut known = self.authenticator.settings.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(settings) = known.as_ref().filter(|settings| settings.is_of(state)) {
+            return Ok(Arc::clone(settings));
+        }
+        let settings = Settings::read(state, &self.context.sealer, &self.context.addresses)?;
+        for problem in &settings.problems {
+            tracing::warn!(problem, "a setting of sign-in is wrong");
+        }
+        Ok(Arc::clone(known.insert(Arc::new(settings))))
+    }
+
+    /// A token of an account or a role, or an ID token.
+    async fn prove_token(&self, token: &str, address: Option<IpAddr>) -> Result<Option<Proven>, ApiError> {
+        let (vault, hash) = (&self.authenticator.vault, TokenHash::of(token));
+        let find = |state: &State, settings: &Settings| {
+            let (identity, expires_at) = hash.check(vault, state, settings)?;
+            Some(Proven { identity, expires_at, basis: Basis::Token(hash.clone()) })
+        };
+        if hash.is_issued() {
+            return self.look_up(address, find).await;
+        }
+        let state = self.context.replica.state();
+        let settings = self.sign_in_settings(&state)?;
+        match (find(&state, &settings), &settings.provider) {
+            (None, Ok(provider)) => match Box::pin(provider.accept(token, vault.now())).await {
+                Ok(grant) => Ok(Proven::by_provider(provider, grant)),
+                Err(OidcError::Refused(reason)) => {
+                    tracing::debug!(reason, "a token is not the provider's");
+                    Ok(None)
+                }
+                Err(error) => Err(error.into()),
+            },
+            (found, _) => Ok(found),
+        }
+    }
+
+    async fn session_of(
+        &self,
+        ticket: &Ticket,
+        address: Option<IpAddr>,
+    ) -> Result<Option<(Session, Identity)>, ApiError> {
+        let vault = &self.authenticator.vault;
+        if ticket.until <= vault.now() {
+            return Ok(None);
+        }
+        self.look_up(address, |state, settings| {
+            let session = Session::find(vault, state, &ticket.session)?;
+            session.identity(vault, state, settings).map(|identity| (session, identity))
+        })
+        .await
+    }
+
+    /// What this hub does not know, another may have given out a moment ago.
+    async fn look_up<T>(
+        &self,
+        address: Option<IpAddr>,
+        find: impl Fn(&State, &Settings) -> Option<T>,
+    ) -> Result<Option<T>, ApiError> {
+        let look = |state: Arc<State>| self.sign_in_settings(&state).map(|settings| find(&state, &settings));
+        match look(self.context.replica.state())? {
+            None if self.authenticator.admit(address).is_ok() => look(Box::pin(self.read_state(None)).await?.0),
+            found => Ok(found),
+        }
+    }
+}
+
+impl From<VaultError> for ApiError {
+    fn from(error: VaultError) -> Self {
+        match error {
+            VaultError::Seal(error) => error.into(),
+            VaultError::Command(error) => error.into(),
+        }
+    }
+}
+
+impl From<OidcError> for ApiError {
+    fn from(error: OidcError) -> Self {
+        match error {
+            OidcError::NotSetUp => Self::bad_request(error.to_string()),
+            OidcError::Settings(_) | OidcError::Unavailable(_) => Self::unavailable(error.to_string()),
+            OidcError::Refused(_) => refusal(error.to_string()),
+        }
+    }
+}
+
+/// Whether a request comes with what a client sends by itself: the cookie of a session, or a certificate.
+pub(super) fn has_ambient_credential(headers: &HeaderMap, remote: Option<&Remote>) -> bool {
+    browser::cookie(headers, browser::SESSION).is_some() || remote.is_some_and(|remote| remote.certificate.is_some())
+}
+
+fn refusal(message: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, "Unauthorized", message)
+}
+
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let token = token.trim();
+    (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)
+}

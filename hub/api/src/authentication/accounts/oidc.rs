@@ -1,0 +1,346 @@
+//! Single sign-on by OpenID Connect: the authorization code flow with PKCE, refresh, and ID tokens as bearer tokens.
+//!
+//! The hub is the provider's client for browsers and for the command line alike, so the client's secret and refresh tokens never
+//! leave the group. Times are seconds since 1970.
+
+mod config;
+mod http;
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use openidconnect::{
+    AuthType, AuthorizationCode, ClaimsVerificationError, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet,
+    EndpointNotSet, EndpointSet, IssuerUrl, Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier,
+    ProviderMetadataWithLogout, RedirectUrl, RefreshToken, RequestTokenError, Scope, StandardErrorResponse,
+    TokenResponse as _,
+    core::{
+        CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreErrorResponseType, CoreIdToken,
+        CoreIdTokenVerifier, CoreJwsSigningAlgorithm as Algorithm,
+    },
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use windlass_hub_core::access::{Identity, Origin};
+use windlass_protocol::{json, percent};
+use windlass_source::Addresses;
+
+use self::http::{Http, HttpError, unavailable};
+
+pub(crate) use self::config::OidcConfig;
+
+/// For so long a key that the provider has withdrawn is still believed.
+const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(600);
+/// Tokens with unknown keys, which anybody can send, make the hub ask no more often.
+const DISCOVERY_PAUSE: Duration = Duration::from_secs(10);
+/// A session that is in use is refreshed this often.
+const REFRESH_SECONDS: u64 = 5 * 60;
+/// By which clocks may differ.
+const SKEW_SECONDS: u64 = 60;
+/// Marks the ID tokens of our own sessions.
+const NONCE_PREFIX: &str = "windlass-";
+const OFFLINE: &str = "offline_access";
+/// Those with a public key: neither `none` nor a shared secret.
+const ALGORITHMS: [Algorithm; 9] = [
+    Algorithm::RsaSsaPkcs1V15Sha256,
+    Algorithm::RsaSsaPkcs1V15Sha384,
+    Algorithm::RsaSsaPkcs1V15Sha512,
+    Algorithm::RsaSsaPssSha256,
+    Algorithm::RsaSsaPssSha384,
+    Algorithm::RsaSsaPssSha512,
+    Algorithm::EcdsaP256Sha256,
+    Algorithm::EcdsaP384Sha384,
+    Algorithm::EdDsa,
+];
+
+/// The identity provider of one set of settings.
+pub(crate) struct Provider {
+    pub(crate) config: OidcConfig,
+    /// `scopes` of `argocd-rbac-cm`.
+    group_claims: Vec<String>,
+    addresses: Addresses,
+    /// The last discovery that succeeded.
+    known: Mutex<Option<Arc<Discovered>>>,
+    /// The last one that failed. Held while asking, so that one request asks for all.
+    asking: tokio::sync::Mutex<Option<(Instant, OidcError)>>,
+}
+
+struct Discovered {
+    at: Instant,
+    http: Http,
+    metadata: ProviderMetadataWithLogout,
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum OidcError {
+    #[error("single sign-on is not set up: argocd-cm has no oidc.config")]
+    NotSetUp,
+    #[error("{0}")]
+    Settings(String),
+    #[error("the identity provider cannot be used: {0}")]
+    Unavailable(String),
+    #[error("single sign-on failed: {0}")]
+    Refused(String),
+}
+
+/// What somebody signs in with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Frontend {
+    Web,
+    CommandLine,
+}
+
+/// What has to be remembered while somebody is at the provider.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Flow {
+    pub(crate) frontend: Frontend,
+    pub(crate) state: String,
+    redirect: RedirectUrl,
+    nonce: String,
+    verifier: String,
+}
+
+/// What the provider has said of somebody.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Grant {
+    claims: Value,
+    frontend: Frontend,
+    /// The first one, by which the provider knows its session at sign-out.
+    id_token: Option<String>,
+    refresh_token: Option<RefreshToken>,
+    pub(super) confirmed_at: u64,
+    pub(super) refresh_at: u64,
+}
+
+impl Grant {
+    fn new(claims: Value, frontend: Frontend, now: u64) -> Self {
+        let refresh_at = (now + REFRESH_SECONDS).min(time(&claims, "exp").saturating_sub(SKEW_SECONDS));
+        Self { claims, frontend, id_token: None, refresh_token: None, confirmed_at: now, refresh_at }
+    }
+
+    /// `None` where it can be refreshed.
+    pub(super) fn ends_at(&self) -> Option<u64> {
+        self.refresh_token.is_none().then(|| time(&self.claims, "exp"))
+    }
+}
+
+impl Provider {
+    pub(super) fn new(config: OidcConfig, group_claims: Vec<String>, addresses: Addresses) -> Self {
+        Self { config, group_claims, addresses, known: Mutex::default(), asking: tokio::sync::Mutex::default() }
+    }
+
+    /// `None` for what another issuer has said.
+    pub(super) fn identity(&self, Grant { claims, .. }: &Grant) -> Option<Identity> {
+        let subject = json::text(claims, &["sub"]);
+        if json::text(claims, &["iss"]) != self.config.issuer || subject.is_empty() {
+            return None;
+        }
+        // Anybody can type another's address into a profile.
+        let is_unverified = claims.get("email_verified").is_some_and(|value| *value == false || *value == "false");
+        let believed = |claim: &str| claims.get(claim).filter(|_| claim != "email" || !is_unverified);
+        let email = believed("email").and_then(Value::as_str).filter(|email| email.contains('@'));
+        let groups = self.group_claims.iter().filter_map(|claim| believed(claim)).flat_map(texts);
+        Some(Identity {
+            origin: Origin::Provider,
+            subject: subject.to_owned(),
+            name: email.unwrap_or(subject).to_owned(),
+            groups: groups.map(str::to_owned).collect(),
+        })
+    }
+
+    /// Where to send somebody, who then comes back to `redirect`.
+    pub(crate) async fn begin(&self, frontend: Frontend, redirect: String) -> Result<(String, Flow), OidcError> {
+        let wrong = |_| OidcError::Settings("argocd-cm: url: write the hub's address, with https://".to_owned());
+        let redirect = RedirectUrl::new(redirect).map_err(wrong)?;
+        let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
+        let client = self.client(&discovered, frontend).set_redirect_uri(redirect.clone());
+        let mut scopes: Vec<&str> = self.config.scopes.iter().map(String::as_str).collect();
+        let mut offered = discovered.metadata.scopes_supported().into_iter().flatten();
+        if !scopes.contains(&OFFLINE) && offered.any(|scope| scope.as_str() == OFFLINE) {
+            scopes.push(OFFLINE);
+        }
+        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+        let nonce = || Nonce::new(format!("{NONCE_PREFIX}{}", Nonce::new_random().secret()));
+        let mut request = client
+            .authorize_url(CoreAuthenticationFlow::AuthorizationCode, CsrfToken::new_random, nonce)
+            .add_scopes(scopes.into_iter().filter(|scope| *scope != "openid").map(|scope| Scope::new(scope.to_owned())))
+            .set_pkce_challenge(challenge);
+        if let Some(claims) = &self.config.claims {
+            request = request.add_extra_param("claims", json!({"id_token": claims}).to_string());
+        }
+        let (url, state, nonce) = request.url();
+        if !http::is_protected(&url) {
+            return Err(OidcError::Unavailable("its authorization_endpoint is not https".to_owned()));
+        }
+        let (state, nonce, verifier) = (state.into_secret(), nonce.secret().clone(), verifier.into_secret());
+        Ok((url.into(), Flow { frontend, state, redirect, nonce, verifier }))
+    }
+
+    /// Redeems the code that somebody came back with.
+    pub(crate) async fn finish(&self, flow: Flow, code: &str, now: u64) -> Result<Grant, OidcError> {
+        let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
+        let client = self.client(&discovered, flow.frontend).set_redirect_uri(flow.redirect);
+        let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
+        let request = request.map_err(|error| unavailable(&error))?;
+        let request = request.set_pkce_verifier(PkceCodeVerifier::new(flow.verifier));
+        let answer = request.request_async(&discovered.http).await.map_err(of_token_request)?;
+        let id_token = answer.id_token().ok_or_else(|| refused("the provider gave no ID token"))?.to_string();
+        let claims = self.verify(&id_token, &[client.client_id().to_string()], now).await?;
+        if json::text(&claims, &["nonce"]) != flow.nonce {
+            return Err(refused("the ID token belongs to another sign-in"));
+        }
+        let refresh_token = answer.refresh_token().cloned();
+        Ok(Grant { id_token: Some(id_token), refresh_token, ..Grant::new(claims, flow.frontend, now) })
+    }
+
+    pub(super) async fn refresh(&self, old: &Grant, now: u64) -> Result<Grant, OidcError> {
+        let token = old.refresh_token.as_ref().ok_or_else(|| refused("there is no refresh token"))?;
+        let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
+        let client = self.client(&discovered, old.frontend);
+        let request = client.exchange_refresh_token(token).map_err(|error| unavailable(&error))?;
+        let answer = request.request_async(&discovered.http).await.map_err(of_token_request)?;
+        let new = match answer.id_token().map(ToString::to_string) {
+            Some(token) => {
+                Grant::new(self.verify(&token, &[client.client_id().to_string()], now).await?, old.frontend, now)
+            }
+            None => Grant { confirmed_at: now, refresh_at: now + REFRESH_SECONDS, ..old.clone() },
+        };
+        if new.claims.get("sub") != old.claims.get("sub") {
+            return Err(refused("the new ID token is of somebody else"));
+        }
+        let refresh_token = Some(answer.refresh_token().unwrap_or(token).clone());
+        Ok(Grant { id_token: old.id_token.clone(), refresh_token, ..new })
+    }
+
+    /// Takes an ID token that a client got from the provider by itself.
+    pub(crate) async fn accept(&self, token: &str, now: u64) -> Result<Grant, OidcError> {
+        let claims = self.verify(token, &self.config.audiences, now).await?;
+        // It stands in the address for sign-out, and so in a browser's history.
+        if json::text(&claims, &["nonce"]).starts_with(NONCE_PREFIX) {
+            return Err(refused("the ID token belongs to a session"));
+        }
+        Ok(Grant::new(claims, Frontend::Web, now))
+    }
+
+    /// Where a browser ends its session at the provider; `home` is the hub's page.
+    pub(crate) async fn logout_url(&self, grant: &Grant, home: &str) -> Option<String> {
+        let token = grant.id_token.as_ref()?;
+        if let Some(url) = &self.config.logout_url {
+            return Some(url.replace("{{token}}", token).replace("{{logoutRedirectURL}}", &percent::encode(home)));
+        }
+        // Without a way back: providers refuse one that was not registered.
+        let discovered = self.discovered(DISCOVERY_AGE_MAX).await.ok()?;
+        let mut url = discovered.metadata.additional_metadata().end_session_endpoint.as_ref()?.url().clone();
+        url.query_pairs_mut().append_pair("id_token_hint", token);
+        http::is_protected(&url).then(|| url.into())
+    }
+
+    /// The claims of an ID token that is signed by the provider, valid now, and meant for one of `audiences`.
+    async fn verify(&self, text: &str, audiences: &[String], now: u64) -> Result<Value, OidcError> {
+        let payload = text.split('.').nth(1).and_then(|payload| URL_SAFE_NO_PAD.decode(payload).ok());
+        let claims: Option<Value> = payload.and_then(|payload| serde_json::from_slice(&payload).ok());
+        let (claims, token) = claims.zip(text.parse::<CoreIdToken>().ok()).ok_or_else(|| refused("not an ID token"))?;
+        if !claims.get("aud").into_iter().flat_map(texts).any(|one| audiences.iter().any(|ours| ours == one)) {
+            return Err(refused("the ID token is meant for another audience"));
+        }
+        if time(&claims, "nbf") > now + SKEW_SECONDS {
+            return Err(refused("the ID token is not valid yet: check the clocks"));
+        }
+        let mut checked = self.discovered(DISCOVERY_AGE_MAX).await?.check(&token);
+        if matches!(checked, Err(ClaimsVerificationError::SignatureVerification(_))) {
+            // The provider may have a new key.
+            checked = self.discovered(DISCOVERY_PAUSE).await?.check(&token);
+        }
+        checked.map(|()| claims).map_err(|error| OidcError::Refused(error.to_string()))
+    }
+
+    /// Endpoints and keys, asked for again where they are older than `age_max`. While the provider is away the last ones count.
+    async fn discovered(&self, age_max: Duration) -> Result<Arc<Discovered>, OidcError> {
+        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let fresh = || known().filter(|known| known.at.elapsed() < age_max);
+        if let Some(fresh) = fresh() {
+            return Ok(fresh);
+        }
+        let mut failed = self.asking.lock().await;
+        if let Some(fresh) = fresh() {
+            return Ok(fresh);
+        }
+        if let Some((_, error)) = failed.as_ref().filter(|(at, _)| at.elapsed() < DISCOVERY_PAUSE) {
+            return known().ok_or_else(|| error.clone());
+        }
+        match self.discover().await.map(Arc::new) {
+            Ok(found) => Ok(Arc::clone(self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(found))),
+            Err(error) => {
+                tracing::warn!(%error, issuer = self.config.issuer, "discovery failed");
+                *failed = Some((Instant::now(), error.clone()));
+                known().ok_or(error)
+            }
+        }
+    }
+
+    async fn discover(&self) -> Result<Discovered, OidcError> {
+        let http = Http::new(self.config.root_ca.as_deref(), self.addresses.clone())?;
+        let issuer = IssuerUrl::new(self.config.issuer.clone()).map_err(|error| unavailable(&error))?;
+        let metadata = ProviderMetadataWithLogout::discover_async(issuer, &http).await;
+        Ok(Discovered { at: Instant::now(), metadata: metadata.map_err(|error| unavailable(&error))?, http })
+    }
+
+    fn client(
+        &self,
+        Discovered { metadata, .. }: &Discovered,
+        frontend: Frontend,
+    ) -> CoreClient<EndpointSet, EndpointNotSet, EndpointNotSet, EndpointNotSet, EndpointMaybeSet, EndpointMaybeSet>
+    {
+        let (id, secret) = match (&self.config.cli_client_id, frontend) {
+            (Some(id), Frontend::CommandLine) if *id != self.config.client_id => (id, None),
+            _ => (&self.config.client_id, self.config.client_secret.clone().map(ClientSecret::new)),
+        };
+        let methods = metadata.token_endpoint_auth_methods_supported();
+        let is_basic = methods.is_none_or(|methods| methods.contains(&CoreClientAuthMethod::ClientSecretBasic));
+        CoreClient::from_provider_metadata(metadata.clone(), ClientId::new(id.clone()), secret)
+            .set_auth_type(if is_basic { AuthType::BasicAuth } else { AuthType::RequestBody })
+    }
+}
+
+impl Discovered {
+    /// Signature, issuer and expiry. Audience and nonce depend on how the token came, and are the caller's.
+    fn check(&self, token: &CoreIdToken) -> Result<(), ClaimsVerificationError> {
+        let (issuer, keys) = (self.metadata.issuer().clone(), self.metadata.jwks().clone());
+        let verifier = CoreIdTokenVerifier::new_public_client(ClientId::new(String::new()), issuer, keys)
+            .require_audience_match(false)
+            .set_allowed_algs(ALGORITHMS);
+        token.claims(&verifier, |_: Option<&Nonce>| Ok(())).map(drop)
+    }
+}
+
+fn refused(why: &str) -> OidcError {
+    OidcError::Refused(why.to_owned())
+}
+
+/// Only the code of an error is told: descriptions, and what could not be parsed, may quote tokens.
+fn of_token_request(error: RequestTokenError<HttpError, StandardErrorResponse<CoreErrorResponseType>>) -> OidcError {
+    match error {
+        RequestTokenError::ServerResponse(answer) => match answer.error().as_ref() {
+            code @ ("invalid_grant" | "access_denied") => OidcError::Refused(format!("the provider says {code}")),
+            code => OidcError::Unavailable(format!("it says {code}: check clientID and clientSecret of oidc.config")),
+        },
+        RequestTokenError::Request(error) => unavailable(&error),
+        RequestTokenError::Parse(..) | RequestTokenError::Other(_) => {
+            OidcError::Unavailable("the answer of its token_endpoint cannot be read".to_owned())
+        }
+    }
+}
+
+/// A claim that is one text or a list of them.
+fn texts(claim: &Value) -> impl Iterator<Item = &str> {
+    claim.as_array().map_or_else(|| std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
+}
+
+/// Zero where the claim is absent.
+fn time(claims: &Value, claim: &str) -> u64 {
+    let seconds = claims.get(claim).and_then(Value::as_f64).unwrap_or_default();
+    Duration::try_from_secs_f64(seconds.max(0.0)).map_or(u64::MAX, |time| time.as_secs())
+}

@@ -1,0 +1,214 @@
+//! Sessions: one Secret each, from sign-in to sign-out. Clients hold tickets, which name a session and say until when they count.
+//!
+//! A new ticket costs no write. No ticket outlives its session, and no session the credential that it came from.
+//! Times are seconds since 1970.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use windlass_hub_core::{
+    ObjectKey, State,
+    access::{Identity, Origin},
+};
+use windlass_hub_state::sealing::SealError;
+use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
+
+use super::{
+    oidc::{Grant, OidcError, Provider},
+    settings::Settings,
+    tokens::TokenHash,
+    vault::{Author, Vault, VaultError, secret_key, short_digest},
+};
+
+const SECRET_PREFIX: &str = "windlass-session-";
+const PREFIX: &str = "wls_";
+/// Labels, so that sessions are counted and swept without being opened.
+const OWNER: &str = "windlass.io/session-of";
+const ENDS: &str = "windlass.io/session-ends";
+/// Every hub holds them in memory, a few KiB each.
+pub(crate) const SESSIONS_MAX: usize = 10_000;
+/// One more ends the oldest: a script that signs in at each run takes nobody's place.
+const SESSIONS_PER_OWNER: usize = 100;
+/// Life of a ticket that can be renewed.
+const TICKET_SECONDS: u64 = 15 * 60;
+/// No ticket counts for longer after the provider has last vouched for somebody.
+const UNCONFIRMED_SECONDS_MAX: u64 = 20 * 60;
+/// For so long others leave a refresh to who began it: longer than the requests that it takes.
+const REFRESH_SECONDS_MAX: u64 = 45;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Session {
+    pub(crate) id: String,
+    pub(crate) basis: Basis,
+    pub(crate) ends_at: u64,
+    owner: String,
+}
+
+/// The credential that a session came from.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Basis {
+    Password { account: String, fingerprint: String },
+    Token(TokenHash),
+    Provider(Box<Grant>),
+}
+
+/// A credential that was good a moment ago.
+pub(crate) struct Proven {
+    pub(crate) identity: Identity,
+    pub(crate) basis: Basis,
+    pub(crate) expires_at: Option<u64>,
+}
+
+impl Proven {
+    pub(crate) fn by_provider(provider: &Provider, grant: Grant) -> Option<Self> {
+        let (identity, expires_at) = (provider.identity(&grant)?, grant.ends_at());
+        Some(Self { identity, expires_at, basis: Basis::Provider(Box::new(grant)) })
+    }
+}
+
+impl Session {
+    /// `None` where there are too many.
+    pub(crate) async fn begin(vault: &Vault, settings: &Settings, proven: Proven) -> Result<Option<Self>, VaultError> {
+        let (state, owner) = (vault.replica.state(), owner(&proven.identity));
+        let mut own: Vec<_> = all(&state).filter(|(_, _, of)| *of == owner).collect();
+        own.sort_unstable();
+        if own.len() < SESSIONS_PER_OWNER && all(&state).count() >= SESSIONS_MAX {
+            return Ok(None);
+        }
+        for (_, key, _) in own.into_iter().rev().skip(SESSIONS_PER_OWNER - 1) {
+            vault.remove(key.clone(), Vec::new()).await?;
+        }
+        let ends_at = (vault.now() + settings.session_seconds).min(proven.expires_at.unwrap_or(u64::MAX));
+        let session = Self { id: vault.new_id()?, basis: proven.basis, ends_at, owner };
+        session.keep(vault, &state).await?;
+        Ok(Some(session))
+    }
+
+    pub(crate) fn find(vault: &Vault, state: &State, id: &str) -> Option<Self> {
+        let name = secret_name(id);
+        // A finalizer must not keep anybody signed in.
+        state.object(&secret_key(&name)).filter(|record| !record.deleting)?;
+        vault.get(state, &name).filter(|session: &Self| vault.now() < session.ends_at)
+    }
+
+    /// Whose it is, as long as its credential is good.
+    pub(crate) fn identity(&self, vault: &Vault, state: &State, settings: &Settings) -> Option<Identity> {
+        match &self.basis {
+            Basis::Password { account, fingerprint } => {
+                (settings.password(account)?.fingerprint() == *fingerprint).then(|| Identity::account(account))
+            }
+            Basis::Token(hash) => hash.check(vault, state, settings).map(|(identity, _)| identity),
+            Basis::Provider(grant) => settings.provider.as_ref().ok()?.identity(grant),
+        }
+    }
+
+    pub(crate) async fn end(vault: &Vault, id: &str) -> Result<(), VaultError> {
+        vault.remove(secret_key(&secret_name(id)), Vec::new()).await
+    }
+
+    /// A ticket that has to be renewed soon.
+    pub(crate) fn short_ticket(&self, purpose: Purpose, now: u64) -> Ticket {
+        let confirmed_at = match &self.basis {
+            Basis::Provider(grant) if grant.ends_at().is_none() => grant.confirmed_at,
+            Basis::Provider(_) | Basis::Password { .. } | Basis::Token(_) => now,
+        };
+        let until = (now + TICKET_SECONDS).min(confirmed_at + UNCONFIRMED_SECONDS_MAX).min(self.ends_at);
+        Ticket { session: self.id.clone(), purpose, until }
+    }
+
+    /// A ticket for all of its life.
+    pub(crate) fn long_ticket(&self, purpose: Purpose) -> Ticket {
+        Ticket { session: self.id.clone(), purpose, until: self.ends_at }
+    }
+
+    /// Asks the provider again if that is due: takes its new claims, or ends the session.
+    pub(crate) async fn refresh(vault: &Vault, provider: &Provider, id: &str) -> Result<(), VaultError> {
+        let (state, now) = (vault.replica.state(), vault.now());
+        let Some(mut session) = Self::find(vault, &state, id) else { return Ok(()) };
+        let Basis::Provider(grant) = &mut session.basis else { return Ok(()) };
+        if grant.ends_at().is_some() || now < grant.refresh_at {
+            return Ok(());
+        }
+        // Providers take a refresh token that comes twice for a stolen one: of all tabs and hubs, only one wins this write.
+        grant.refresh_at = now + REFRESH_SECONDS_MAX;
+        let old = grant.clone();
+        session.keep(vault, &state).await?;
+        match provider.refresh(&old, now).await {
+            Ok(grant) => session.basis = Basis::Provider(Box::new(grant)),
+            Err(OidcError::Refused(_)) => return Self::end(vault, id).await,
+            Err(error) => {
+                tracing::warn!(%error, "a session was not refreshed");
+                return Ok(());
+            }
+        }
+        let state = vault.replica.state();
+        // Whoever has signed out meanwhile stays so.
+        if Self::find(vault, &state, id).is_some() { session.keep(vault, &state).await } else { Ok(()) }
+    }
+
+    async fn keep(&self, vault: &Vault, state: &State) -> Result<(), VaultError> {
+        let metadata = json!({"labels": {OWNER: self.owner, ENDS: self.ends_at.to_string()}});
+        vault.put(Author::HUB, state, &secret_name(&self.id), metadata, self).await
+    }
+}
+
+/// What a client shows of a session: `wls_<session>.<until>.<proof>`.
+pub(crate) struct Ticket {
+    pub(crate) session: String,
+    pub(crate) purpose: Purpose,
+    pub(crate) until: u64,
+}
+
+/// A ticket is good for one thing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Cookie,
+    Bearer,
+    /// Buys bearer tickets.
+    Renewal,
+}
+
+impl Purpose {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Cookie => "cookie",
+            Self::Bearer => "bearer",
+            Self::Renewal => "renewal",
+        }
+    }
+}
+
+impl Ticket {
+    /// One that a hub has written for this purpose; it may have expired.
+    pub(crate) fn read(vault: &Vault, purpose: Purpose, text: &str) -> Option<Self> {
+        let (content, proof) = text.strip_prefix(PREFIX)?.rsplit_once('.')?;
+        let (session, until) = content.split_once('.')?;
+        let ticket = Self { session: session.to_owned(), purpose, until: until.parse().ok()? };
+        vault.is_proven(purpose.name(), content, proof).then_some(ticket)
+    }
+
+    pub(crate) fn write(&self, vault: &Vault) -> Result<String, SealError> {
+        let content = format!("{}.{}", self.session, self.until);
+        Ok(format!("{PREFIX}{content}.{}", vault.proof(self.purpose.name(), &content)?))
+    }
+}
+
+/// End, Secret and owner of each session.
+pub(super) fn all(state: &State) -> impl Iterator<Item = (u64, &ObjectKey, &str)> {
+    let secrets = state.objects(Kind::Secret, Some(CONTROL_NAMESPACE));
+    // With any further label it is somebody's repository or cluster.
+    let ours = secrets.filter(|(key, record)| key.name.name.starts_with(SECRET_PREFIX) && record.labels.len() == 2);
+    ours.filter(|(_, record)| !record.deleting).filter_map(|(key, record)| {
+        Some((record.labels.get(ENDS)?.parse().ok()?, key, record.labels.get(OWNER)?.as_str()))
+    })
+}
+
+fn secret_name(id: &str) -> String {
+    format!("{SECRET_PREFIX}{id}")
+}
+
+/// The roles of a project count as one, since a tenant can make any number of them.
+fn owner(identity: &Identity) -> String {
+    let project = identity.subject.rsplit_once(':').filter(|_| identity.origin == Origin::ProjectRole);
+    let name = project.map_or(identity.subject.as_str(), |(project, _)| project);
+    short_digest(format!("{:?}/{name}", identity.origin).as_bytes())
+}

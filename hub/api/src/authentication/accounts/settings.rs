@@ -1,0 +1,216 @@
+//! Who may sign in, as `argocd-cm`, `argocd-secret`, `argocd-rbac-cm` and `windlass-accounts` say it.
+//!
+//! What cannot be read is named and lets nobody in.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde_json::Value;
+use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_hub_state::sealing::{SealError, Sealer};
+use windlass_protocol::{
+    ids::StateRevision,
+    resource::{CONTROL_NAMESPACE, Kind},
+    time::Millis,
+    yaml,
+};
+use windlass_source::Addresses;
+
+use super::{
+    ACCOUNTS_SECRET, ADMIN_ACCOUNT,
+    oidc::{OidcConfig, OidcError, Provider},
+    password::PasswordHash,
+    vault::texts,
+};
+
+/// Argo CD's Secret, which holds the hashes of passwords.
+pub(crate) const SETTINGS_SECRET: &str = "argocd-secret";
+/// As in Argo CD.
+const SESSION_SECONDS: u64 = 24 * 3_600;
+const SESSION_SECONDS_MAX: u64 = 366 * SESSION_SECONDS;
+
+/// The settings at one moment.
+pub(crate) struct Settings {
+    pub(crate) accounts: BTreeMap<String, Account>,
+    /// `users.session.duration`
+    pub(crate) session_seconds: u64,
+    /// `passwordPattern`
+    pub(crate) password_pattern: Option<String>,
+    /// `url`, then `additionalUrls`.
+    pub(crate) urls: Vec<String>,
+    pub(crate) provider: Result<Arc<Provider>, OidcError>,
+    /// What is wrong, one sentence each.
+    pub(crate) problems: Vec<String>,
+    read: Vec<(ObjectKey, Option<StateRevision>)>,
+}
+
+/// A local account.
+#[derive(Default)]
+pub(crate) struct Account {
+    pub(crate) is_disabled: bool,
+    /// The capability `login`.
+    pub(crate) has_login: bool,
+    /// The capability `apiKey`.
+    pub(crate) has_api_key: bool,
+    pub(crate) password: Option<PasswordHash>,
+    /// Hash of its token in `windlass-accounts`.
+    pub(crate) primary_token: Option<blake3::Hash>,
+}
+
+impl Settings {
+    pub(crate) fn read(state: &State, sealer: &Sealer, addresses: &Addresses) -> Result<Self, SealError> {
+        let mut reader = Reader { state, sealer, read: Vec::new(), problems: Vec::new() };
+        let config = reader.config_map("argocd-cm");
+        let accounts = reader.accounts(&config)?;
+        let duration = config.get("users.session.duration").map(|text| Millis::parse_duration(text));
+        let session_seconds = match duration.map(|duration| duration.map(Millis::as_secs)) {
+            None => SESSION_SECONDS,
+            Some(Some(seconds @ 1..=SESSION_SECONDS_MAX)) => seconds,
+            Some(_) => {
+                reader.problems.push("argocd-cm: users.session.duration: write 1s to a year, such as 8h".to_owned());
+                SESSION_SECONDS
+            }
+        };
+        let more = config.get("additionalUrls").and_then(|text| list(text)).unwrap_or_default();
+        let urls = config.get("url").into_iter().chain(&more).map(|url| url.trim().trim_end_matches('/').to_owned());
+        let provider = reader.provider(&config, addresses);
+        if let Err(error @ OidcError::Settings(_)) = &provider {
+            reader.problems.push(error.to_string());
+        }
+        Ok(Self {
+            accounts,
+            session_seconds,
+            password_pattern: config.get("passwordPattern").cloned(),
+            urls: urls.filter(|url| !url.is_empty()).collect(),
+            provider,
+            problems: reader.problems,
+            read: reader.read,
+        })
+    }
+
+    /// Whether nothing that was read has changed.
+    pub(crate) fn is_of(&self, state: &State) -> bool {
+        self.read.iter().all(|(key, revision)| state.object(key).map(|record| record.revision) == *revision)
+    }
+
+    /// The password that signs an account in.
+    pub(crate) fn password(&self, account: &str) -> Option<&PasswordHash> {
+        self.accounts.get(account).filter(|account| account.has_login && !account.is_disabled)?.password.as_ref()
+    }
+
+    /// Whose primary token this is. That of `admin` counts whatever `argocd-cm` says: it is the way back in.
+    pub(crate) fn account_of(&self, hash: &blake3::Hash) -> Option<&str> {
+        let mut found = None;
+        // Every account is compared, so that time tells nothing; `blake3::Hash` compares in constant time.
+        for (name, account) in &self.accounts {
+            if account.primary_token.as_ref() == Some(hash) && (!account.is_disabled || name == ADMIN_ACCOUNT) {
+                found = Some(name.as_str());
+            }
+        }
+        found
+    }
+}
+
+/// The key of an account's `field` in `argocd-cm` or `argocd-secret`.
+pub(crate) fn account_key(account: &str, field: &str) -> String {
+    if account == ADMIN_ACCOUNT { format!("admin.{field}") } else { format!("accounts.{account}.{field}") }
+}
+
+/// Remembers which objects were looked at.
+struct Reader<'a> {
+    state: &'a State,
+    sealer: &'a Sealer,
+    read: Vec<(ObjectKey, Option<StateRevision>)>,
+    problems: Vec<String>,
+}
+
+impl<'a> Reader<'a> {
+    fn object(&mut self, kind: Kind, name: &str) -> Option<&'a Arc<ObjectRecord>> {
+        let key = ObjectKey::new(kind, CONTROL_NAMESPACE, name);
+        let record = self.state.object(&key);
+        self.read.push((key, record.map(|record| record.revision)));
+        record
+    }
+
+    fn config_map(&mut self, name: &str) -> BTreeMap<String, String> {
+        let object = self.object(Kind::ConfigMap, name).map(|record| record.value()).unwrap_or_default();
+        let data = object.get("data").and_then(Value::as_object).into_iter().flatten();
+        data.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+    }
+
+    /// Those of repositories and clusters are no settings, whatever their names: tenants write them.
+    fn secret(&mut self, name: &str) -> BTreeMap<String, String> {
+        let record = self.object(Kind::Secret, name).filter(|record| {
+            let is_part = record.labels.get("app.kubernetes.io/part-of").is_some_and(|whole| whole == "argocd");
+            (is_part || name == SETTINGS_SECRET) && !record.labels.contains_key("argocd.argoproj.io/secret-type")
+        });
+        let data = record.map(|record| texts(self.sealer, record)).transpose();
+        data.map_err(|error| self.problems.push(format!("{name}: {error}"))).ok().flatten().unwrap_or_default()
+    }
+
+    fn accounts(&mut self, config: &BTreeMap<String, String>) -> Result<BTreeMap<String, Account>, SealError> {
+        let primary = self.object(Kind::Secret, ACCOUNTS_SECRET).map(|record| texts(self.sealer, record));
+        let mut accounts = BTreeMap::new();
+        for (name, hash) in primary.transpose()?.unwrap_or_default() {
+            let primary_token = blake3::Hash::from_hex(hash.trim()).ok();
+            accounts.insert(name, Account { has_login: true, has_api_key: true, primary_token, ..Account::default() });
+        }
+        for (key, capabilities) in config {
+            let is_name = |name: &&str| !name.is_empty() && !name.contains(['.', ':']) && *name != ADMIN_ACCOUNT;
+            let Some(name) = key.strip_prefix("accounts.").filter(is_name) else { continue };
+            let words: Vec<&str> = capabilities.split(',').map(str::trim).collect();
+            if let Some(word) = words.iter().find(|word| !["login", "apiKey", ""].contains(word)) {
+                self.problems.push(format!("argocd-cm: {key}: {word:?} is no capability: write login, apiKey or both"));
+            }
+            let account = accounts.entry(name.to_owned()).or_default();
+            (account.has_login, account.has_api_key) = (words.contains(&"login"), words.contains(&"apiKey"));
+        }
+        let secret = self.secret(SETTINGS_SECRET);
+        let holders = secret.keys().filter_map(|key| key.strip_prefix("accounts.")?.strip_suffix(".password"));
+        for name in holders.filter(|name| !accounts.contains_key(*name)) {
+            self.problems.push(format!(
+                "{SETTINGS_SECRET}: accounts.{name}.password: there is no such account, and a later one of that name would have this \
+                 password: remove the key"
+            ));
+        }
+        for (name, account) in &mut accounts {
+            let key = account_key(name, "enabled");
+            account.is_disabled = match config.get(&key).map(|text| text.trim().to_ascii_lowercase()).as_deref() {
+                None | Some("true" | "t" | "1") => false,
+                Some("false" | "f" | "0") => true,
+                Some(_) => {
+                    self.problems.push(format!("argocd-cm: {key}: write true or false; the account is disabled"));
+                    true
+                }
+            };
+            let key = account_key(name, "password");
+            match secret.get(&key).filter(|text| !text.is_empty()).map(|text| PasswordHash::parse(text)).transpose() {
+                Ok(password) => account.password = password,
+                Err(error) => self.problems.push(format!("{SETTINGS_SECRET}: {key}: {error}")),
+            }
+        }
+        Ok(accounts)
+    }
+
+    fn provider(
+        &mut self,
+        config: &BTreeMap<String, String>,
+        addresses: &Addresses,
+    ) -> Result<Arc<Provider>, OidcError> {
+        let text = config.get("oidc.config").filter(|text| !text.trim().is_empty()).ok_or(OidcError::NotSetUp)?;
+        let config = OidcConfig::parse(text, |reference| {
+            let (secret, key) = reference.split_once(':').unwrap_or((SETTINGS_SECRET, reference));
+            self.secret(secret).remove(key)
+        })?;
+        let wrong = || OidcError::Settings("argocd-rbac-cm: scopes: write a list, such as [groups, email]".to_owned());
+        let group_claims = match self.config_map("argocd-rbac-cm").get("scopes").filter(|text| !text.trim().is_empty())
+        {
+            Some(text) => list(text).ok_or_else(wrong)?,
+            None => vec!["groups".to_owned()],
+        };
+        Ok(Arc::new(Provider::new(config, group_claims, addresses.clone())))
+    }
+}
+
+fn list(text: &str) -> Option<Vec<String>> {
+    serde_json::from_value(yaml::value(text).ok()?).ok()
+}

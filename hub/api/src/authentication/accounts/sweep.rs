@@ -1,0 +1,90 @@
+//! The leader deletes sessions that are over, and the tokens of accounts and roles that are gone.
+//!
+//! Neither counts any more before that: this frees the room, and keeps a later role of the same name from inheriting tokens, and a password that is put back from reviving its sessions.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio_util::sync::CancellationToken;
+use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_state::{replica::Replica, sealing::Sealer};
+use windlass_protocol::{
+    ids::StateRevision,
+    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+};
+use windlass_source::Addresses;
+
+use super::{
+    ACCOUNTS_SECRET,
+    sessions::{self, Basis, Session},
+    settings::{SETTINGS_SECRET, Settings},
+    tokens::{SECRET_PREFIX, Tokens},
+    vault::{Vault, VaultError, secret_key, unchanged},
+};
+
+/// A pass that finds nothing changed compares revisions and labels, and opens nothing.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Runs until `shutdown`.
+pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: CancellationToken) {
+    let (vault, mut swept) = (Vault { replica, sealer }, Swept::default());
+    let passes = async {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            if vault.replica.leads()
+                && let Err(error) = pass(&vault, &mut swept).await
+            {
+                tracing::debug!(%error, "credentials that have ended stay for the next pass");
+            }
+        }
+    };
+    shutdown.run_until_cancelled(passes).await;
+}
+
+/// Revisions of what the last pass has seen.
+#[derive(Default)]
+struct Swept {
+    holders: Vec<StateRevision>,
+    passwords: [Option<StateRevision>; 2],
+}
+
+async fn pass(vault: &Vault, swept: &mut Swept) -> Result<(), VaultError> {
+    let (state, now) = (vault.replica.state(), vault.now());
+    let mut ended = Vec::new();
+    let revisions = holders(&state);
+    if revisions != swept.holders {
+        let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
+        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+            if key.name.name.starts_with(SECRET_PREFIX)
+                && let Some(Tokens { holder, .. }) = vault.get(&state, &key.name.name)
+                && !holder.exists(&state, &settings)
+            {
+                ended.push((key.clone(), vec![unchanged(key, record)]));
+            }
+        }
+    }
+    let passwords =
+        [secret_key(SETTINGS_SECRET), ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP)];
+    let passwords = passwords.map(|key| state.object(&key).map(|record| record.revision));
+    if passwords != swept.passwords {
+        let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
+        let has_lost_password = |session: Session| {
+            matches!(session.basis, Basis::Password { .. }) && session.identity(vault, &state, &settings).is_none()
+        };
+        let all = sessions::all(&state).map(|(_, key, _)| key);
+        let lost = all.filter(|key| vault.get(&state, &key.name.name).is_some_and(has_lost_password));
+        ended.extend(lost.map(|key| (key.clone(), Vec::new())));
+    }
+    ended.extend(sessions::all(&state).filter(|(end, ..)| *end <= now).map(|(_, key, _)| (key.clone(), Vec::new())));
+    for (key, preconditions) in ended {
+        vault.remove(key, preconditions).await?;
+    }
+    *swept = Swept { holders: revisions, passwords };
+    Ok(())
+}
+
+/// Revisions of all that may name an account or a role.
+fn holders(state: &State) -> Vec<StateRevision> {
+    let kinds = [Kind::AppProject, Kind::ConfigMap].into_iter();
+    let records = kinds.flat_map(|kind| state.objects(kind, Some(CONTROL_NAMESPACE))).map(|(_, record)| record);
+    records.chain(state.object(&secret_key(ACCOUNTS_SECRET))).map(|record| record.revision).collect()
+}

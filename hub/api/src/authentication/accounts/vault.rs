@@ -1,0 +1,182 @@
+//! Where tokens and sessions are kept: Secrets of the control namespace, so that every hub knows them.
+//!
+//! Each carries a proof that a hub wrote it under that name. Whoever gets to write such a Secret by another way can end credentials,
+//! and make none.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    Command, ObjectKey, ObjectRecord, Precondition, Rejection, State,
+    command::{Part, Write},
+};
+use windlass_hub_state::{
+    replica::{CommandError, Replica},
+    sealing::{SealError, Sealer},
+};
+use windlass_protocol::{
+    json,
+    resource::{CONTROL_NAMESPACE, Kind},
+};
+
+/// `type` of these Secrets.
+const TYPE: &str = "windlass.io/credentials";
+
+/// Reads and writes credentials.
+#[derive(Clone)]
+pub(crate) struct Vault {
+    pub(crate) replica: Replica,
+    pub(crate) sealer: Arc<Sealer>,
+}
+
+/// In whose name something is written.
+#[derive(Clone, Copy)]
+pub(crate) struct Author<'a> {
+    pub(crate) subject: &'a str,
+    pub(crate) source: &'a str,
+}
+
+impl Author<'_> {
+    /// For bookkeeping that nobody has asked for by name.
+    pub(crate) const HUB: Self = Self { subject: "hub", source: "sign-in" };
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VaultError {
+    #[error(transparent)]
+    Seal(#[from] SealError),
+    #[error(transparent)]
+    Command(#[from] CommandError),
+}
+
+impl VaultError {
+    /// Whether another writer came between.
+    pub(crate) const fn is_lost(&self) -> bool {
+        matches!(
+            self,
+            Self::Command(CommandError::Rejected(
+                Rejection::Conflict { .. } | Rejection::AlreadyExists { .. } | Rejection::NotFound { .. }
+            ))
+        )
+    }
+}
+
+impl Vault {
+    /// Seconds since 1970, as the group sees them.
+    pub(crate) fn now(&self) -> u64 {
+        self.replica.time_of_day().as_secs()
+    }
+
+    /// What only hubs of this group can compute; `blake3::Hash` compares in constant time.
+    pub(crate) fn proof(&self, purpose: &str, content: &str) -> Result<blake3::Hash, SealError> {
+        let key = blake3::keyed_hash(&self.sealer.credentials()?, purpose.as_bytes());
+        Ok(blake3::keyed_hash(key.as_bytes(), content.as_bytes()))
+    }
+
+    pub(crate) fn is_proven(&self, purpose: &str, content: &str, proof: &str) -> bool {
+        self.proof(purpose, content).is_ok_and(|right| blake3::Hash::from_hex(proof).is_ok_and(|given| given == right))
+    }
+
+    /// 128 fresh bits in hexadecimal digits.
+    pub(crate) fn new_id(&self) -> Result<String, SealError> {
+        Ok(short_digest(&self.sealer.random()?))
+    }
+
+    /// What [`Self::put`] has kept under a name.
+    pub(crate) fn get<T: DeserializeOwned>(&self, state: &State, name: &str) -> Option<T> {
+        let data = texts(&self.sealer, state.object(&secret_key(name))?).ok()?;
+        let content = data.get("content")?;
+        self.is_proven(name, content, data.get("proof")?).then(|| serde_json::from_str(content).ok())?
+    }
+
+    /// Keeps a value, unless the Secret has changed since `state`.
+    pub(crate) async fn put(
+        &self,
+        author: Author<'_>,
+        state: &State,
+        name: &str,
+        metadata: Value,
+        content: &(impl Serialize + Sync),
+    ) -> Result<(), VaultError> {
+        let content = serde_json::to_string(content).map_err(|error| SealError::Content(error.to_string()))?;
+        let data = json!({"proof": self.proof(name, &content)?.to_string(), "content": content});
+        self.write(author, state, name, json!({"type": TYPE, "metadata": metadata, "stringData": data})).await
+    }
+
+    /// Sets or removes keys of an ordinary Secret, unless it has changed since `state`.
+    pub(crate) async fn edit(
+        &self,
+        author: Author<'_>,
+        state: &State,
+        name: &str,
+        changes: &[(String, Option<String>)],
+    ) -> Result<(), VaultError> {
+        let mut secret = match state.object(&secret_key(name)) {
+            Some(record) => opened(&self.sealer, record)?,
+            None => json!({"type": "Opaque"}),
+        };
+        for (key, text) in changes {
+            match text {
+                Some(text) => json::set(&mut secret, &["stringData", key], json!(text)),
+                None => drop(json::remove(&mut secret, &["data", key])),
+            }
+        }
+        self.write(author, state, name, secret).await
+    }
+
+    async fn write(&self, author: Author<'_>, state: &State, name: &str, mut secret: Value) -> Result<(), VaultError> {
+        json::set(&mut secret, &["apiVersion"], json!("v1"));
+        json::set(&mut secret, &["kind"], json!("Secret"));
+        json::set(&mut secret, &["metadata", "name"], json!(name));
+        json::set(&mut secret, &["metadata", "namespace"], json!(CONTROL_NAMESPACE));
+        let sealed = Some(self.sealer.split_secret(&mut secret)?);
+        let (key, body) = (secret_key(name), secret.to_string());
+        let (preconditions, write) = match state.object(&key) {
+            Some(record) => (vec![unchanged(&key, record)], Write::Replace { key, part: Part::Main, body, sealed }),
+            None => (Vec::new(), Write::Create { key, uid: self.replica.new_uid()?, body, sealed }),
+        };
+        let command = Command::Write { writes: vec![write] };
+        self.replica.propose(author.subject, author.source, preconditions, command).await?;
+        Ok(())
+    }
+
+    /// Deletes a Secret; one that is gone already is no error.
+    pub(crate) async fn remove(&self, key: ObjectKey, preconditions: Vec<Precondition>) -> Result<(), VaultError> {
+        let command = Command::Write { writes: vec![Write::Delete { key }] };
+        match self.replica.propose(Author::HUB.subject, Author::HUB.source, preconditions, command).await {
+            Ok(_) | Err(CommandError::Rejected(Rejection::NotFound { .. })) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+pub(super) fn secret_key(name: &str) -> ObjectKey {
+    ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, name)
+}
+
+pub(super) fn unchanged(key: &ObjectKey, record: &ObjectRecord) -> Precondition {
+    Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) }
+}
+
+/// 32 hexadecimal digits: fits into names and labels.
+pub(super) fn short_digest(content: &[u8]) -> String {
+    blake3::hash(content).to_hex().chars().take(32).collect()
+}
+
+/// The data of a Secret, as far as it is text.
+pub(super) fn texts(sealer: &Sealer, record: &ObjectRecord) -> Result<BTreeMap<String, String>, SealError> {
+    let secret = opened(sealer, record)?;
+    let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok();
+    let data = secret.get("data").and_then(Value::as_object).into_iter().flatten();
+    Ok(data.filter_map(|(key, value)| Some((key.clone(), text(value)?))).collect())
+}
+
+fn opened(sealer: &Sealer, record: &ObjectRecord) -> Result<Value, SealError> {
+    let mut secret = record.value();
+    if let Some(sealed) = &record.sealed {
+        sealer.join_secret(&mut secret, sealed)?;
+    }
+    Ok(secret)
+}

@@ -1,0 +1,300 @@
+//! Accounts, their passwords, and the tokens of accounts and project roles, in the shapes of Argo CD's API.
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    State,
+    access::{Identity, Need, Origin, Resource},
+};
+use windlass_protocol::{json, percent, resource::CONTROL_NAMESPACE};
+
+use super::accounts::{
+    ACCOUNTS_SECRET, ADMIN_ACCOUNT,
+    password::PasswordHash,
+    settings::{Account, SETTINGS_SECRET, Settings, account_key},
+    tokens::{Holder, TOKENS_MAX, Tokens},
+    vault::Author,
+};
+use crate::{
+    kubernetes::{query::Mode, read::off_thread},
+    server::{
+        entry::{ApiServer, Asked},
+        error::ApiError,
+        response,
+    },
+};
+
+/// Of a change that others come between.
+const ATTEMPTS_MAX: usize = 16;
+const ID_BYTES_MAX: usize = 64;
+/// A hundred years: who means more means never.
+const LIFE_SECONDS_MAX: u64 = 100 * 365 * 86_400;
+
+/// What somebody who is signed in asks about credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CredentialRoute {
+    /// `/apis/windlass.io/v1alpha1/accounts`
+    Accounts,
+    /// `…/accounts/NAME`
+    Account(String),
+    /// `…/accounts/NAME/password`
+    Password(String),
+    /// `…/accounts/NAME/tokens` and `…/appprojects/PROJECT/roles/ROLE/tokens`, or with an id one of them.
+    Tokens(Whose, Option<String>),
+}
+
+/// A holder of tokens as a path names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Whose {
+    Account(String),
+    Role { project: String, role: String },
+}
+
+impl CredentialRoute {
+    pub(crate) fn of(path: &[&str]) -> Option<Self> {
+        let (whose, rest) = match path {
+            ["apis", "windlass.io", "v1alpha1", "accounts", rest @ ..] => match rest {
+                [] => return Some(Self::Accounts),
+                [name] => return Some(Self::Account(percent::decode(name))),
+                [name, "password"] => return Some(Self::Password(percent::decode(name))),
+                [name, rest @ ..] => (Whose::Account(percent::decode(name)), rest),
+            },
+            ["apis", "argoproj.io", "v1alpha1", "namespaces", CONTROL_NAMESPACE, "appprojects", rest @ ..] => {
+                let [project, "roles", role, rest @ ..] = rest else { return None };
+                (Whose::Role { project: percent::decode(project), role: percent::decode(role) }, rest)
+            }
+            _ => return None,
+        };
+        match rest {
+            ["tokens"] => Some(Self::Tokens(whose, None)),
+            ["tokens", id] => Some(Self::Tokens(whose, Some(percent::decode(id)))),
+            _ => None,
+        }
+    }
+
+    /// `None` where it is enough to be signed in. One's own tokens take a permission, too: else one that expires could make its heir.
+    pub(crate) fn need(&self, method: &Method, who: &Identity) -> Option<Need> {
+        let is_read = *method == Method::GET;
+        let action = if is_read { "get" } else { "update" };
+        match self {
+            Self::Accounts => Some(Need::new(Resource::Accounts, action, "*")),
+            Self::Tokens(Whose::Role { project, .. }, _) => Some(Need::new(Resource::Projects, action, project)),
+            Self::Password(name) if is_own(who, name) => None,
+            Self::Account(name) | Self::Password(name) | Self::Tokens(Whose::Account(name), _) => match is_read {
+                true if is_own(who, name) => None,
+                false if name == ADMIN_ACCOUNT => Some(Need::everything()),
+                _ => Some(Need::new(Resource::Accounts, action, name)),
+            },
+        }
+    }
+}
+
+impl ApiServer {
+    pub(crate) async fn credentials(
+        &self,
+        asked: &Asked,
+        route: &CredentialRoute,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        if asked.method == Method::GET {
+            return self.show_credentials(route).await;
+        }
+        if asked.query.mode()? == Mode::DryRun {
+            return Err(ApiError::bad_request("dryRun: tokens and passwords have no dry run"));
+        }
+        let question = self.small_body(body).await?;
+        let mut attempt = 1;
+        loop {
+            let state = self.newest_state().await?;
+            let done = match (route, &asked.method) {
+                (CredentialRoute::Password(name), &Method::PUT) => {
+                    self.set_password(asked, &state, name, &question).await
+                }
+                (CredentialRoute::Tokens(whose, None), &Method::POST) => {
+                    self.issue_token(asked, &state, whose, &question).await
+                }
+                (CredentialRoute::Tokens(whose, Some(id)), &Method::DELETE) => {
+                    self.revoke_token(asked, &state, whose, id).await
+                }
+                _ => Err(ApiError::method_not_allowed()),
+            };
+            match done {
+                Err(error) if error.code == StatusCode::CONFLICT && attempt < ATTEMPTS_MAX => attempt += 1,
+                done => return done.map(|value| response::json(StatusCode::OK, &value)),
+            }
+        }
+    }
+
+    async fn show_credentials(&self, route: &CredentialRoute) -> Result<Response<Body>, ApiError> {
+        let (state, freshness) = self.read_state(None).await?;
+        let (vault, settings) = (self.vault()?, self.sign_in_settings(&state)?);
+        let tokens = |holder| show_tokens(&settings, &Tokens::of(vault, &state, holder));
+        let show = |(name, account): (&String, &Account)| {
+            let capabilities = [account.has_login.then_some("login"), account.has_api_key.then_some("apiKey")];
+            let capabilities: Vec<&str> = capabilities.into_iter().flatten().collect();
+            let tokens = tokens(Holder::Account(name.clone()));
+            json!({"name": name, "enabled": !account.is_disabled, "capabilities": capabilities, "tokens": tokens})
+        };
+        let shown = match route {
+            CredentialRoute::Accounts => json!({"items": settings.accounts.iter().map(show).collect::<Vec<_>>()}),
+            CredentialRoute::Account(name) => show((name, account(&settings, name)?)),
+            CredentialRoute::Tokens(whose, None) => json!({"items": tokens(holder(&state, &settings, whose)?)}),
+            CredentialRoute::Tokens(_, Some(_)) | CredentialRoute::Password(_) => {
+                return Err(ApiError::method_not_allowed());
+            }
+        };
+        let mut response = response::json(StatusCode::OK, &shown);
+        freshness.label(&mut response);
+        if *route == CredentialRoute::Accounts {
+            response::warn(&mut response, &settings.problems);
+        }
+        Ok(response)
+    }
+
+    /// `{"currentPassword", "newPassword"}`
+    async fn set_password(
+        &self,
+        asked: &Asked,
+        state: &State,
+        name: &str,
+        question: &Value,
+    ) -> Result<Value, ApiError> {
+        let settings = self.sign_in_settings(state)?;
+        if !account(&settings, name)?.has_login {
+            return Err(ApiError::bad_request(format!(
+                "account '{name}' does not have login capability: see argocd-cm"
+            )));
+        }
+        let current = json::text(question, &["currentPassword"]);
+        // Of its tokens only the primary one will do: the others expire, and a password does not.
+        if is_own(&asked.identity, name) && settings.account_of(&blake3::hash(current.as_bytes())) != Some(name) {
+            self.prove_password(name, current, asked.source.parse().ok()).await.map_err(|error| match error.code {
+                StatusCode::UNAUTHORIZED => ApiError::bad_request("current password does not match"),
+                _ => error,
+            })?;
+        }
+        let (new, salt) = (json::text(question, &["newPassword"]).to_owned(), self.context.replica.random_bytes()?);
+        let turn = self.authenticator.guesses.turn().await?;
+        let hash = off_thread(move || {
+            let hash = PasswordHash::new(&new, settings.password_pattern.as_deref(), salt);
+            drop(turn);
+            hash.map_err(|error| ApiError::bad_request(format!("newPassword: {error}")))
+        });
+        let changes = [
+            (account_key(name, "password"), Some(hash.await?.expose().to_owned())),
+            (account_key(name, "passwordMtime"), Some(self.context.replica.time_of_day().rfc3339())),
+        ];
+        self.vault()?.edit(author(asked), state, SETTINGS_SECRET, &changes).await?;
+        Ok(json!({}))
+    }
+
+    /// `{"id", "expiresIn"}`, both optional.
+    async fn issue_token(
+        &self,
+        asked: &Asked,
+        state: &State,
+        whose: &Whose,
+        question: &Value,
+    ) -> Result<Value, ApiError> {
+        let (vault, settings) = (self.vault()?, self.sign_in_settings(state)?);
+        let mut all = Tokens::of(vault, state, holder(state, &settings, whose)?);
+        let (name, now) = (all.holder.identity().name, vault.now());
+        if !all.holder.may_use_tokens(state, &settings) {
+            return Err(ApiError::bad_request(format!(
+                "account '{name}' is disabled or does not have apiKey capability: see argocd-cm"
+            )));
+        }
+        let id = match json::text(question, &["id"]) {
+            "" => self.context.replica.new_uid()?,
+            id => id.to_owned(),
+        };
+        let fits = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+        if id.len() > ID_BYTES_MAX || id.starts_with('.') || !id.chars().all(fits) {
+            return Err(ApiError::bad_request(format!(
+                "id: write letters, digits, '-', '_' and '.', at most {ID_BYTES_MAX}"
+            )));
+        }
+        all.tokens.retain(|token| token.is_valid(now));
+        if all.tokens.iter().any(|token| token.id == id) || primary_id(&settings, &all.holder) == Some(&id) {
+            return Err(ApiError::bad_request(format!("'{name}' already has a token with id '{id}'")));
+        }
+        if all.tokens.len() >= TOKENS_MAX {
+            return Err(ApiError::bad_request(format!("'{name}' has {TOKENS_MAX} tokens: delete one first")));
+        }
+        let expires_at = life(question)?.map(|seconds| now + seconds);
+        let token = all.issue(id.clone(), now, expires_at, vault.sealer.random()?);
+        all.keep(vault, author(asked), state).await?;
+        Ok(json!({"token": token, "id": id, "issuedAt": now, "expiresAt": expires_at}))
+    }
+
+    /// By its id or, as Argo CD names those of roles, by the second in which it was issued.
+    async fn revoke_token(&self, asked: &Asked, state: &State, whose: &Whose, id: &str) -> Result<Value, ApiError> {
+        let (vault, settings) = (self.vault()?, self.sign_in_settings(state)?);
+        let mut all = Tokens::of(vault, state, holder(state, &settings, whose)?);
+        let mut named: Vec<_> = all.tokens.extract_if(.., |token| token.id == id).collect();
+        if named.is_empty() {
+            named = all.tokens.extract_if(.., |token| token.issued_at.to_string() == id).collect();
+        }
+        match (named.len(), primary_id(&settings, &all.holder).filter(|primary| *primary == id)) {
+            (0, None) => return Err(absent(format!("token with id '{id}' does not exist"))),
+            (0, Some(ADMIN_ACCOUNT)) => {
+                let message =
+                    "the primary token of admin can only be replaced: `windlass account generate-token -a admin`";
+                return Err(ApiError::bad_request(message));
+            }
+            (0, Some(name)) => vault.edit(author(asked), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,
+            (1, _) => all.keep(vault, author(asked), state).await?,
+            _ => return Err(ApiError::bad_request(format!("several tokens were issued at {id}: name one by its id"))),
+        }
+        Ok(json!({}))
+    }
+}
+
+fn is_own(who: &Identity, account: &str) -> bool {
+    who.origin == Origin::Account && who.subject == account
+}
+
+fn author(asked: &Asked) -> Author<'_> {
+    Author { subject: &asked.subject, source: &asked.source }
+}
+
+fn absent(message: String) -> ApiError {
+    ApiError::new(StatusCode::NOT_FOUND, "NotFound", message)
+}
+
+fn account<'a>(settings: &'a Settings, name: &str) -> Result<&'a Account, ApiError> {
+    settings.accounts.get(name).ok_or_else(|| absent(format!("account '{name}' does not exist")))
+}
+
+fn holder(state: &State, settings: &Settings, whose: &Whose) -> Result<Holder, ApiError> {
+    match whose {
+        Whose::Account(name) => account(settings, name).map(|_| Holder::Account(name.clone())),
+        Whose::Role { project, role } => Holder::role(state, project, role)
+            .ok_or_else(|| absent(format!("role '{role}' does not exist in project '{project}'"))),
+    }
+}
+
+/// A primary token goes by the name of its account.
+fn primary_id<'a>(settings: &Settings, holder: &'a Holder) -> Option<&'a str> {
+    let Holder::Account(name) = holder else { return None };
+    settings.accounts.get(name)?.primary_token.map(|_| name.as_str())
+}
+
+fn show_tokens(settings: &Settings, all: &Tokens) -> Vec<Value> {
+    let primary = primary_id(settings, &all.holder).map(|id| json!({"id": id}));
+    let issued = all.tokens.iter().map(|it| json!({"id": it.id, "issuedAt": it.issued_at, "expiresAt": it.expires_at}));
+    primary.into_iter().chain(issued).collect()
+}
+
+/// `expiresIn`, which clients of gRPC write as a text; `None` for never.
+fn life(question: &Value) -> Result<Option<u64>, ApiError> {
+    let Some(given) = question.get("expiresIn").filter(|given| !given.is_null()) else { return Ok(None) };
+    match given.as_u64().or_else(|| given.as_str()?.parse().ok()) {
+        Some(0) => Ok(None),
+        Some(seconds @ ..=LIFE_SECONDS_MAX) => Ok(Some(seconds)),
+        _ => {
+            Err(ApiError::bad_request(format!("expiresIn: write seconds, at most {LIFE_SECONDS_MAX}, or 0 for never")))
+        }
+    }
+}

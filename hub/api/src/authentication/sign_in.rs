@@ -1,0 +1,280 @@
+//! The paths below `/auth`, where sessions begin, are renewed and end: with a cookie for browsers, with tokens for programs.
+
+use std::net::IpAddr;
+
+use axum::body::Body;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use serde_json::{Value, json};
+use windlass_hub_core::access::Identity;
+use windlass_protocol::{json, time::Millis};
+
+use super::{
+    accounts::{
+        oidc::{Frontend, OidcError},
+        sessions::{Basis, Proven, Purpose, SESSIONS_MAX, Session, Ticket},
+        tokens::TokenHash,
+    },
+    bearer, browser, refusal,
+    single_sign_on::{back_to_page, home, left_refusal},
+};
+use crate::{
+    server::{body, entry::ApiServer, error::ApiError, response, serve::Remote},
+    subresources::audit::SignInOutcome,
+};
+
+/// Room for an ID token with many groups; strangers send these.
+const BODY_BYTES_MAX: usize = 64 * 1024;
+/// The reason of the error for a logout with a credential that the hub cannot revoke.
+pub(crate) const NOT_REVOCABLE: &str = "NotRevocable";
+
+/// What is asked without an account, to get one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SignInRoute {
+    /// `/auth/session`
+    Session,
+    /// `/auth/token`
+    Token,
+    /// `/auth/login`
+    Login,
+    /// `/auth/callback`
+    Callback,
+}
+
+impl SignInRoute {
+    /// By what follows `/auth/`.
+    pub(crate) fn of(name: &str) -> Option<Self> {
+        match name {
+            "session" => Some(Self::Session),
+            "token" => Some(Self::Token),
+            "login" => Some(Self::Login),
+            "callback" => Some(Self::Callback),
+            _ => None,
+        }
+    }
+}
+
+impl ApiServer {
+    pub(crate) async fn sign_in(
+        &self,
+        route: SignInRoute,
+        parts: Parts,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        let (vault, address) = (self.vault()?, parts.extensions.get::<Remote>().map(|remote| remote.address.ip()));
+        if parts.method != Method::GET {
+            // Else another site could sign a browser in as somebody of its choice.
+            browser::require_same_site(&parts.headers)?;
+        }
+        let question = self.small_body(body).await?;
+        let mut response = match (route, &parts.method) {
+            (SignInRoute::Session, &Method::GET) => match browser::ticket(vault, &parts.headers) {
+                Some(ticket) => self.show_session(&parts, self.renew(&ticket, Purpose::Cookie, address).await?),
+                None => self.show_session(&parts, None),
+            },
+            (SignInRoute::Session, &Method::POST) => {
+                let proven = self.prove(&question, address).await?;
+                let (session, identity) = self.begin_session(proven, address).await?;
+                self.show_session(&parts, Some((session.short_ticket(Purpose::Cookie, vault.now()), identity)))
+            }
+            (SignInRoute::Session, &Method::DELETE) => self.leave(&parts, address).await,
+            (SignInRoute::Token, &Method::POST) => self.give_token(&question, address).await,
+            (SignInRoute::Login, &Method::GET) => {
+                self.send_browser(&parts).await.or_else(|error| back_to_page(&parts, error))
+            }
+            (SignInRoute::Login, &Method::POST) => self.send_command_line(&question).await,
+            (SignInRoute::Callback, &Method::GET) => {
+                self.receive_browser(&parts, address).await.or_else(|error| back_to_page(&parts, error))
+            }
+            _ => Err(ApiError::method_not_allowed()),
+        }?;
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        Ok(response)
+    }
+
+    /// A small object in JSON, or nothing.
+    pub(super) async fn small_body(&self, body: Body) -> Result<Value, ApiError> {
+        let bytes = body::read(body, BODY_BYTES_MAX, self.context.limits.body_timeout).await?;
+        let question = if bytes.is_empty() { Some(json!({})) } else { serde_json::from_slice(&bytes).ok() };
+        question.filter(Value::is_object).ok_or_else(|| ApiError::bad_request("the body must be an object in JSON"))
+    }
+
+    /// A bearer token for who cannot renew one, as Argo CD's clients: a token that came as password is its own answer.
+    pub(crate) async fn lasting_token(
+        &self,
+        name: &str,
+        secret: &str,
+        address: Option<IpAddr>,
+    ) -> Result<String, ApiError> {
+        let vault = self.vault()?;
+        let proven = self.prove_name(name, secret, address).await?;
+        if !matches!(proven.basis, Basis::Password { .. }) {
+            self.note_sign_in(name, address, SignInOutcome::SignedIn);
+            return Ok(secret.to_owned());
+        }
+        let (session, _) = self.begin_session(proven, address).await?;
+        Ok(session.long_ticket(Purpose::Bearer).write(vault)?)
+    }
+
+    /// Ends the session that the headers name, also by a ticket that has expired; gives it where it still counted.
+    pub(crate) async fn sign_out(
+        &self,
+        headers: &HeaderMap,
+        address: Option<IpAddr>,
+    ) -> Result<Option<Session>, ApiError> {
+        let vault = self.vault()?;
+        let ticket = match bearer(headers) {
+            Some(text) => [Purpose::Bearer, Purpose::Renewal].into_iter().find_map(|it| Ticket::read(vault, it, text)),
+            None => browser::ticket(vault, headers),
+        };
+        let Some(ticket) = ticket else { return self.refuse_id_token(bearer(headers)).await.map(|()| None) };
+        if ticket.purpose == Purpose::Cookie {
+            browser::require_csrf_token(vault, headers, &ticket)?;
+        }
+        let state = self.newest_state().await?;
+        let Some(session) = Session::find(vault, &state, &ticket.session) else { return Ok(None) };
+        Session::end(vault, &session.id).await?;
+        let settings = self.sign_in_settings(&state)?;
+        let Some(identity) = session.identity(vault, &state, &settings) else { return Ok(None) };
+        self.note_sign_in(&identity.label(), address, SignInOutcome::SignedOut);
+        Ok(Some(session))
+    }
+
+    /// Fails if a logout presents a valid ID token. The hub keeps no record of such a token, so it has nothing to delete.
+    async fn refuse_id_token(&self, token: Option<&str>) -> Result<(), ApiError> {
+        let settings = self.sign_in_settings(&self.context.replica.state())?;
+        let token = token.filter(|token| !TokenHash::of(token).is_issued());
+        let (Some(token), Ok(provider)) = (token, &settings.provider) else { return Ok(()) };
+        match Box::pin(provider.accept(token, self.vault()?.now())).await {
+            Ok(_) => {
+                let message = "not logged out: the hub cannot revoke an ID token of the identity provider, so the token stays valid \
+                               until it expires. To block it now, remove the roles of its user and groups";
+                Err(ApiError::new(StatusCode::BAD_REQUEST, NOT_REVOCABLE, message))
+            }
+            Err(OidcError::Refused(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn leave(&self, parts: &Parts, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
+        let basis = self.sign_out(&parts.headers, address).await?.map(|session| session.basis);
+        let settings = self.sign_in_settings(&self.context.replica.state())?;
+        let url = match (basis, &settings.provider) {
+            (Some(Basis::Provider(grant)), Ok(provider)) => provider.logout_url(&grant, &home(&settings, parts)).await,
+            _ => None,
+        };
+        let mut response = response::json(StatusCode::OK, &json!({"logoutURL": url}));
+        browser::set_cookie(&mut response, browser::SESSION, "", 0);
+        Ok(response)
+    }
+
+    /// `username` and `password`, or `token`. A ticket is no such token: it would buy a session that outlives its own.
+    async fn prove(&self, question: &Value, address: Option<IpAddr>) -> Result<Proven, ApiError> {
+        match ["username", "password", "token"].map(|field| json::text(question, &[field])) {
+            ["", _, ""] | [_, "", ""] => Err(ApiError::bad_request("give username and password, or token")),
+            [name, password, ""] => self.prove_name(name, password, address).await,
+            [_, _, token] => {
+                let proven = self.prove_token(token.trim(), address).await?;
+                proven.ok_or_else(|| self.turn_away(address, refusal("the token is not valid")))
+            }
+        }
+    }
+
+    /// Counts a sign-in that failed; beyond the limit it is no longer written down.
+    pub(super) fn turn_away(&self, address: Option<IpAddr>, why: ApiError) -> ApiError {
+        let counted = self.authenticator.failed(address);
+        if counted.code == StatusCode::TOO_MANY_REQUESTS {
+            return counted;
+        }
+        self.note_sign_in("", address, SignInOutcome::Refused);
+        why
+    }
+
+    pub(super) async fn begin_session(
+        &self,
+        proven: Proven,
+        address: Option<IpAddr>,
+    ) -> Result<(Session, Identity), ApiError> {
+        let (settings, identity) = (self.sign_in_settings(&self.context.replica.state())?, proven.identity.clone());
+        let full =
+            || ApiError::too_many_requests(format!("there are {SESSIONS_MAX} sessions: use a token, or try later"));
+        let session = Session::begin(self.vault()?, &settings, proven).await?.ok_or_else(full)?;
+        self.note_sign_in(&identity.label(), address, SignInOutcome::SignedIn);
+        Ok((session, identity))
+    }
+
+    /// A new ticket for one that still counts.
+    async fn renew(
+        &self,
+        old: &Ticket,
+        purpose: Purpose,
+        address: Option<IpAddr>,
+    ) -> Result<Option<(Ticket, Identity)>, ApiError> {
+        let vault = self.vault()?;
+        if self.session_of(old, address).await?.is_none() {
+            return Ok(None);
+        }
+        if let Ok(provider) = self.sign_in_settings(&self.context.replica.state())?.provider.clone() {
+            let (vault, id) = (vault.clone(), old.session.clone());
+            // A task of its own: if the client left half-way, the provider's new refresh token would be lost.
+            if let Ok(Err(error)) = tokio::spawn(async move { Session::refresh(&vault, &provider, &id).await }).await
+                && !error.is_lost()
+            {
+                tracing::warn!(%error, "a session was not refreshed");
+            }
+        }
+        let Some((session, identity)) = self.session_of(old, address).await? else { return Ok(None) };
+        let now = vault.now();
+        let ticket = session.short_ticket(purpose, now);
+        if ticket.until <= now {
+            return Err(ApiError::unavailable(
+                "the identity provider has not confirmed the session: try again, or sign in anew",
+            ));
+        }
+        Ok(Some((ticket, identity)))
+    }
+
+    fn show_session(&self, parts: &Parts, found: Option<(Ticket, Identity)>) -> Result<Response<Body>, ApiError> {
+        let (vault, settings) = (self.vault()?, self.sign_in_settings(&self.context.replica.state())?);
+        let sso = settings.provider.as_ref().ok().map(|provider| json!({"name": provider.config.name}));
+        let Some((ticket, identity)) = found else {
+            let mut nobody = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
+            let Some(refusal) = left_refusal(parts) else { return Ok(response::json(StatusCode::OK, &nobody)) };
+            response::put(&mut nobody, "refusal", refusal.into());
+            let mut response = response::json(StatusCode::OK, &nobody);
+            browser::set_cookie(&mut response, browser::REFUSAL, "", 0);
+            return Ok(response);
+        };
+        let shown = json!({
+            "loggedIn": true, "username": identity.name, "groups": identity.groups, "sso": sso,
+            "expiresAt": Millis::from_secs(ticket.until).rfc3339(), "csrfToken": browser::csrf_token(vault, &ticket)?,
+        });
+        let mut response = response::json(StatusCode::OK, &shown);
+        browser::set_ticket(&mut response, vault, &ticket)?;
+        Ok(response)
+    }
+
+    /// A short bearer token and the `refreshToken` that buys the next: for that, for a credential, or for the end of single sign-on.
+    async fn give_token(&self, question: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
+        let vault = self.vault()?;
+        let [renewal, flow, state, code] =
+            ["refreshToken", "flow", "state", "code"].map(|it| json::text(question, &[it]));
+        let (renewal, (ticket, identity)) = if renewal.is_empty() {
+            let proven = match flow {
+                "" => self.prove(question, address).await?,
+                flow => self.come_back(Frontend::CommandLine, flow, state, code, address).await?.0,
+            };
+            let (session, identity) = self.begin_session(proven, address).await?;
+            (session.long_ticket(Purpose::Renewal), (session.short_ticket(Purpose::Bearer, vault.now()), identity))
+        } else {
+            let failed = || self.authenticator.failed(address);
+            let renewal = Ticket::read(vault, Purpose::Renewal, renewal).ok_or_else(failed)?;
+            let renewed = self.renew(&renewal, Purpose::Bearer, address).await?.ok_or_else(failed)?;
+            (renewal, renewed)
+        };
+        let given = json!({
+            "token": ticket.write(vault)?, "expiresIn": ticket.until.saturating_sub(vault.now()),
+            "refreshToken": renewal.write(vault)?, "username": identity.name,
+        });
+        Ok(response::json(StatusCode::OK, &given))
+    }
+}

@@ -1,0 +1,105 @@
+//! Counts failures by who makes them, and refuses who has made too many within a window.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv6Addr},
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use crate::server::error::ApiError;
+
+/// Beyond so many, who has failed least is forgotten.
+const KEYS_MAX: usize = 10_000;
+
+pub(super) struct Throttle<K> {
+    failures_max: u32,
+    window: Duration,
+    failures: Mutex<BTreeMap<K, Failures>>,
+}
+
+struct Failures {
+    until: Instant,
+    count: u32,
+}
+
+impl<K: Ord + Copy> Throttle<K> {
+    pub(super) fn new(failures_max: u32, window: Duration) -> Self {
+        Self { failures_max, window, failures: Mutex::default() }
+    }
+
+    /// 429 where there is no room for another failure.
+    pub(super) fn admit(&self, key: &K, now: Instant) -> Result<(), ApiError> {
+        let all = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        all.get(key).map_or(Ok(()), |failures| self.judge(failures, now))
+    }
+
+    /// The same, and takes that room.
+    pub(super) fn count(&self, key: K, now: Instant) -> Result<(), ApiError> {
+        let mut all = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() >= KEYS_MAX && !all.contains_key(&key) {
+            all.retain(|_, failures| now < failures.until);
+            let least = all.iter().min_by_key(|(_, failures)| failures.count).map(|(key, _)| *key);
+            if let Some(least) = least.filter(|_| all.len() >= KEYS_MAX) {
+                all.remove(&least);
+            }
+        }
+        let failures = all.entry(key).or_insert(Failures { until: now, count: 0 });
+        if failures.until <= now {
+            *failures = Failures { until: now + self.window, count: 0 };
+        }
+        self.judge(failures, now)?;
+        failures.count += 1;
+        Ok(())
+    }
+
+    /// What was counted in advance was no failure.
+    pub(super) fn take_back(&self, key: &K) {
+        if let Some(failures) = self.failures.lock().unwrap_or_else(PoisonError::into_inner).get_mut(key) {
+            failures.count = failures.count.saturating_sub(1);
+        }
+    }
+
+    fn judge(&self, failures: &Failures, now: Instant) -> Result<(), ApiError> {
+        if failures.count < self.failures_max || failures.until <= now {
+            return Ok(());
+        }
+        let seconds = u32::try_from(failures.until.duration_since(now).as_secs()).unwrap_or(u32::MAX).max(1);
+        let message = format!("too many requests with wrong credentials: try again in {seconds} s");
+        Err(ApiError::too_many_requests(message).retry_after(seconds))
+    }
+}
+
+/// One machine has a whole /64 to choose from.
+pub(super) fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address @ IpAddr::V4(_) => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WINDOW: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn failures_are_bounded_by_network_and_window() {
+        let (throttle, start) = (Throttle::new(3, WINDOW), Instant::now());
+        let passes = |address: &str, now| throttle.count(network(address.parse().unwrap()), now).is_ok();
+        assert_eq!([1, 2, 3, 4].map(|host| passes(&format!("2001:db8::{host}"), start)), [true, true, true, false]);
+        assert!(passes("2001:db8:1::1", start));
+        assert!(passes("2001:db8::1", start + WINDOW));
+    }
+
+    #[test]
+    fn a_flood_of_others_frees_nobody() {
+        let (throttle, now) = (Throttle::new(2, WINDOW), Instant::now());
+        for key in std::iter::once(0).chain(0..KEYS_MAX + 5) {
+            throttle.count(key, now).unwrap();
+        }
+        assert!(throttle.admit(&0, now).is_err());
+        assert_eq!(throttle.failures.lock().unwrap().len(), KEYS_MAX);
+    }
+}

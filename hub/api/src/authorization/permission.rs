@@ -1,0 +1,148 @@
+//! What each route needs. The entry checks it, and reviews answer from it.
+
+use http::Method;
+use serde_json::Value;
+use windlass_hub_core::{
+    ObjectKey,
+    access::{Guarded, Identity, Permission, Resource, Verb, sets},
+};
+use windlass_protocol::{ids::NamespacedName, json, manifest, resource::Kind};
+
+use crate::{
+    kubernetes::query::Query,
+    server::route::{AskPart, Review, Route, Target, TargetPart},
+    subresources::live,
+};
+
+/// A request, as far as its permission depends on it.
+#[derive(Debug)]
+pub(crate) struct Question<'a> {
+    pub(crate) method: &'a Method,
+    pub(crate) query: &'a Query,
+    /// Null, unless the route [is judged by it](Route::is_judged_by_body).
+    pub(crate) body: &'a Value,
+    pub(crate) who: &'a Identity,
+}
+
+impl Route {
+    /// A new route does not compile until it is named here.
+    pub(crate) fn permission(&self, question: &Question<'_>, objects: &Guarded<'_>) -> Permission {
+        let is_read = question.method == Method::GET;
+        let named =
+            |verb, kind, namespace: &str, name: &str| objects.on_name(verb, &ObjectKey::new(kind, namespace, name));
+        let some_application = || objects.on_some(Verb::Get, Kind::Application, None);
+        match self {
+            Self::Public(_)
+            | Self::CoreVersions
+            | Self::Groups
+            | Self::Group(_)
+            | Self::GroupVersion { .. }
+            | Self::OpenApiV2
+            | Self::OpenApiV3
+            | Self::OpenApiV3Of { .. }
+            | Self::Review(Review::Access | Review::Rules | Review::Identity) => Permission::NONE,
+            Self::Review(Review::AccessOf | Review::LocalAccessOf)
+            | Self::HubBackup
+            | Self::HubToken
+            | Self::HubTrust(_)
+            | Self::HubKeys
+            | Self::RotateHubKey
+            | Self::HubAction { .. } => Permission::administrators(),
+            // Clients learn there which hub to turn to when theirs is away.
+            Self::HubStatus => Permission::to(Resource::Hubs, "get", "*").or(some_application()),
+            Self::Credential(route) => {
+                route.need(question.method, question.who).map_or(Permission::NONE, Permission::Need)
+            }
+            Self::AuditRecords => whole_audit(),
+            Self::RolloutDecisions => whole_audit().or(some_application()),
+            Self::Resource(target) => resource(target, question.method, objects),
+            Self::JoinToken { cluster } => objects.on_join_token(cluster),
+            Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
+            Self::Manifests { namespace, name } => {
+                objects.on_preview(&ObjectKey::new(Kind::Application, namespace, name), question.body)
+            }
+            Self::Ask { namespace, name, part } => {
+                asked(&NamespacedName::new(namespace, name), *part, question, objects)
+            }
+            Self::Generate { namespace } => {
+                // Its handler confines it as a write would.
+                let mut set = question.body.clone();
+                sets::MARKS.iter().for_each(|mark| json::set(&mut set, mark, "true".into()));
+                objects.on_preview(&ObjectKey::new(Kind::ApplicationSet, namespace, manifest::name(&set)), &set)
+            }
+            Self::Explanation { namespace, name } => named(Verb::Get, Kind::Rollout, namespace, name),
+            Self::Undelete { namespace, name } => {
+                named(if is_read { Verb::Get } else { Verb::Update }, Kind::ApplicationSet, namespace, name)
+            }
+            Self::RepositoryCheck => objects.on_repository_check(
+                question.body.get("spec").filter(|spec| spec.is_object()).unwrap_or(question.body),
+            ),
+        }
+    }
+
+    pub(super) const fn is_judged_by_body(&self) -> bool {
+        matches!(
+            self,
+            Self::Manifests { .. }
+                | Self::Generate { .. }
+                | Self::RepositoryCheck
+                | Self::Ask { part: AskPart::Actions, .. }
+        )
+    }
+
+    /// The one object that it is about.
+    pub(crate) fn object(&self) -> Option<ObjectKey> {
+        Some(match self {
+            Self::Resource(Target { kind, namespace, name, .. }) => {
+                ObjectKey::new(*kind, namespace.as_deref().unwrap_or_default(), name.as_ref()?)
+            }
+            Self::JoinToken { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
+            Self::Manifests { namespace, name } | Self::Ask { namespace, name, .. } => {
+                ObjectKey::new(Kind::Application, namespace, name)
+            }
+            Self::Explanation { namespace, name } => ObjectKey::new(Kind::Rollout, namespace, name),
+            Self::Undelete { namespace, name } => ObjectKey::new(Kind::ApplicationSet, namespace, name),
+            _ => return None,
+        })
+    }
+}
+
+pub(crate) fn whole_audit() -> Permission {
+    Permission::to(Resource::Audit, "get", "*")
+}
+
+fn resource(target: &Target, method: &Method, objects: &Guarded<'_>) -> Permission {
+    let verb = match *method {
+        Method::GET => Verb::Get,
+        _ if target.part == TargetPart::Status => return Permission::administrators(),
+        Method::POST => Verb::Create,
+        Method::DELETE => Verb::Delete,
+        _ => Verb::Update,
+    };
+    let namespace = target.namespace.as_deref();
+    let Some(name) = &target.name else { return objects.on_some(verb, target.kind, namespace) };
+    let key = ObjectKey::new(target.kind, namespace.unwrap_or_default(), name);
+    if objects.state.object(&key).is_none() && matches!(*method, Method::GET | Method::PATCH) {
+        // Either is how `kubectl apply` begins to make one.
+        return objects.on_name(verb, &key).or(objects.on_name(Verb::Create, &key));
+    }
+    objects.on_name(verb, &key)
+}
+
+fn asked(application: &NamespacedName, part: AskPart, question: &Question<'_>, objects: &Guarded<'_>) -> Permission {
+    let to = |resource, action: &str| objects.on_application(resource, action, application);
+    let more = match part {
+        AskPart::Logs => to(Resource::Logs, "get"),
+        AskPart::Events | AskPart::ResourceTree => Permission::NONE,
+        AskPart::Actions | AskPart::ManagedResources if question.method == Method::GET => Permission::NONE,
+        AskPart::Actions => {
+            let (object, action) = live::action_of(question.body);
+            to(Resource::Applications, &format!("action/{}/{}/{action}", object.group, object.kind))
+        }
+        AskPart::ManagedResources => {
+            let verb = if question.method == Method::DELETE { Verb::Delete } else { Verb::Update };
+            objects.on_deployed(verb, application, &live::object_of(question.query, "namespace"))
+        }
+    };
+    to(Resource::Applications, "get").and(more).and(objects.on_its_cluster(application))
+}

@@ -1,0 +1,51 @@
+//! The policy of the newest state, read once for each change of it, and the rights of those who have asked since.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use windlass_hub_core::{
+    State,
+    access::{Identity, Policy, Rights},
+};
+use windlass_protocol::ids::StateRevision;
+
+/// Identities whose rights are kept; those of others are worked out again.
+const IDENTITIES_MAX: usize = 4_096;
+
+#[derive(Debug, Default)]
+pub(crate) struct Policies(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    /// Of the newest state that was looked at.
+    revision: StateRevision,
+    version: (usize, StateRevision),
+    policy: Arc<Policy>,
+    rights: BTreeMap<Identity, Arc<Rights>>,
+}
+
+impl Policies {
+    /// As of this state, or of a newer one.
+    pub(crate) fn rights(&self, state: &State, who: &Identity) -> Arc<Rights> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let revision = state.meta().revision;
+        if revision > known.revision {
+            let version = Policy::version(state);
+            if version != known.version {
+                *known = Known { version, policy: Arc::new(Policy::of(state)), ..Known::default() };
+            }
+            known.revision = revision;
+        }
+        if let Some(rights) = known.rights.get(who) {
+            return Arc::clone(rights);
+        }
+        if known.rights.len() >= IDENTITIES_MAX {
+            known.rights.pop_first();
+        }
+        let rights = Arc::new(Rights::new(Arc::clone(&known.policy), who));
+        known.rights.insert(who.clone(), Arc::clone(&rights));
+        rights
+    }
+}

@@ -1,0 +1,251 @@
+//! What is checked and completed of an object before anybody proposes it: address, defaults, validation, fields that never change.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey, State,
+    access::{Permission, sets},
+    gating::Policy,
+    planner::cluster_secrets,
+    settings,
+    validate::{Scope, prune, validate},
+    windows::{self, Moment},
+};
+use windlass_hub_state::{calendar, replica::wall_clock};
+use windlass_protocol::{
+    ids::StateRevision,
+    json,
+    resource::{FieldError, Kind},
+};
+
+use super::query::{FieldValidation, parse_revision};
+use crate::server::{entry::Asked, error::ApiError, route::TargetPart};
+
+/// Kind, version and namespace must be those of the address; what is missing is filled in.
+pub(crate) fn place(kind: Kind, namespace: &str, value: &mut Value) -> Result<(), ApiError> {
+    let info = kind.info();
+    for (field, ours) in [("apiVersion", info.api_version()), ("kind", info.name.to_owned())] {
+        match json::text(value, &[field]) {
+            "" => json::set(value, &[field], json!(ours)),
+            theirs if theirs == ours => {}
+            theirs => {
+                let what = if field == "kind" { "kind" } else { "API version" };
+                return Err(ApiError::bad_request(format!(
+                    "the {what} in the data ({theirs}) does not match the expected {what} ({ours})"
+                )));
+            }
+        }
+    }
+    if value.get("metadata").is_some_and(|metadata| !metadata.is_object() && !metadata.is_null()) {
+        return Err(ApiError::bad_request("metadata must be an object"));
+    }
+    if !info.namespaced {
+        return Ok(());
+    }
+    match json::text(value, &["metadata", "namespace"]) {
+        "" => json::set(value, &["metadata", "namespace"], json!(namespace)),
+        theirs if theirs == namespace => {}
+        _ => {
+            return Err(ApiError::bad_request(
+                "the namespace of the provided object does not match the namespace sent on the request",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Defaults of core kinds, and who asks for an operation where nobody is named.
+pub(crate) fn complete(asked: &Asked, key: &ObjectKey, value: &mut Value) {
+    match key.kind {
+        Kind::Secret if json::text(value, &["type"]).is_empty() => json::set(value, &["type"], json!("Opaque")),
+        Kind::Namespace => {
+            json::set(value, &["metadata", "labels", "kubernetes.io/metadata.name"], json!(key.name.name));
+        }
+        Kind::Application
+            if value.get("operation").is_some_and(Value::is_object)
+                && json::text(value, &["operation", "initiatedBy", "username"]).is_empty() =>
+        {
+            json::set(value, &["operation", "initiatedBy", "username"], json!(asked.account));
+        }
+        _ => {}
+    }
+}
+
+/// What depends on who writes: in whose name an operation runs, and which clusters a set sees.
+fn sign(asked: &Asked, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
+    let is_new =
+        |field| value.get(field).is_some_and(|new| new.is_object() && old.and_then(|old| old.get(field)) != Some(new));
+    if key.kind == Kind::Application && is_new("operation") && !asked.rights.are_unlimited() {
+        json::set(value, &["operation", "initiatedBy"], json!({"username": asked.account}));
+    } else if key.kind == Kind::ApplicationSet
+        && (is_new("spec") || old.is_some_and(|old| sets::marks(old) != sets::marks(value)))
+    {
+        confine(asked, value);
+    }
+}
+
+/// The generators of a set do not show its author more clusters and repositories than those of its project.
+pub(crate) fn confine(asked: &Asked, set: &mut Value) {
+    if !asked.has(&Permission::administrators()) && sets::has_generator(set, "git") {
+        json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
+    }
+    if asked.sees_part(Kind::Cluster) && sets::has_generator(set, "clusters") {
+        json::set(set, &sets::OWN_CLUSTERS, json!("true"));
+    }
+}
+
+/// What validation says, as an error or as warnings; fields that the kind does not have are taken away.
+pub(crate) fn check(
+    (asked, state): (&Asked, &State),
+    key: &ObjectKey,
+    part: TargetPart,
+    value: &mut Value,
+    old: Option<&Value>,
+    duplicates: &[String],
+) -> Result<Vec<String>, ApiError> {
+    let scope = match part {
+        TargetPart::Whole => Scope::Main,
+        TargetPart::Status => Scope::Status,
+    };
+    let policy = asked.query.field_validation()?;
+    let unknown = prune(key.kind, scope, value);
+    sign(asked, key, value, old);
+    let mut errors = validate(key, scope, value).err().unwrap_or_default();
+    if let Some(old) = old.filter(|_| !errors.is_empty()) {
+        // What was accepted before is not held against who changes something else, or nobody could take a finalizer away.
+        let before = validate(key, scope, old).err().unwrap_or_default();
+        errors.retain(|error| !before.contains(error));
+    }
+    errors.extend(immutable_changes(key, value, old));
+    if !errors.is_empty() {
+        errors.extend(held(key, value, &errors));
+        return Err(ApiError::invalid(key, &errors));
+    }
+    // `kubectl --validate=false` turns off schema checks, not the warnings about settings.
+    let ineffective = ineffective_settings(asked, state, key, value, old);
+    if policy == FieldValidation::Ignore {
+        return Ok(ineffective);
+    }
+    let known =
+        old.filter(|_| !unknown.is_empty()).map(|old| prune(key.kind, scope, &mut old.clone())).unwrap_or_default();
+    let unknown =
+        unknown.into_iter().filter(|path| !known.contains(path)).map(|path| format!("unknown field \"{path}\""));
+    let doubled = duplicates.iter().map(|path| format!("duplicate field \"{path}\""));
+    let found: Vec<String> = unknown.chain(doubled).collect();
+    if policy == FieldValidation::Warn || found.is_empty() {
+        return Ok(found
+            .into_iter()
+            .chain(ineffective)
+            .chain(asked.rights.policy().problems_of(key, value))
+            .chain(unusable_windows(key, value, old))
+            .chain(unusable_schedules(key, value, old))
+            .collect());
+    }
+    let info = key.kind.info();
+    let (kind, version) = (info.name, info.version);
+    let all = found.join(", ");
+    let message =
+        format!("{kind} in version \"{version}\" cannot be handled as a {kind}: strict decoding error: {all}");
+    Err(ApiError::bad_request(message))
+}
+
+/// Returns the warnings about settings that have no effect. A ConfigMap or a Secret gets all of them with every write, since it has no
+/// status that shows them. Other kinds get only the new ones.
+fn ineffective_settings(
+    asked: &Asked,
+    state: &State,
+    key: &ObjectKey,
+    new: &Value,
+    old: Option<&Value>,
+) -> Vec<String> {
+    let mut warnings = settings::warnings(key, new);
+    if let Some(old) = old.filter(|_| !warnings.is_empty() && !matches!(key.kind, Kind::ConfigMap | Kind::Secret)) {
+        let before: BTreeSet<String> = settings::warnings(key, old).into_iter().collect();
+        warnings.retain(|warning| !before.contains(warning));
+    }
+    let link = match (key.kind, old) {
+        (Kind::Secret, _) => cluster_secrets::secret_warning(state, key, new),
+        // Argo CD's gateway updates the Secret too.
+        (Kind::Cluster, Some(old)) if !asked.is_for_argo => cluster_secrets::cluster_warning(state, key, old, new),
+        _ => None,
+    };
+    link.into_iter().chain(warnings).collect()
+}
+
+/// What would only be warned of, were a policy not refused for other fields: who mends these should not have to come back.
+fn held(key: &ObjectKey, value: &Value, errors: &[FieldError]) -> Vec<FieldError> {
+    let Some(spec) = value.get("spec").filter(|_| key.kind == Kind::RolloutPolicy) else { return Vec::new() };
+    let is_told = |problem: &FieldError| errors.iter().any(|error| error.path == problem.path);
+    Policy::problems(spec).into_iter().filter(|problem| !is_told(problem)).collect()
+}
+
+/// New sync windows of a project that hold everything, as nobody can tell when they are open.
+fn unusable_windows(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
+    if key.kind != Kind::AppProject {
+        return Vec::new();
+    }
+    let of = |project: &Value| -> Vec<Value> {
+        json::at(project, &["spec", "syncWindows"]).and_then(Value::as_array).cloned().unwrap_or_default()
+    };
+    let before = old.map(of).unwrap_or_default();
+    let added = of(new).into_iter().filter(|window| !before.contains(window));
+    let problems =
+        added.filter_map(|window| windows::is_open(&windows::read(&window), calendar::at(wall_clock())).err());
+    problems.map(|problem| format!("{problem}: until it is mended, it holds every sync that it concerns")).collect()
+}
+
+/// New windows of a policy that never open: the steps that wait for them would never start.
+fn unusable_schedules(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
+    if key.kind != Kind::RolloutPolicy {
+        return Vec::new();
+    }
+    let of = |policy: &Value| {
+        let Moment { calendar, now } = calendar::at(wall_clock());
+        policy.get("spec").map(|spec| Policy::unusable_windows(spec, calendar, now)).unwrap_or_default()
+    };
+    let before = old.map(of).unwrap_or_default();
+    let added = of(new).into_iter().filter(|problem| !before.contains(problem));
+    added.map(|problem| format!("{problem}: steps that wait for it do not start")).collect()
+}
+
+/// What Kubernetes never lets change in Secrets and ConfigMaps.
+fn immutable_changes(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    let Some(old) = old.filter(|_| matches!(key.kind, Kind::Secret | Kind::ConfigMap)) else { return Vec::new() };
+    let mut errors = Vec::new();
+    let changed = |field: &str| old.get(field) != new.get(field);
+    if key.kind == Kind::Secret && old.get("type").is_some() && changed("type") {
+        errors.push(FieldError::new("type", "Invalid value: field is immutable"));
+    }
+    if old.get("immutable") == Some(&json!(true)) {
+        let fields = ["immutable", "data", "binaryData"].into_iter().filter(|field| changed(field));
+        let message = "Forbidden: field is immutable when `immutable` is set";
+        errors.extend(fields.map(|field| FieldError::new(field, message)));
+    }
+    errors
+}
+
+/// A patch may not turn an object into another one.
+pub(crate) fn unchanged_identity(key: &ObjectKey, old: &Value, new: &Value) -> Result<(), ApiError> {
+    for field in ["name", "namespace", "uid"] {
+        let (before, after) = (json::text(old, &["metadata", field]), json::text(new, &["metadata", field]));
+        if before != after && !(field == "uid" && after.is_empty()) {
+            let message = format!("Invalid value: {after:?}: field is immutable");
+            return Err(ApiError::invalid(key, &[FieldError::new(format!("metadata.{field}"), message)]));
+        }
+    }
+    for field in ["apiVersion", "kind"] {
+        if old.get(field) != new.get(field) {
+            return Err(ApiError::bad_request(format!("a patch cannot change {field}")));
+        }
+    }
+    Ok(())
+}
+
+/// `metadata.resourceVersion`; zero and nothing mean any.
+pub(crate) fn given_revision(value: &Value) -> Result<Option<StateRevision>, ApiError> {
+    match json::text(value, &["metadata", "resourceVersion"]) {
+        "" | "0" => Ok(None),
+        text => parse_revision(text).map(Some),
+    }
+}

@@ -1,0 +1,141 @@
+//! Writes of the hub itself, for Applications that sync to its own API: with the rules of every other write, in the name of the
+//! Application. What it may write was decided before.
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, Uri, header};
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use windlass_engine::{Apply, ApplyMode, DryRun, Failure, FailureReason, Propagation, action::Validation};
+use windlass_hub_core::{
+    ObjectKey,
+    access::{Identity, Rights},
+};
+use windlass_protocol::{ids::NamespacedName, json as fields, manifest::FIELD_MANAGER};
+
+use super::query::Query;
+use crate::server::{
+    entry::{ApiServer, Asked},
+    error::ApiError,
+    route::TargetPart,
+};
+
+/// Where proposals of syncs come from, in the records of the state.
+const SOURCE: &str = "sync";
+
+impl ApiServer {
+    /// Writes one object as the engine asks; gives the answer of the API.
+    ///
+    /// The kinds of the hub know no immutable objects worth to be made anew, and all take server-side apply: `ServerSideApply=false`
+    /// and `Force=true` change nothing here.
+    pub async fn apply_for(
+        &self,
+        application: &NamespacedName,
+        key: &ObjectKey,
+        apply: &Apply,
+    ) -> Result<Value, Failure> {
+        let mut query = format!("fieldManager={FIELD_MANAGER}");
+        query.push_str(if apply.validation == Validation::Strict { "&fieldValidation=Strict" } else { "" });
+        query.push_str(if apply.dry_run == DryRun::Server { "&dryRun=All" } else { "" });
+        let bytes = Bytes::from(apply.manifest.to_string());
+        let written = match apply.mode {
+            ApplyMode::ServerSide | ApplyMode::ClientSide => {
+                let asked = asked(application, Method::PATCH, &format!("{query}&force=true"), "")?;
+                self.server_side_apply(&asked, key, TargetPart::Whole, &bytes).await
+            }
+            ApplyMode::Create => self.create_for(application, key, &query, &bytes).await,
+            ApplyMode::Replace | ApplyMode::Recreate => match self.create_for(application, key, &query, &bytes).await {
+                Err(error) if error.reason == "AlreadyExists" => {
+                    let asked = asked(application, Method::PUT, &query, "")?;
+                    self.replace(&asked, key, TargetPart::Whole, &bytes).await
+                }
+                created => created,
+            },
+        };
+        self.object_of(written).await
+    }
+
+    async fn create_for(
+        &self,
+        application: &NamespacedName,
+        key: &ObjectKey,
+        query: &str,
+        bytes: &Bytes,
+    ) -> Result<Response<Body>, ApiError> {
+        let asked = asked(application, Method::POST, query, "")?;
+        self.create(&asked, key.kind, &key.name.namespace, bytes).await
+    }
+
+    /// Changes one object by a merge patch.
+    pub async fn patch_for(
+        &self,
+        application: &NamespacedName,
+        key: &ObjectKey,
+        patch: &Value,
+    ) -> Result<Value, Failure> {
+        let query = format!("fieldManager={FIELD_MANAGER}");
+        let asked = asked(application, Method::PATCH, &query, "application/merge-patch+json")?;
+        let patched = self.patch(&asked, key, TargetPart::Whole, &Bytes::from(patch.to_string())).await;
+        self.object_of(patched).await
+    }
+
+    /// Begins the end of one object, only while its uid is this one.
+    pub async fn delete_for(
+        &self,
+        application: &NamespacedName,
+        key: &ObjectKey,
+        uid: Option<&str>,
+        propagation: Propagation,
+    ) -> Result<(), Failure> {
+        let policy = match propagation {
+            Propagation::Foreground => "Foreground",
+            Propagation::Background => "Background",
+            Propagation::Orphan => "Orphan",
+        };
+        let mut options = json!({"propagationPolicy": policy});
+        if let Some(uid) = uid {
+            fields::set(&mut options, &["preconditions", "uid"], json!(uid));
+        }
+        let asked = asked(application, Method::DELETE, "", "")?;
+        self.delete(&asked, key, &Bytes::from(options.to_string())).await.map(drop).map_err(failure)
+    }
+
+    async fn object_of(&self, written: Result<Response<Body>, ApiError>) -> Result<Value, Failure> {
+        let bytes = self.read_body(written.map_err(failure)?.into_body()).await.map_err(failure)?;
+        serde_json::from_slice(&bytes).map_err(|error| Failure::new(FailureReason::Rejected, error.to_string()))
+    }
+}
+
+/// A request that an Application makes.
+fn asked(application: &NamespacedName, method: Method, query: &str, content: &'static str) -> Result<Asked, ApiError> {
+    let uri: Uri = format!("/?{query}").parse().map_err(|_| ApiError::internal("the query cannot be written"))?;
+    let mut headers = HeaderMap::new();
+    if !content.is_empty() {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content));
+    }
+    Ok(Asked {
+        method,
+        headers,
+        query: Query::of(&uri)?,
+        path: String::new(),
+        is_for_argo: false,
+        identity: Identity::account(""),
+        rights: Rights::unlimited().into(),
+        account: String::new(),
+        subject: format!("application:{application}"),
+        source: SOURCE.to_owned(),
+        stopping: CancellationToken::new(),
+        permit: None,
+    })
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        failure(error)
+    }
+}
+
+fn failure(error: ApiError) -> Failure {
+    let reason = FailureReason::of_status(error.code.as_u16(), error.reason, &error.message);
+    Failure::new(reason, error.message)
+}

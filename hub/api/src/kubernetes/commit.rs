@@ -1,0 +1,200 @@
+//! How an object that was checked gets into the state, and the answer that shows it as it is then.
+
+use axum::body::Body;
+use http::{Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    Command, Envelope, ObjectKey, ObjectRecord, Precondition, Reply,
+    command::{Part, Write},
+    state::Known,
+};
+use windlass_hub_state::replica::{CommandError, wall_clock};
+use windlass_protocol::{
+    ids::RequestId,
+    json,
+    resource::{CONTROL_NAMESPACE, FieldError, Kind},
+};
+
+use super::{
+    admission::given_revision,
+    object::{MASK, drop_detail},
+    query::Mode,
+    read::blocking,
+    table::{Header, Presentation},
+};
+use crate::{
+    authentication::accounts::{ACCOUNTS_SECRET, ADMIN_ACCOUNT},
+    server::{
+        entry::{ApiServer, Asked},
+        error::ApiError,
+        media, response,
+        route::TargetPart,
+    },
+};
+
+/// An object that is ready to be proposed.
+pub(crate) struct Prepared {
+    pub(crate) body: String,
+    pub(crate) sealed: Option<Vec<u8>>,
+}
+
+impl ApiServer {
+    /// Seals what must be sealed. A Secret whose data stays as in `old` keeps its sealed content.
+    pub(crate) fn prepare(&self, key: &ObjectKey, mut value: Value, old: Option<&Value>) -> Result<Prepared, ApiError> {
+        let sealer = &self.context.sealer;
+        if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
+            drop_detail(&mut value);
+        }
+        if key.kind == Kind::Cluster {
+            // It describes one response, and is never stored.
+            json::remove(&mut value, &["status", "stale"]);
+        }
+        let mut sealed = None;
+        if key.kind == Kind::Secret {
+            let fresh = sealer.split_secret(&mut value)?;
+            let mut joined = value.clone();
+            sealer.join_secret(&mut joined, &fresh)?;
+            let mut data = joined.get("data").and_then(Value::as_object).into_iter().flatten();
+            if let Some((field, _)) = data.find(|(_, value)| **value == MASK) {
+                let why = "Invalid value: it is the mask that is shown to who may not read the value";
+                return Err(ApiError::invalid(key, &[FieldError::new(format!("data.{field}"), why)]));
+            }
+            // Whoever takes this away locks everybody out.
+            let accounts = key.name.name == ACCOUNTS_SECRET && key.name.namespace == CONTROL_NAMESPACE;
+            if accounts && json::text(&joined, &["data", ADMIN_ACCOUNT]).is_empty() {
+                let field = format!("data.{ADMIN_ACCOUNT}");
+                return Err(ApiError::invalid(
+                    key,
+                    &[FieldError::new(field, "Required value: the administrator's token")],
+                ));
+            }
+            // What is sealed: the data, and kubectl's note of what it applied.
+            let content = |secret: &Value| {
+                let note = ["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"];
+                let data = secret.get("data").filter(|data| !data.is_null()).cloned().unwrap_or_else(|| json!({}));
+                (data, json::at(secret, &note).cloned())
+            };
+            if old.is_none_or(|old| content(old) != content(&joined)) {
+                sealed = Some(fresh);
+            }
+        }
+        let body = value.to_string();
+        let limit = self.context.limits.object_bytes;
+        if body.len() + sealed.as_ref().map_or(0, Vec::len) > limit {
+            return Err(ApiError::too_large(limit).named("limits.object_bytes"));
+        }
+        Ok(Prepared { body, sealed })
+    }
+
+    /// Proposes writes; a dry run applies them to a copy of the state.
+    pub(crate) async fn commit(
+        &self,
+        asked: &Asked,
+        mut preconditions: Vec<Precondition>,
+        writes: Vec<Write>,
+        mode: Mode,
+    ) -> Result<Reply, CommandError> {
+        let replica = &self.context.replica;
+        self.admit_writes(asked, &writes, mode, &mut preconditions)?;
+        let keys: Vec<ObjectKey> = writes.iter().map(|write| write.key().clone()).collect();
+        let command = Command::Write { writes };
+        if mode == Mode::Commit {
+            return replica.propose(&asked.subject, &asked.source, preconditions, command).await;
+        }
+        let envelope = Envelope {
+            request: RequestId(replica.random_bytes()?),
+            subject: asked.subject.clone(),
+            source: asked.source.clone(),
+            proposed_at: wall_clock(),
+            preconditions,
+            command,
+        };
+        let before = replica.state();
+        let mut state = (*before).clone();
+        let mut reply = state.apply(&envelope).result?;
+        for (body, key) in reply.bodies.iter_mut().zip(&keys) {
+            let Ok(mut value) = serde_json::from_str::<Value>(body) else { continue };
+            // A revision that was never given out must not be named.
+            match before.object(key) {
+                Some(record) => {
+                    json::set(&mut value, &["metadata", "resourceVersion"], json!(record.revision.to_string()))
+                }
+                None => drop(json::remove(&mut value, &["metadata", "resourceVersion"])),
+            }
+            *body = value.to_string();
+        }
+        Ok(reply)
+    }
+
+    /// The answer to a write: the object as it is now.
+    pub(crate) async fn written(
+        &self,
+        asked: &Asked,
+        code: StatusCode,
+        key: &ObjectKey,
+        reply: &Reply,
+        sealed: Option<Vec<u8>>,
+        warnings: &[String],
+    ) -> Result<Response<Body>, ApiError> {
+        let body = reply.bodies.last().filter(|body| !body.is_empty());
+        let Some(body) = body else {
+            // Its last finalizer was taken, or the answer was too large to travel.
+            return match self.context.replica.state().object(key).cloned() {
+                Some(record) => self.shown(asked, code, key, &record, warnings).await,
+                None => Ok(response::json(code, &deleted(key, ""))),
+            };
+        };
+        let value: Value = serde_json::from_str(body).unwrap_or_default();
+        let record = ObjectRecord {
+            uid: json::text(&value, &["metadata", "uid"]).to_owned(),
+            revision: given_revision(&value)?.unwrap_or_default(),
+            generation: json::at(&value, &["metadata", "generation"]).and_then(Value::as_u64).unwrap_or_default(),
+            labels: std::collections::BTreeMap::new(),
+            owners: Vec::new(),
+            deleting: json::at(&value, &["metadata", "deletionTimestamp"]).is_some(),
+            body: body.clone(),
+            sealed,
+            known: Known::default(),
+        };
+        self.shown(asked, code, key, &record, warnings).await
+    }
+
+    pub(crate) async fn shown(
+        &self,
+        asked: &Asked,
+        code: StatusCode,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        warnings: &[String],
+    ) -> Result<Response<Body>, ApiError> {
+        let form = media::form(&asked.headers)?;
+        let presentation = Presentation::new(key.kind, form, &asked.query, wall_clock())?;
+        let (view, owned_key, record) =
+            (self.view_of(asked, self.context.replica.state()), key.clone(), record.clone());
+        let text = blocking(key.kind, move || presentation.object(&view, &owned_key, &record, Header::Present));
+        let mut response = response::json_text(code, text.await?);
+        response::warn(&mut response, warnings);
+        Ok(response)
+    }
+}
+
+/// The write that puts a prepared object in the place of the one there.
+pub(crate) fn replacement(key: &ObjectKey, part: TargetPart, prepared: Prepared) -> Write {
+    let part = match part {
+        TargetPart::Whole => Part::Main,
+        TargetPart::Status => Part::Status,
+    };
+    Write::Replace { key: key.clone(), part, body: prepared.body, sealed: prepared.sealed }
+}
+
+/// The `Status` of a finished deletion.
+pub(crate) fn deleted(key: &ObjectKey, uid: &str) -> Value {
+    let info = key.kind.info();
+    let mut details = json!({"name": key.name.name, "kind": info.plural});
+    for (field, value) in [("group", info.group), ("uid", uid)] {
+        if !value.is_empty() {
+            response::put(&mut details, field, json!(value));
+        }
+    }
+    json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details})
+}

@@ -1,0 +1,154 @@
+//! What an agent reported of an Application's objects, put into its status. The lists may have thousands of lines, and everybody who
+//! watches gets them with each change: they stay the text that they are.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
+use serde_json::{Value, json, value::RawValue};
+use windlass_hub_core::{
+    ObjectKey, State,
+    access::hub_objects::check_hub_object,
+    app_of_apps,
+    rules::withhold::{self, Corrections},
+    status::reported_start,
+};
+use windlass_protocol::{
+    application_status::{
+        ApplicationStatus, ApplicationStatusMut,
+        path::{RESOURCES, SYNC_RESULT_RESOURCES},
+    },
+    ids::NamespacedName,
+    json, message,
+    resource::{CONTROL_NAMESPACE, KINDS, Kind},
+    status::{ResourceStatus, SyncStatus},
+};
+
+/// A detail ([`windlass_protocol::message::Detail`]) as it is read.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Detail<'a> {
+    #[serde(borrow)]
+    resources: Option<&'a RawValue>,
+    #[serde(borrow)]
+    sync_result: Option<&'a RawValue>,
+    sync_started_at: String,
+    conditions: Vec<Value>,
+    images: Option<Vec<String>>,
+}
+
+/// A path in an object, and the text that stands there.
+type Text<'a> = (&'a [&'a str], &'a RawValue);
+
+impl<'a> Detail<'a> {
+    /// Reads one; nothing comes of what is not here, or no detail.
+    pub(crate) fn read(text: Option<&'a str>) -> Self {
+        let detail: Self = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let is_filled = |list: &&RawValue| list.get().starts_with('[') && list.get() != "[]";
+        let (resources, sync_result) = (detail.resources.filter(is_filled), detail.sync_result.filter(is_filled));
+        Self { resources, sync_result, ..detail }
+    }
+
+    /// Its lists, with where they belong.
+    pub(crate) fn lists(&self) -> Vec<Text<'a>> {
+        [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]
+            .into_iter()
+            .filter_map(|(path, list)| Some((path, list?)))
+            .collect()
+    }
+
+    /// Puts what the agent reported beside what the hub knows; nulls hold the places of the lists.
+    pub(crate) fn merge(&self, value: &mut Value) {
+        if self.resources.is_some() {
+            json::set(value, RESOURCES, Value::Null);
+        }
+        if let Some(images) = &self.images {
+            // The hub alone knows those of the target only, which may wait for its step.
+            ApplicationStatusMut::of(value).set_images(json!(images));
+        }
+        // What a new operation does comes with the next detail; until then nothing is known of it.
+        let state = ApplicationStatus::of(value).operation_state();
+        let shown = reported_start(state);
+        let is_of_shown = self.sync_started_at.is_empty() || self.sync_started_at == shown;
+        if self.sync_result.is_some() && is_of_shown && state.sync_result().exists() {
+            json::set(value, SYNC_RESULT_RESOURCES, Value::Null);
+        }
+        if !self.conditions.is_empty() {
+            let ours = ApplicationStatus::of(value).conditions_json();
+            let known = |one: &&Value| {
+                let same = |field: &str, other: &Value| one.get(field) == other.get(field);
+                ours.iter().any(|other| same("type", other) && same("message", other))
+            };
+            let new = self.conditions.iter().filter(|one| !known(one));
+            let all: Vec<Value> = ours.iter().chain(new).cloned().collect();
+            ApplicationStatusMut::of(value).set_conditions(all);
+        }
+    }
+
+    /// Puts the lists in their places.
+    pub(crate) fn fill(&self, value: &mut Value) {
+        for (path, list) in self.lists() {
+            if json::at(value, path).is_some() {
+                json::set(value, path, serde_json::from_str(list.get()).unwrap_or_default());
+            }
+        }
+    }
+}
+
+/// Returns the text of an Application's detail without the state of objects that its readers may not see, and the corrections that its
+/// stored status needs.
+pub(crate) fn corrected(state: &State, application: &NamespacedName, text: String) -> (String, Corrections) {
+    let Some(assignment) = state.assignment(application) else { return (text, Corrections::default()) };
+    // An object of the hub that the Application may not take over is never in sync.
+    let has_foreign_objects =
+        assignment.cluster == app_of_apps::CLUSTER && text.contains(SyncStatus::OutOfSync.as_str());
+    let parsed = (has_foreign_objects || withhold::may_need_corrections(&text)).then(|| serde_json::from_str(&text));
+    let Some(Ok::<message::Detail, _>(mut detail)) = parsed else { return (text, Corrections::default()) };
+    let hub_denial = |line: &ResourceStatus| {
+        let info = KINDS.iter().find(|info| info.group == line.group && info.name == line.kind)?;
+        let is_candidate = has_foreign_objects && line.status != SyncStatus::Synced && !line.requires_pruning;
+        // The cluster may have a ConfigMap or a Secret with the same name as one of the hub; only the control namespace is the hub's.
+        let is_of_hub = matches!(info.kind, Kind::Application | Kind::ApplicationSet | Kind::AppProject)
+            || (matches!(info.kind, Kind::ConfigMap | Kind::Secret) && line.namespace == CONTROL_NAMESPACE);
+        let key = (is_candidate && is_of_hub).then(|| ObjectKey::new(info.kind, &*line.namespace, &*line.name))?;
+        Some(check_hub_object(state, application, &key).err()?.to_string())
+    };
+    let corrections = withhold::correct(&mut detail, |line| {
+        let denied = assignment.policy.permitted.check_key(&line.key()).err();
+        denied.map(|denied| denied.to_string()).or_else(|| hub_denial(line))
+    });
+    (serde_json::to_string(&detail).unwrap_or_default(), corrections)
+}
+
+/// An object some of whose places are taken by texts; they are written as they are.
+pub(crate) struct Spliced<'a> {
+    pub(crate) value: &'a Value,
+    pub(crate) texts: &'a [Text<'a>],
+}
+
+impl Serialize for Spliced<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if let Some((_, text)) = self.texts.iter().find(|(path, _)| path.is_empty()) {
+            return text.serialize(serializer);
+        }
+        let Some(map) = self.value.as_object().filter(|_| !self.texts.is_empty()) else {
+            return self.value.serialize(serializer);
+        };
+        let mut written = serializer.serialize_map(Some(map.len()))?;
+        for (key, value) in map {
+            let below = self.texts.iter().filter_map(|(path, text)| {
+                let (first, rest) = path.split_first()?;
+                (first == key).then_some((rest, *text))
+            });
+            let below: Vec<Text<'_>> = below.collect();
+            written.serialize_entry(key, &Spliced { value, texts: &below })?;
+        }
+        written.end()
+    }
+}
+
+impl fmt::Display for Spliced<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Nothing here fails to be written.
+        f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
+    }
+}

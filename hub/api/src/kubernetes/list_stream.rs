@@ -1,0 +1,176 @@
+//! Writes a list piece by piece, each on a thread that may block: a list of many objects is never in memory at once, a client
+//! that reads slowly holds no thread, and a long list travels compressed where the client takes that.
+
+use std::{
+    io::Write as _,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use axum::body::Body;
+use bytes::Bytes;
+use flate2::{Compression, write::GzEncoder};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use windlass_protocol::ids::NamespacedName;
+
+use super::{object::View, paging::Page, read::off_thread, selector::Selector, table::Presentation};
+use crate::server::{concurrency::Permit, error::ApiError, response};
+
+/// Bytes of one piece; what is smaller as a whole is neither streamed nor compressed, as in Kubernetes.
+const PIECE_BYTES: usize = 128 * 1024;
+/// A client must have read its list within this time: as long as it takes, it holds a state.
+const READ_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// A list on its way.
+pub(crate) struct ListStream {
+    pub(crate) view: View,
+    pub(crate) presentation: Presentation,
+    pub(crate) selector: Selector,
+    pub(crate) namespace: Option<String>,
+    pub(crate) page: Page,
+    /// Counts as a request in flight until it is read.
+    pub(crate) _permit: Option<Arc<Permit>>,
+}
+
+/// Where the writing stands.
+struct Writing {
+    list: ListStream,
+    after: Option<NamespacedName>,
+    first: bool,
+    finished: bool,
+    gzip: Option<GzEncoder<Vec<u8>>>,
+}
+
+impl ListStream {
+    pub(crate) async fn response(self, headers: &HeaderMap) -> Result<Response<Body>, ApiError> {
+        let zip = takes_gzip(headers);
+        let after = self.page.after.clone();
+        let writing = Writing { after, list: self, first: true, finished: false, gzip: None };
+        let (mut writing, text) = off_thread(move || writing.piece()).await?;
+        let zip = zip && text.len() >= PIECE_BYTES;
+        if zip {
+            writing.gzip = Some(GzEncoder::new(Vec::new(), Compression::fast()));
+        }
+        let mut response = if writing.finished && !zip {
+            response::json_text(StatusCode::OK, text)
+        } else {
+            let (writing, first) = off_thread(move || writing.packed(text)).await?;
+            let rest = futures::stream::unfold(Some(lend(writing)), next_piece);
+            let first = futures::stream::iter([Ok::<Bytes, std::io::Error>(first)]);
+            let mut response = Response::new(Body::from_stream(futures::StreamExt::chain(first, rest)));
+            let headers = response.headers_mut();
+            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
+            response
+        };
+        let headers = response.headers_mut();
+        headers.insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        if zip {
+            headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
+        Ok(response)
+    }
+}
+
+type Piece = Result<Bytes, std::io::Error>;
+
+/// The rest of a list; taken away from a client that does not read in time.
+type Lent = Arc<Mutex<Option<Writing>>>;
+
+fn lend(writing: Writing) -> Lent {
+    let lent = Arc::new(Mutex::new(Some(writing)));
+    let held = Arc::downgrade(&lent);
+    // Nobody asks for more of a list whose client does not read: its state and its place are freed from here.
+    tokio::spawn(async move {
+        tokio::time::sleep(READ_TIME_MAX).await;
+        if let Some(lent) = held.upgrade() {
+            take(&lent);
+        }
+    });
+    lent
+}
+
+fn take(lent: &Lent) -> Option<Writing> {
+    lent.lock().unwrap_or_else(PoisonError::into_inner).take()
+}
+
+async fn next_piece(lent: Option<Lent>) -> Option<(Piece, Option<Lent>)> {
+    let lent = lent?;
+    let Some(writing) = take(&lent) else {
+        return Some((Err(std::io::Error::other("the list was not read in time")), None));
+    };
+    if writing.finished && writing.gzip.is_none() {
+        return None;
+    }
+    let packed = off_thread(move || {
+        let (writing, text) = if writing.finished { (writing, String::new()) } else { writing.piece()? };
+        writing.packed(text)
+    });
+    match packed.await {
+        Ok((writing, bytes)) => {
+            *lent.lock().unwrap_or_else(PoisonError::into_inner) = Some(writing);
+            Some((Ok(bytes), Some(lent)))
+        }
+        // The head has been sent: a broken transfer is the only way to say so.
+        Err(error) => Some((Err(std::io::Error::other(error.message)), None)),
+    }
+}
+
+impl Writing {
+    /// About [`PIECE_BYTES`] more of the text.
+    fn piece(mut self) -> Result<(Self, String), ApiError> {
+        let mut text = String::with_capacity(PIECE_BYTES + PIECE_BYTES / 4);
+        let ListStream { view, presentation, selector, namespace, page, .. } = &self.list;
+        if self.after == page.after && self.first {
+            presentation.begin_list(&page.meta, &mut text);
+        }
+        let kind = presentation.kind;
+        let mut last = None;
+        let mut objects = page.objects(&view.state, kind, namespace.as_deref(), self.after.as_ref());
+        let more = loop {
+            let Some((key, record)) = objects.next() else { break false };
+            last = Some(&key.name);
+            if selector.matches(key, record) {
+                if !std::mem::take(&mut self.first) {
+                    text.push(',');
+                }
+                presentation.item(view, key, record, &mut text)?;
+                if text.len() >= PIECE_BYTES {
+                    break true;
+                }
+            }
+        };
+        let last = last.cloned();
+        drop(objects);
+        if !more {
+            text.push_str("]}");
+        }
+        self.finished = !more;
+        self.after = last.or(self.after);
+        Ok((self, text))
+    }
+
+    /// The bytes for a piece of text; with the end of the text, the end of the compressed form.
+    fn packed(mut self, text: String) -> Result<(Self, Bytes), ApiError> {
+        let Some(mut gzip) = self.gzip.take() else { return Ok((self, text.into())) };
+        let failed = |error: std::io::Error| ApiError::internal(format!("the list cannot be compressed: {error}"));
+        gzip.write_all(text.as_bytes()).map_err(failed)?;
+        if self.finished {
+            return Ok((self, gzip.finish().map_err(failed)?.into()));
+        }
+        let bytes = std::mem::take(gzip.get_mut());
+        self.gzip = Some(gzip);
+        Ok((self, bytes.into()))
+    }
+}
+
+/// Whether the client reads gzip (RFC 9110, section 12.5.3).
+fn takes_gzip(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).any(|coding| {
+        let mut parts = coding.split(';').map(str::trim);
+        let name = parts.next().unwrap_or_default();
+        name.eq_ignore_ascii_case("gzip")
+            && !parts.any(|quality| matches!(quality, "q=0" | "q=0.0" | "q=0.00" | "q=0.000"))
+    })
+}

@@ -1,0 +1,297 @@
+//! From a stored record to what a client sees: Secrets get their data back, Applications their detail.
+
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, OnceLock},
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Map, Value, json};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State,
+    access::{Guarded, Rights, without_password},
+    rules::{access::masked_annotations, is_skipped, pause::PausedCluster, withhold::Corrections},
+    settings,
+    state::{GatesRecord, Held},
+    status,
+};
+use windlass_hub_state::{replica::wall_clock, sealing::Sealer};
+use windlass_protocol::{
+    application_status,
+    ids::NamespacedName,
+    json,
+    resource::{Kind, SECRET_TYPE_LABEL},
+    secrets,
+};
+
+use super::detail::{Detail, Spliced, corrected};
+use crate::server::{backend::Backend, error::ApiError};
+
+/// Reads records of one state. Cheap to make; may read blobs, so long lists belong on a thread that may block.
+#[derive(Clone)]
+pub(crate) struct View {
+    pub(crate) state: Arc<State>,
+    /// Of whoever looks.
+    rights: Arc<Rights>,
+    pub(crate) sealer: Arc<Sealer>,
+    pub(crate) backend: Arc<dyn Backend>,
+    /// What Rollouts say of changes that are held; found once for all of a list.
+    held: Arc<OnceLock<BTreeMap<NamespacedName, Held>>>,
+    /// No majority of the hubs confirms the state, so Clusters are shown with `status.stale`.
+    is_stale: bool,
+}
+
+impl fmt::Debug for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("View").finish_non_exhaustive()
+    }
+}
+
+impl View {
+    pub(crate) fn new(state: Arc<State>, rights: Arc<Rights>, sealer: Arc<Sealer>, backend: Arc<dyn Backend>) -> Self {
+        Self { state, rights, sealer, backend, held: Arc::default(), is_stale: false }
+    }
+
+    /// Returns the view, marked as stale or not.
+    pub(crate) fn stale_if(self, is_stale: bool) -> Self {
+        Self { is_stale, ..self }
+    }
+
+    /// The same of another state.
+    pub(crate) fn of(&self, state: Arc<State>) -> Self {
+        Self::new(state, Arc::clone(&self.rights), Arc::clone(&self.sealer), Arc::clone(&self.backend))
+    }
+
+    /// Asks what objects need.
+    pub(crate) fn guarded<T>(&self, ask: impl FnOnce(&Guarded<'_>) -> T) -> T {
+        ask(&Guarded { state: &self.state, policy: self.rights.policy(), unseal: &|record| self.unsealed(record) })
+    }
+
+    /// Whether whoever looks may get an object.
+    pub(crate) fn shows(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
+        self.rights.are_unlimited() || self.guarded(|objects| objects.is_shown(&self.rights, key, record))
+    }
+
+    /// Null for a Secret that cannot be opened: that is nobody's but the administrators'.
+    fn unsealed(&self, record: &ObjectRecord) -> Value {
+        let mut secret = record.value();
+        if self.open(&mut secret, record).is_err() {
+            return Value::Null;
+        }
+        let data = secret.get("data").and_then(Value::as_object).into_iter().flatten();
+        let texts: Map<_, _> = data.map(|(key, value)| (key.clone(), decoded(value).into())).collect();
+        json::set(&mut secret, &["stringData"], texts.into());
+        secret
+    }
+
+    fn held(&self, rollout: &NamespacedName) -> Option<&Held> {
+        self.held.get_or_init(|| self.state.held()).get(rollout)
+    }
+
+    /// The object as JSON text; the stored text itself where nothing is to be added.
+    pub(crate) fn text<'a>(&self, key: &ObjectKey, record: &'a ObjectRecord) -> Result<Cow<'a, str>, ApiError> {
+        let plain = match key.kind {
+            Kind::Secret => record.sealed.is_none(),
+            Kind::Application => {
+                let standing = self.state.standing(&key.name, &record.uid);
+                self.detail_of(key, record).is_none()
+                    && !standing.is_unheard()
+                    && standing.conditions(wall_clock()).is_empty()
+                    && !is_skipped(record)
+                    && PausedCluster::of_application(&self.state, &key.name).is_none()
+                    && !settings::has_conditions(key, &record.body)
+            }
+            Kind::AppProject => !settings::has_conditions(key, &record.body),
+            Kind::Rollout => {
+                let is_at_rest = self.state.gates(&key.name).is_some_and(GatesRecord::is_at_rest);
+                !is_at_rest && self.held(&key.name).is_none()
+            }
+            Kind::Cluster if self.is_stale => false,
+            Kind::Namespace | Kind::ApplicationSet => false,
+            _ => true,
+        };
+        if plain {
+            return Ok(Cow::Borrowed(&record.body));
+        }
+        let (detail, corrections) = self.detail(key, record).unzip();
+        let detail = Detail::read(detail.as_deref());
+        let value = self.value_beside(key, record, &detail, corrections.as_ref())?;
+        Ok(Cow::Owned(Spliced { value: &value, texts: &detail.lists() }.to_string()))
+    }
+
+    /// The object as JSON.
+    pub(crate) fn value(&self, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
+        let (detail, corrections) = self.detail(key, record).unzip();
+        let detail = Detail::read(detail.as_deref());
+        let mut value = self.value_beside(key, record, &detail, corrections.as_ref())?;
+        detail.fill(&mut value);
+        Ok(value)
+    }
+
+    /// The object as JSON, with nulls where the long lists of a detail stand.
+    fn value_beside(
+        &self,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        detail: &Detail<'_>,
+        corrections: Option<&Corrections>,
+    ) -> Result<Value, ApiError> {
+        let mut value = record.value();
+        match key.kind {
+            Kind::Secret => {
+                self.open(&mut value, record)?;
+                if !self.rights.are_unlimited()
+                    && !self.guarded(|objects| self.rights.have(&objects.on_values(key, record)))
+                {
+                    mask_credentials(&mut value, &masked_annotations(&self.state));
+                }
+            }
+            Kind::Application => {
+                if let Some(corrections) = corrections {
+                    corrections.apply(&mut value);
+                }
+                detail.merge(&mut value);
+                status::say_now(&mut value, &self.state.standing(&key.name, &record.uid), wall_clock());
+            }
+            Kind::ApplicationSet => status::application_set(&mut value, &self.state, key, record),
+            Kind::Rollout => status::rollout(&mut value, &self.state, &key.name, self.held(&key.name)),
+            Kind::Cluster if self.is_stale => json::set(&mut value, &["status", "stale"], json!(true)),
+            Kind::Namespace => {
+                let phase = if record.deleting { "Terminating" } else { "Active" };
+                json::set(&mut value, &["status", "phase"], json!(phase));
+                // As in Kubernetes: a Namespace ends with what is in it.
+                json::set(&mut value, &["spec", "finalizers"], json!(["kubernetes"]));
+            }
+            _ => {}
+        }
+        let mut added = settings::conditions(key, &value);
+        if key.kind == Kind::Application {
+            added.extend(PausedCluster::of_application(&self.state, &key.name).map(|cluster| cluster.condition()));
+        }
+        if !added.is_empty() {
+            let known = json::at(&value, &["status", "conditions"]).and_then(Value::as_array).cloned();
+            let all = known.unwrap_or_default().into_iter().chain(added.iter().map(|condition| json!(condition)));
+            json::set(&mut value, &["status", "conditions"], all.collect());
+        }
+        Ok(value)
+    }
+
+    /// The object as it is stored, with a Secret's data: what patches are computed on.
+    pub(crate) fn stored(&self, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
+        let mut value = record.value();
+        if key.kind == Kind::Secret {
+            self.open(&mut value, record)?;
+        }
+        Ok(value)
+    }
+
+    fn open(&self, value: &mut Value, record: &ObjectRecord) -> Result<(), ApiError> {
+        match &record.sealed {
+            Some(sealed) => Ok(self.sealer.join_secret(value, sealed)?),
+            None => Ok(()),
+        }
+    }
+
+    fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
+        let digest = Some(key).filter(|key| key.kind == Kind::Application).and_then(|key| self.detail_of(key, record));
+        Some(corrected(&self.state, &key.name, self.backend.detail(&digest?)?))
+    }
+
+    fn detail_of(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<windlass_protocol::ids::Digest> {
+        let assignment = self.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid)?;
+        assignment.receipt.as_ref()?.detail
+    }
+}
+
+/// Takes out of a status what is only ever added when it is read, so that it is not stored.
+pub(crate) fn drop_detail(value: &mut Value) {
+    json::remove(value, &["status", "resourcesCount"]);
+    json::remove(value, &["status", "resources"]);
+    json::remove(value, &["status", "applicationStatus"]);
+    json::remove(value, application_status::path::SYNC_RESULT_RESOURCES);
+}
+
+/// `PartialObjectMetadata` of an object.
+pub(crate) fn partial(value: &mut Value) -> Value {
+    let metadata = value.get_mut("metadata").map(Value::take).unwrap_or_default();
+    let mut partial = Map::new();
+    partial.insert("kind".to_owned(), json!("PartialObjectMetadata"));
+    partial.insert("apiVersion".to_owned(), json!("meta.k8s.io/v1"));
+    partial.insert("metadata".to_owned(), metadata);
+    Value::Object(partial)
+}
+
+/// Masks a Secret of the hub, except for the keys that identify its repository or cluster.
+fn mask_credentials(secret: &mut Value, masked_annotations: &[String]) {
+    const PLAIN: [&str; 8] = ["enableLfs", "enableOCI", "insecure", "name", "project", "server", "type", "url"];
+    let is_typed = json::at(secret, &["metadata", "labels", SECRET_TYPE_LABEL]).is_some();
+    let data = secret.get("data").and_then(Value::as_object).into_iter().flatten();
+    let plain = data.filter(|(key, _)| is_typed && PLAIN.contains(&key.as_str()));
+    let plain: Vec<_> =
+        plain.map(|(key, value)| (key.clone(), STANDARD.encode(without_password(&decoded(value))))).collect();
+    secrets::mask(secret, masked_annotations);
+    plain.into_iter().for_each(|(key, value)| json::set(secret, &["data", &key], value.into()));
+}
+
+fn decoded(value: &Value) -> String {
+    String::from_utf8(STANDARD.decode(value.as_str().unwrap_or_default()).unwrap_or_default()).unwrap_or_default()
+}
+
+/// What stands for a value of a Secret.
+pub(crate) const MASK: &str = secrets::MASK;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn details_stand_beside_the_hubs_own_conditions() {
+        let own = json!({"type": "A", "message": "m", "lastTransitionTime": "t"});
+        let mut value = json!({"status": {
+            "conditions": [own], "operationState": {"syncResult": {"revision": "r"}}, "summary": {"images": ["web:2"]},
+        }});
+        let detail = json!({
+            "resources": [{"kind": "ConfigMap"}],
+            "syncResult": [{"kind": "ConfigMap", "status": "Synced"}],
+            "conditions": [{"type": "A", "message": "m"}, {"type": "B", "message": "n"}],
+            "images": ["web:1"],
+        });
+        let detail = detail.to_string();
+        let detail = Detail::read(Some(&detail));
+        detail.merge(&mut value);
+        let text = Spliced { value: &value, texts: &detail.lists() }.to_string();
+        detail.fill(&mut value);
+        let expect = json!({"status": {
+            "conditions": [own, {"type": "B", "message": "n"}],
+            "operationState": {"syncResult": {"revision": "r", "resources": [{"kind": "ConfigMap", "status": "Synced"}]}},
+            "resources": [{"kind": "ConfigMap"}],
+            "summary": {"images": ["web:1"]},
+        }});
+        assert_eq!(value, expect);
+        assert_eq!(text, expect.to_string());
+    }
+
+    #[test]
+    fn secrets_are_masked() {
+        for (field, values) in
+            [("stringData", json!("a:hunter2")), ("data", json!(["hunter2"])), ("stringdata", json!({"a": "hunter2"}))]
+        {
+            let mut secret = json!({"apiVersion": "v1", "kind": "Secret", field: values});
+            mask_credentials(&mut secret, &[]);
+            assert_eq!(secret[field], MASK);
+        }
+        let last = "kubectl.kubernetes.io/last-applied-configuration";
+        let mut secret = json!({
+            "apiVersion": "v1", "kind": "Secret", "data": {"a": "eA=="}, "metadata": {"annotations": {last: "x"}},
+        });
+        mask_credentials(&mut secret, &[]);
+        assert_eq!(
+            secret,
+            json!({
+                "apiVersion": "v1", "kind": "Secret", "data": {"a": "++++++++"}, "metadata": {"annotations": {}},
+            })
+        );
+    }
+}

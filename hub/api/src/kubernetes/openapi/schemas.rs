@@ -1,0 +1,196 @@
+//! The schemas of `windlass_protocol::schema` as OpenAPI writes them, with every type that they refer to.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+use windlass_protocol::{
+    resource::{KINDS, KindInfo},
+    schema::{self, ListType, META, MapType, Schema, SchemaKind},
+};
+
+use crate::server::response::put;
+
+/// A version of OpenAPI: they differ in how a type is referred to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    V2,
+    V3,
+}
+
+pub(super) fn name(info: &KindInfo) -> String {
+    schema::definition_name(info.kind)
+}
+
+/// Name of one of the shared types of Kubernetes.
+pub(super) fn meta(name: &str) -> String {
+    format!("{META}.{name}")
+}
+
+impl Dialect {
+    /// A bare reference to a named type.
+    pub(super) fn reference(self, name: &str) -> Value {
+        match self {
+            Self::V2 => json!({"$ref": format!("#/definitions/{name}")}),
+            Self::V3 => json!({"$ref": format!("#/components/schemas/{name}")}),
+        }
+    }
+
+    /// One use of a schema.
+    fn node(self, schema: &Schema) -> Value {
+        let Some(name) = schema.name() else { return self.body(schema) };
+        let described = schema.description() != schema.type_description();
+        match self {
+            // What stands beside a reference counts only in a list of one.
+            Self::V3 if described => {
+                json!({"allOf": [self.reference(name)], "description": schema.description(), "default": {}})
+            }
+            Self::V2 if described => {
+                let mut node = self.reference(name);
+                put(&mut node, "description", json!(schema.description()));
+                node
+            }
+            Self::V2 | Self::V3 => self.reference(name),
+        }
+    }
+
+    /// The schema itself, not a reference to it.
+    fn body(self, schema: &Schema) -> Value {
+        let mut body = json!({});
+        let mut set = |field: &str, value: Value| put(&mut body, field, value);
+        if !schema.description().is_empty() {
+            set("description", json!(schema.description()));
+        }
+        if let Some(kind) = schema.kind().as_str() {
+            set("type", json!(kind));
+        }
+        match (schema.kind(), self) {
+            (SchemaKind::IntOrString, Self::V2) => {
+                set("type", json!("string"));
+            }
+            (SchemaKind::IntOrString, Self::V3) => {
+                set("oneOf", json!([{"type": "integer"}, {"type": "string"}]));
+            }
+            _ => {}
+        }
+        let properties: Map<String, Value> =
+            schema.fields().map(|(name, field)| (name.to_owned(), self.node(field))).collect();
+        if !properties.is_empty() {
+            set("properties", Value::Object(properties));
+        }
+        if !schema.required().is_empty() {
+            set("required", json!(schema.required()));
+        }
+        if let Some(items) = schema.items() {
+            set("items", self.node(items));
+        }
+        if let Some(values) = schema.values() {
+            set("additionalProperties", self.node(values));
+        }
+        for (field, text) in [("format", schema.format()), ("pattern", schema.pattern())] {
+            if !text.is_empty() {
+                set(field, json!(text));
+            }
+        }
+        for (field, bound) in [("minLength", schema.length().least), ("maxLength", schema.length().most)] {
+            if let Some(bound) = bound {
+                set(field, json!(bound));
+            }
+        }
+        if let Some(default) = schema.default() {
+            set("default", default.clone());
+        }
+        if !schema.enumeration().is_empty() {
+            set("enum", json!(schema.enumeration()));
+        }
+        extend(&mut body, schema);
+        body
+    }
+
+    /// Every named type that the given types need, and they themselves.
+    pub(super) fn closure(self, roots: impl IntoIterator<Item = String>) -> Map<String, Value> {
+        let mut done = BTreeMap::new();
+        let mut rest: Vec<String> = roots.into_iter().collect();
+        while let Some(name) = rest.pop() {
+            if done.contains_key(&name) {
+                continue;
+            }
+            let Some(schema) = schema::definition(&name) else { continue };
+            let mut inner: Vec<&Schema> = children(schema);
+            while let Some(node) = inner.pop() {
+                match node.name() {
+                    Some(name) => rest.push(name.to_owned()),
+                    None => inner.extend(children(node)),
+                }
+            }
+            done.insert(name, self.body(schema));
+        }
+        done.into_iter().collect()
+    }
+
+    /// The types of a group: its kinds, their lists, and what requests and answers are made of.
+    pub(super) fn of_group(self, group: &str) -> Map<String, Value> {
+        let shared = ["Status", "DeleteOptions", "Patch", "WatchEvent", "ListMeta"].map(meta);
+        let kinds = || KINDS.iter().filter(|info| info.group == group);
+        let mut all = self.closure(shared.into_iter().chain(kinds().map(name)));
+        for info in kinds() {
+            if let Some(body) = all.get_mut(&name(info)) {
+                put(body, GROUP_VERSION_KIND, json!([group_version_kind(info, info.name)]));
+            }
+            all.insert(format!("{}List", name(info)), self.list(info));
+        }
+        all
+    }
+
+    fn list(self, info: &KindInfo) -> Value {
+        let list = format!("{}List", info.name);
+        let field = |name: &str| schema::of(info.kind).field(name).map(|field| self.node(field)).unwrap_or_default();
+        json!({
+            "type": "object", "required": ["items"], "description": format!("{list} is a list of {}.", info.name),
+            "properties": {
+                "apiVersion": field("apiVersion"), "kind": field("kind"), "metadata": self.reference(&meta("ListMeta")),
+                "items": {"type": "array", "items": self.reference(&name(info)), "description": "The objects."},
+            },
+            GROUP_VERSION_KIND: [group_version_kind(info, &list)],
+        })
+    }
+}
+
+pub(super) const GROUP_VERSION_KIND: &str = "x-kubernetes-group-version-kind";
+
+pub(super) fn group_version_kind(info: &KindInfo, kind: &str) -> Value {
+    json!({"group": info.group, "version": info.version, "kind": kind})
+}
+
+fn children(schema: &Schema) -> Vec<&Schema> {
+    schema.fields().map(|(_, field)| field).chain(schema.items()).chain(schema.values()).collect()
+}
+
+/// Kubernetes' extensions: how a node merges, and whether it keeps what is not named.
+fn extend(body: &mut Value, schema: &Schema) {
+    if schema.kind() == SchemaKind::IntOrString {
+        put(body, "x-kubernetes-int-or-string", json!(true));
+    }
+    if schema.preserves_unknown() {
+        put(body, "x-kubernetes-preserve-unknown-fields", json!(true));
+    }
+    if schema.map_type() == MapType::Atomic {
+        put(body, "x-kubernetes-map-type", json!("atomic"));
+    }
+    if schema.kind() == SchemaKind::Array {
+        let (kind, merged) = match schema.list_type() {
+            ListType::Atomic => ("atomic", false),
+            ListType::Set => ("set", true),
+            ListType::Map(keys) => {
+                put(body, "x-kubernetes-list-map-keys", json!(keys));
+                ("map", true)
+            }
+        };
+        put(body, "x-kubernetes-list-type", json!(kind));
+        if merged {
+            put(body, "x-kubernetes-patch-strategy", json!("merge"));
+        }
+    }
+    if !schema.merge_key().is_empty() {
+        put(body, "x-kubernetes-patch-merge-key", json!(schema.merge_key()));
+    }
+}

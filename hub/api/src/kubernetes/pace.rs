@@ -1,0 +1,69 @@
+//! How often a watch sends. What a watcher costs is mostly its writes, so changes that come close together travel together.
+
+use std::{ops::RangeInclusive, time::Duration};
+
+use tokio::time::Instant;
+use windlass_protocol::time::Millis;
+
+use super::query::Query;
+use crate::server::error::ApiError;
+
+/// What `gatherMilliseconds` may be; without it, the least.
+const GATHER_MILLISECONDS: RangeInclusive<u64> = 20..=2_000;
+
+/// At most one piece in each interval. Intervals are those of the wall clock, so the watches of one connection share their writes.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    milliseconds: u64,
+    /// More changes wait than a piece holds: there is nothing to gather.
+    pub(crate) is_behind: bool,
+    next: Option<Instant>,
+}
+
+impl Pace {
+    pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
+        let (least, most) = GATHER_MILLISECONDS.into_inner();
+        let milliseconds = query.get("gatherMilliseconds").map_or(Ok(least), |text| {
+            text.parse().ok().filter(|asked| GATHER_MILLISECONDS.contains(asked)).ok_or_else(|| {
+                ApiError::bad_request(format!("gatherMilliseconds: {text:?} is not a number from {least} to {most}"))
+            })
+        })?;
+        Ok(Self { milliseconds, is_behind: false, next: None })
+    }
+
+    pub(crate) fn sent(&mut self, now: Millis) {
+        let interval = if self.is_behind { *GATHER_MILLISECONDS.start() } else { self.milliseconds };
+        self.next = Some(Instant::now() + Duration::from_millis(interval - now.0 % interval));
+    }
+
+    /// Until the next piece may be made.
+    pub(crate) async fn wait(&mut self) {
+        if let Some(next) = self.next.take() {
+            tokio::time::sleep_until(next).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_piece_waits_for_the_end_of_the_interval_of_the_one_before() {
+        for (query, is_behind, now, waited) in [
+            ("", false, 1_005, 15),
+            ("gatherMilliseconds=250", false, 1_000, 250),
+            ("gatherMilliseconds=250", false, 1_249, 1),
+            ("gatherMilliseconds=250", true, 1_000, 20),
+        ] {
+            let mut pace = Pace::of(&Query::of(&format!("/?{query}").parse().unwrap()).unwrap()).unwrap();
+            let begun = Instant::now();
+            pace.wait().await;
+            pace.is_behind = is_behind;
+            pace.sent(Millis(now));
+            pace.wait().await;
+            pace.wait().await;
+            assert_eq!(begun.elapsed(), Duration::from_millis(waited), "{query} at {now}");
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Lists in pages: what a list asks for, the token that continues it, and the snapshots that tokens pin.
+//!
+//! A state is made of persistent maps, so a pinned one costs only what has changed since. Tokens name a revision and the last
+//! object: every hub of the group that has that revision at hand can go on with them, any other answers 410 with a token that
+//! goes on inconsistently, as Kubernetes does.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use serde_json::{Value, json};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_protocol::{
+    ids::{NamespacedName, StateRevision},
+    json,
+    resource::{FieldError, Kind},
+};
+
+use super::{
+    query::{Query, parse_revision},
+    selector::Selector,
+};
+use crate::server::error::ApiError;
+
+/// How long a token can be used to go on consistently.
+pub(crate) const PIN_TIME: Duration = Duration::from_secs(300);
+/// Snapshots pinned at a time: each may hold, at worst, a whole state beside the newest one.
+const PINS_MAX: usize = 32;
+/// Longest token that is looked at.
+const TOKEN_BYTES_MAX: usize = 4 * 1024;
+/// Version of tokens, as Kubernetes writes it.
+const TOKEN_VERSION: &str = "meta.k8s.io/v1";
+/// Revision of a token that goes on with whatever there is.
+const INCONSISTENT: &str = "-1";
+
+/// How `resourceVersion` is meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Match {
+    /// Everything acknowledged before the request.
+    Newest,
+    /// Whatever there is, if it is not older.
+    NotOlderThan(StateRevision),
+    /// As of exactly this revision.
+    Exact(StateRevision),
+}
+
+/// Which page of which list.
+#[derive(Clone, Debug)]
+pub(crate) struct Paging {
+    pub(crate) version: Match,
+    /// Objects of the page; `None` for everything.
+    pub(crate) limit: Option<usize>,
+    pub(crate) token: Option<Token>,
+}
+
+/// Where a list goes on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Token {
+    /// `None` to go on with the newest state.
+    pub(crate) revision: Option<StateRevision>,
+    /// The last object of the page before.
+    pub(crate) after: NamespacedName,
+}
+
+/// What a list says about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ListMeta {
+    pub(crate) revision: StateRevision,
+    /// Empty on the last page.
+    pub(crate) token: String,
+    /// Objects on later pages; unknown where a selector decides.
+    pub(crate) remaining: Option<u64>,
+}
+
+impl Paging {
+    /// Reads and checks the parameters of a list, with Kubernetes' rules and sentences.
+    pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
+        let (revision, matching) = (query.get("resourceVersion"), query.get("resourceVersionMatch"));
+        let token = query.get("continue").map(Token::parse).transpose()?;
+        check(query, revision, matching)?;
+        let limit = match query.get("limit").map(str::parse::<i64>) {
+            None => None,
+            Some(Ok(limit)) => usize::try_from(limit).ok().filter(|limit| *limit > 0),
+            Some(Err(_)) => {
+                let text = query.get("limit").unwrap_or_default();
+                return Err(ApiError::bad_request(format!("strconv.ParseInt: parsing {text:?}: invalid syntax")));
+            }
+        };
+        let revision = revision.map(parse_revision).transpose()?;
+        if token.is_some() && revision.is_some_and(|revision| revision != StateRevision::ZERO) {
+            return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
+        }
+        let version = match (revision, matching) {
+            (None, _) => Match::Newest,
+            (Some(StateRevision::ZERO), _) | (Some(_), Some("NotOlderThan")) => {
+                Match::NotOlderThan(revision.unwrap_or_default())
+            }
+            (Some(revision), Some(_)) => Match::Exact(revision),
+            // Without a word about it, Kubernetes takes a page as of exactly this revision, and a whole list as not older.
+            (Some(revision), None) if limit.is_some() => Match::Exact(revision),
+            (Some(revision), None) => Match::NotOlderThan(revision),
+        };
+        Ok(Self { version, limit, token })
+    }
+}
+
+fn check(query: &Query, revision: Option<&str>, matching: Option<&str>) -> Result<(), ApiError> {
+    let mut errors = Vec::new();
+    let mut forbid = |message: &str| {
+        errors.push(FieldError::new("resourceVersionMatch", format!("Forbidden: {message}")));
+    };
+    if let Some(matching) = matching {
+        if revision.is_none() {
+            forbid("resourceVersionMatch is forbidden unless resourceVersion is provided");
+        }
+        if query.get("continue").is_some() {
+            forbid("resourceVersionMatch is forbidden when continue is provided");
+        }
+        if matching == "Exact" && revision == Some("0") {
+            forbid("resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"");
+        }
+        if !matches!(matching, "Exact" | "NotOlderThan") {
+            let message =
+                format!("Unsupported value: {matching:?}: supported values: \"Exact\", \"NotOlderThan\", \"\"");
+            errors.push(FieldError::new("resourceVersionMatch", message));
+        }
+    }
+    if query.get("sendInitialEvents").is_some() {
+        errors.push(FieldError::new("sendInitialEvents", "Forbidden: sendInitialEvents is forbidden for list"));
+    }
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid_options("ListOptions", &errors)) }
+}
+
+impl Token {
+    fn parse(text: &str) -> Result<Self, ApiError> {
+        let bad = |why: &str| ApiError::bad_request(format!("invalid continue token: {why}"));
+        if text.len() > TOKEN_BYTES_MAX {
+            return Err(bad("it is too long"));
+        }
+        let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|_| bad("continue key is not valid"))?;
+        let value: Value = serde_json::from_slice(&bytes).map_err(|_| bad("continue key is not valid"))?;
+        if json::text(&value, &["v"]) != TOKEN_VERSION {
+            return Err(bad("continue key is not valid: server does not recognize this encoded version"));
+        }
+        let revision = match json::text(&value, &["rv"]) {
+            INCONSISTENT => None,
+            text => Some(
+                text.parse().map(StateRevision).map_err(|_| bad("continue key is not valid: incorrect revision"))?,
+            ),
+        };
+        let start = json::text(&value, &["start"]);
+        let (namespace, name) = start.split_once('/').ok_or_else(|| bad("continue key is not valid: no start"))?;
+        Ok(Self { revision, after: NamespacedName::new(namespace, name) })
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let revision = self.revision.map_or_else(|| INCONSISTENT.to_owned(), |revision| revision.to_string());
+        let start = format!("{}/{}", self.after.namespace, self.after.name);
+        URL_SAFE_NO_PAD.encode(json!({"v": TOKEN_VERSION, "rv": revision, "start": start}).to_string())
+    }
+
+    /// The snapshot of this token is gone.
+    pub(crate) fn expired(&self) -> ApiError {
+        let message = "The provided continue parameter is too old to display a consistent list result. You can start a new \
+                       list without the continue parameter, or use the continue token in this response to retrieve the \
+                       remainder of the results. Continuing with the provided token results in an inconsistent list - \
+                       objects that were created, modified, or deleted between the time the first chunk was returned and \
+                       now may show up in the list.";
+        ApiError::expired(message).continued(&Self { revision: None, after: self.after.clone() }.text())
+    }
+}
+
+/// One page: up to which object it goes, and what the list says about itself.
+#[derive(Clone, Debug)]
+pub(crate) struct Page {
+    pub(crate) after: Option<NamespacedName>,
+    /// The last object of the page, if others follow.
+    pub(crate) last: Option<NamespacedName>,
+    pub(crate) meta: ListMeta,
+}
+
+/// Finds where a page ends. Goes over keys, and over objects only as far as the selector needs it.
+pub(crate) fn page(state: &State, kind: Kind, namespace: Option<&str>, selector: &Selector, paging: &Paging) -> Page {
+    let revision = state.meta().revision;
+    let after = paging.token.as_ref().map(|token| token.after.clone());
+    let meta = ListMeta { revision, ..ListMeta::default() };
+    let Some(limit) = paging.limit else { return Page { after, last: None, meta } };
+    let objects = state.objects_after(kind, namespace, after.as_ref());
+    let mut matching = objects.filter(|(key, record)| selector.matches(key, record));
+    let last = matching.by_ref().take(limit).last().map(|(key, _)| key.name.clone());
+    let rest = if selector.is_empty() { matching.count() } else { usize::from(matching.next().is_some()) };
+    let Some(last) = last.filter(|_| rest > 0) else { return Page { after, last: None, meta } };
+    // An inconsistent list goes on consistently from here, as in Kubernetes.
+    let token = Token { revision: Some(revision), after: last.clone() }.text();
+    let remaining = selector.is_empty().then(|| u64::try_from(rest).unwrap_or(u64::MAX));
+    Page { after, last: Some(last), meta: ListMeta { revision, token, remaining } }
+}
+
+impl Page {
+    /// The objects of the page behind `after`.
+    pub(crate) fn objects<'a>(
+        &'a self,
+        state: &'a State,
+        kind: Kind,
+        namespace: Option<&'a str>,
+        after: Option<&NamespacedName>,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<ObjectRecord>)> + use<'a> {
+        let objects = state.objects_after(kind, namespace, after);
+        objects.take_while(|(key, _)| self.last.as_ref().is_none_or(|last| key.name <= *last))
+    }
+}
+
+/// Snapshots that tokens of this hub pin, by revision.
+#[derive(Debug, Default)]
+pub(crate) struct Pins {
+    pinned: Mutex<BTreeMap<StateRevision, Pin>>,
+}
+
+#[derive(Debug)]
+struct Pin {
+    state: Arc<State>,
+    until: Instant,
+}
+
+impl Pins {
+    /// Keeps a state for [`PIN_TIME`]; the oldest gives way to too many. Whether it was not kept before.
+    pub(crate) fn pin(&self, state: &Arc<State>, now: Instant) -> bool {
+        let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        pinned.retain(|_, pin| pin.until > now);
+        let revision = state.meta().revision;
+        // The first page counts: later ones do not prolong it.
+        let new = !pinned.contains_key(&revision);
+        pinned.entry(revision).or_insert_with(|| Pin { state: Arc::clone(state), until: now + PIN_TIME });
+        while pinned.len() > PINS_MAX {
+            pinned.pop_first();
+        }
+        new
+    }
+
+    pub(crate) fn find(&self, revision: StateRevision, now: Instant) -> Option<Arc<State>> {
+        let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        pinned.retain(|_, pin| pin.until > now);
+        pinned.get(&revision).map(|pin| Arc::clone(&pin.state))
+    }
+
+    /// Lets go of what nobody can use any longer.
+    pub(crate) fn forget_old(&self, now: Instant) {
+        self.pinned.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, pin| pin.until > now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_are_read_as_they_were_written() {
+        for revision in [None, Some(StateRevision(7))] {
+            let token = Token { revision, after: NamespacedName::new("a", "b") };
+            assert_eq!(Token::parse(&token.text()).unwrap(), token);
+        }
+        for bad in ["x", "e30", "!"] {
+            assert!(Token::parse(bad).unwrap_err().message.starts_with("invalid continue token: "), "{bad}");
+        }
+    }
+
+    #[test]
+    fn snapshots_are_pinned_for_a_while_and_bounded() {
+        let (pins, start) = (Pins::default(), Instant::now());
+        let state = Arc::new(State::default());
+        pins.pin(&state, start);
+        assert!(pins.find(StateRevision::ZERO, start + PIN_TIME / 2).is_some());
+        pins.pin(&state, start + PIN_TIME / 2);
+        assert!(pins.find(StateRevision::ZERO, start + PIN_TIME).is_none(), "a later page does not prolong it");
+    }
+}

@@ -1,0 +1,224 @@
+//! `get` and `list`: from this node's replica, behind a read barrier unless the client takes what is there.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use axum::body::Body;
+use http::{HeaderValue, Response, StatusCode};
+use windlass_hub_core::{ObjectKey, State, access::Rights};
+use windlass_hub_state::replica::wall_clock;
+use windlass_protocol::{ids::StateRevision, resource::Kind};
+use windlass_raft::{Majority, ReadError};
+
+use super::{
+    list_stream::ListStream,
+    object::View,
+    paging::{self, Match, PIN_TIME, Page, Paging},
+    selector::Selector,
+    table::{Header, Presentation},
+};
+use crate::server::{
+    entry::{ApiServer, Asked},
+    error::ApiError,
+    media, response,
+    route::Target,
+};
+
+/// How long a read waits for the leader's word before it is answered from here and labelled.
+const BARRIER_TIME_MAX: Duration = Duration::from_secs(2);
+/// The same once the majority is known to be lost: one request reads several times, and must not wait long for each.
+const LOST_BARRIER_TIME_MAX: Duration = Duration::from_millis(250);
+/// How long a read waits for a revision that this node has not seen.
+const REVISION_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// How a state relates to what was acknowledged elsewhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// Holds everything acknowledged before the request.
+    Linearizable,
+    AsAsked,
+    /// A follower's; may be behind.
+    Follower,
+    /// No quorum answers; may be behind for long.
+    Stale,
+}
+
+impl Freshness {
+    pub(crate) fn label(self, response: &mut Response<Body>) {
+        let label = match self {
+            Self::Linearizable | Self::AsAsked => return,
+            Self::Follower => "follower",
+            Self::Stale => "stale",
+        };
+        response.headers_mut().insert(response::READ_HEADER, HeaderValue::from_static(label));
+    }
+}
+
+impl ApiServer {
+    pub(crate) fn view(&self, state: Arc<State>, rights: Arc<Rights>) -> View {
+        View::new(state, rights, Arc::clone(&self.context.sealer), Arc::clone(&self.context.backend))
+    }
+
+    /// A state as the caller may see it.
+    pub(crate) fn view_of(&self, asked: &Asked, state: Arc<State>) -> View {
+        self.view(state, Arc::clone(&asked.rights))
+    }
+
+    /// What a request selects of what its caller may get.
+    pub(crate) fn selector(&self, asked: &Asked, kind: Kind, state: &Arc<State>) -> Result<Selector, ApiError> {
+        let mut selector = Selector::parse(kind, asked.query.get("labelSelector"), asked.query.get("fieldSelector"))?;
+        selector.within = asked.sees_part(kind).then(|| self.view_of(asked, Arc::clone(state)));
+        Ok(selector)
+    }
+
+    pub(crate) async fn get(&self, asked: &Asked, key: &ObjectKey) -> Result<Response<Body>, ApiError> {
+        let form = media::form(&asked.headers)?;
+        let presentation = Presentation::new(key.kind, form, &asked.query, wall_clock())?;
+        let (state, freshness) = self.read_state(asked.query.revision()?).await?;
+        let view = self.view_of(asked, state).stale_if(freshness == Freshness::Stale);
+        let key = key.clone();
+        let text = blocking(key.kind, move || {
+            let record = view.state.object(&key).filter(|record| view.shows(&key, record));
+            let record = record.ok_or_else(|| ApiError::not_found(&key))?;
+            presentation.object(&view, &key, record, Header::Present)
+        });
+        // That there is no such object may be old news, too.
+        let mut response = match text.await {
+            Ok(text) => response::json_text(StatusCode::OK, text),
+            Err(error) => error.response(),
+        };
+        freshness.label(&mut response);
+        Ok(response)
+    }
+
+    /// The objects of a kind that a selector takes: all, or a page of them.
+    pub(crate) async fn list(&self, asked: &Asked, target: &Target) -> Result<Response<Body>, ApiError> {
+        let form = media::form(&asked.headers)?;
+        let presentation = Presentation::new(target.kind, form, &asked.query, wall_clock())?;
+        let paging = Paging::of(&asked.query)?;
+        let (state, freshness) = self.listed_state(&paging).await?;
+        let selector = self.selector(asked, target.kind, &state)?;
+        let (kind, namespace) = (target.kind, target.namespace.clone());
+        let (selector, page) = {
+            let (state, namespace) = (Arc::clone(&state), namespace.clone());
+            off_thread(move || {
+                let page = paging::page(&state, kind, namespace.as_deref(), &selector, &paging);
+                Ok((selector, page))
+            })
+            .await?
+        };
+        self.pin(&page, &state);
+        let lister = ListStream {
+            view: self.view_of(asked, state).stale_if(freshness == Freshness::Stale),
+            presentation,
+            selector,
+            namespace,
+            page,
+            _permit: asked.permit.clone(),
+        };
+        let mut response = lister.response(&asked.headers).await?;
+        freshness.label(&mut response);
+        Ok(response)
+    }
+
+    /// Keeps the state of a page that others follow, for as long as its token is good.
+    pub(crate) fn pin(&self, page: &Page, state: &Arc<State>) {
+        if page.last.is_some() && self.pins.pin(state, Instant::now()) {
+            let pins = Arc::clone(&self.pins);
+            tokio::spawn(async move {
+                tokio::time::sleep(PIN_TIME).await;
+                pins.forget_old(Instant::now());
+            });
+        }
+    }
+
+    /// The state that a list, or a page of it, is about.
+    pub(crate) async fn listed_state(&self, paging: &Paging) -> Result<(Arc<State>, Freshness), ApiError> {
+        let at = |revision: StateRevision| {
+            let now = self.context.replica.state();
+            // Equal revisions are equal objects, whatever hub gave out the token.
+            if now.meta().revision == revision { Some(now) } else { self.pins.find(revision, Instant::now()) }
+        };
+        let is_lost = self.context.replica.raft().majority() == Majority::Lost;
+        let pinned = if is_lost { Freshness::Stale } else { Freshness::AsAsked };
+        if let Some(token) = &paging.token {
+            let Some(revision) = token.revision else { return self.read_state(None).await };
+            let state = at(revision).ok_or_else(|| token.expired())?;
+            return Ok((state, pinned));
+        }
+        match paging.version {
+            Match::Newest => self.read_state(None).await,
+            Match::NotOlderThan(revision) => self.read_state(Some(revision)).await,
+            Match::Exact(revision) => {
+                self.wait_for(revision).await?;
+                let expired = || ApiError::expired("The resourceVersion for the provided list is too old.");
+                at(revision).map(|state| (state, pinned)).ok_or_else(expired)
+            }
+        }
+    }
+
+    /// A state that is new enough for `resourceVersion`.
+    pub(crate) async fn read_state(&self, asked: Option<StateRevision>) -> Result<(Arc<State>, Freshness), ApiError> {
+        let replica = &self.context.replica;
+        let is_lost = replica.raft().majority() == Majority::Lost;
+        let barrier_time = if is_lost { LOST_BARRIER_TIME_MAX } else { BARRIER_TIME_MAX };
+        let freshness = match asked {
+            Some(StateRevision::ZERO) => Freshness::AsAsked,
+            Some(revision) => {
+                self.wait_for(revision).await?;
+                Freshness::AsAsked
+            }
+            None => match tokio::time::timeout(barrier_time, replica.read_barrier()).await {
+                Ok(Ok(())) => Freshness::Linearizable,
+                Ok(Err(ReadError::NotLeader { leader: Some(_), .. })) => Freshness::Follower,
+                Ok(Err(_)) | Err(_) => Freshness::Stale,
+            },
+        };
+        let is_stale = is_lost && freshness != Freshness::Linearizable;
+        Ok((replica.state(), if is_stale { Freshness::Stale } else { freshness }))
+    }
+
+    /// A state that holds everything acknowledged before: a request is refused for what an object is, or is not, only by
+    /// such a state, since this node's own may be behind what the client has seen at another hub.
+    pub(crate) async fn newest_state(&self) -> Result<Arc<State>, ApiError> {
+        let replica = &self.context.replica;
+        match tokio::time::timeout(BARRIER_TIME_MAX, replica.read_barrier()).await {
+            Ok(Ok(())) => Ok(replica.state()),
+            Ok(Err(error)) => Err(ApiError::unavailable(error.to_string())),
+            Err(_) => Err(ApiError::unavailable("no quorum of hubs answered in time")),
+        }
+    }
+
+    /// Waits until this node has applied a revision that the client has seen elsewhere.
+    pub(crate) async fn wait_for(&self, revision: StateRevision) -> Result<(), ApiError> {
+        let mut revisions = self.context.replica.live().revision();
+        let reached = revisions.wait_for(|now| *now >= revision);
+        match tokio::time::timeout(REVISION_TIME_MAX, reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(ApiError::unavailable("this hub is shutting down")),
+            Err(_) => {
+                let now = self.context.replica.state().meta().revision;
+                let message = format!("Timeout: Too large resource version: {revision}, current: {now}");
+                Err(ApiError::timeout(message).cause("ResourceVersionTooLarge", "Too large resource version"))
+            }
+        }
+    }
+}
+
+/// Runs what may read blobs, or goes over many objects, where it holds nobody up.
+pub(crate) async fn blocking<T: Send + 'static>(
+    kind: Kind,
+    work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    if kind == Kind::Application { off_thread(work).await } else { work() }
+}
+
+/// Runs work on a thread that may block.
+pub(crate) async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|_| Err(ApiError::internal("the answer could not be written")))
+}

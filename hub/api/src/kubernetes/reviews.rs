@@ -1,0 +1,186 @@
+//! Questions about accounts: `kubectl auth can-i`, `kubectl auth can-i --list` and `kubectl auth whoami`.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey,
+    access::{Guarded, Identity, Permission, Resource, Rights, Verb},
+};
+use windlass_protocol::{
+    ids::NamespacedName,
+    json,
+    resource::{CONTROL_NAMESPACE, KINDS, Kind},
+};
+
+use super::query::Query;
+use crate::{
+    authorization::permission::Question,
+    server::{
+        body,
+        entry::{ApiServer, Asked, require_method},
+        error::ApiError,
+        response,
+        route::{Review, Route},
+    },
+};
+
+/// Kubernetes' verbs, and the methods that they are asked with.
+const VERBS: [(&str, Method); 8] = [
+    ("get", Method::GET),
+    ("list", Method::GET),
+    ("watch", Method::GET),
+    ("create", Method::POST),
+    ("update", Method::PUT),
+    ("patch", Method::PATCH),
+    ("delete", Method::DELETE),
+    ("deletecollection", Method::DELETE),
+];
+/// Verbs of Applications and Rollouts that are no methods.
+const OPERATIONS: [&str; 3] = ["sync", "rollback", "override"];
+/// What every account may ask, as Kubernetes' role `system:basic-user` has it.
+const OWN_REVIEWS: [(&str, &[&str]); 2] = [
+    ("authorization.k8s.io", &["selfsubjectaccessreviews", "selfsubjectrulesreviews"]),
+    ("authentication.k8s.io", &["selfsubjectreviews"]),
+];
+/// What every account may read, as Kubernetes' role `system:discovery` has it.
+const OPEN_PATHS: [&str; 9] =
+    ["/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi/*", "/readyz", "/version"];
+
+impl ApiServer {
+    pub(crate) fn review(&self, review: Review, asked: &Asked, bytes: &Bytes) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::POST)?;
+        let spec = body::optional_object(&asked.headers, bytes)?.get("spec").cloned().unwrap_or_else(|| json!({}));
+        let who = if matches!(review, Review::AccessOf | Review::LocalAccessOf) {
+            let groups = serde_json::from_value(spec.get("groups").cloned().unwrap_or_default()).unwrap_or_default();
+            &Identity::named(json::text(&spec, &["user"]), groups)
+        } else {
+            &asked.identity
+        };
+        let state = self.context.replica.state();
+        let rights = self.policies.rights(&state, who);
+        let (group, kind, status) = self.view(state, Arc::clone(&rights)).guarded(|objects| {
+            let reviewed = Reviewed { who, rights: &rights, objects };
+            match review {
+                Review::Access => ("authorization", "SelfSubjectAccessReview", reviewed.access(&spec)),
+                Review::AccessOf => ("authorization", "SubjectAccessReview", reviewed.access(&spec)),
+                Review::LocalAccessOf => ("authorization", "LocalSubjectAccessReview", reviewed.access(&spec)),
+                Review::Rules => {
+                    ("authorization", "SelfSubjectRulesReview", reviewed.rules(json::text(&spec, &["namespace"])))
+                }
+                Review::Identity => ("authentication", "SelfSubjectReview", reviewed.identity()),
+            }
+        });
+        let mut answer = json!({
+            "kind": kind, "apiVersion": format!("{group}.k8s.io/v1"), "metadata": {"creationTimestamp": null}, "status": status,
+        });
+        if review != Review::Identity {
+            response::put(&mut answer, "spec", spec);
+        }
+        Ok(response::json(StatusCode::CREATED, &answer))
+    }
+}
+
+/// Whom a review is about.
+struct Reviewed<'a> {
+    who: &'a Identity,
+    rights: &'a Rights,
+    objects: &'a Guarded<'a>,
+}
+
+impl Reviewed<'_> {
+    fn identity(&self) -> Value {
+        let own = self.who.groups.iter().map(String::as_str).chain(self.who.is_admin().then_some("system:masters"));
+        let mut info =
+            json!({"username": self.who.name, "groups": own.chain(["system:authenticated"]).collect::<Vec<_>>()});
+        if self.who.subject != self.who.name {
+            json::set(&mut info, &["uid"], json!(self.who.subject));
+        }
+        json!({"userInfo": info})
+    }
+
+    fn access(&self, spec: &Value) -> Value {
+        let permission = match spec.get("nonResourceAttributes").filter(|path| path.is_object()) {
+            Some(path) => self.on_path(json::text(path, &["verb"]), json::text(path, &["path"])),
+            None => self.on_resource(spec.get("resourceAttributes").unwrap_or(&Value::Null)),
+        };
+        // Nobody is anonymous here, and what has no route is nobody's but the administrators'.
+        let is_somebody = !self.who.subject.is_empty() || !self.who.groups.is_empty();
+        json!({"allowed": is_somebody && self.rights.have(&permission.unwrap_or_else(Permission::administrators))})
+    }
+
+    /// Without a name: for some object.
+    fn on_resource(&self, attributes: &Value) -> Option<Permission> {
+        let [verb, group, resource, namespace, name, part] =
+            ["verb", "group", "resource", "namespace", "name", "subresource"]
+                .map(|field| json::text(attributes, &[field]));
+        let info = KINDS.iter().find(|info| info.plural == resource && (group.is_empty() || info.group == group));
+        let Some(info) = info else {
+            let version =
+                if group.ends_with(".k8s.io") { format!("{group}/v1") } else { "windlass.io/v1alpha1".to_owned() };
+            return self.on_path(verb, &format!("/apis/{version}/{resource}/{name}/{part}"));
+        };
+        let namespace = if namespace.is_empty() && !name.is_empty() { CONTROL_NAMESPACE } else { namespace };
+        let place = Some(namespace).filter(|namespace| info.namespaced && !namespace.is_empty());
+        if let Some(action) = OPERATIONS.into_iter().find(|known| *known == verb) {
+            let named = NamespacedName::new(namespace, name);
+            let somewhere = Permission::Somewhere(Resource::Applications, action, place.map(str::to_owned));
+            let seen = if name.is_empty() {
+                self.objects.on_some(Verb::Get, info.kind, place)
+            } else {
+                self.objects.on_name(Verb::Get, &ObjectKey { kind: info.kind, name: named.clone() })
+            };
+            let own = match info.kind {
+                Kind::Application if action == "rollback" => {
+                    Some(self.objects.on_going_back(Some(&named).filter(|_| !name.is_empty()), place))
+                }
+                Kind::Application | Kind::Rollout if name.is_empty() => Some(somewhere),
+                Kind::Application if action == "sync" => Some(somewhere.and(self.objects.on_sync(&named))),
+                Kind::Application => {
+                    Some(somewhere.and(self.objects.on_application(Resource::Applications, action, &named)))
+                }
+                Kind::Rollout => Some(self.objects.on_rollout(action, &named)),
+                _ => None,
+            };
+            return own.map(|own| own.and(seen));
+        }
+        if name.is_empty() && part == "logs" {
+            let logs = Permission::Somewhere(Resource::Logs, "get", place.map(str::to_owned));
+            return Some(self.objects.on_some(Verb::Get, info.kind, place).and(logs));
+        }
+        let root = if info.group.is_empty() { "api" } else { "apis" };
+        let place = place.map(|namespace| format!("namespaces/{namespace}")).unwrap_or_default();
+        let name = if name.is_empty() && !part.is_empty() { "-" } else { name };
+        self.on_path(verb, &format!("/{root}/{}/{place}/{resource}/{name}/{part}", info.api_version()))
+    }
+
+    fn on_path(&self, verb: &str, path: &str) -> Option<Permission> {
+        let known =
+            VERBS.into_iter().chain([("post", Method::POST), ("put", Method::PUT)]).find(|(known, _)| *known == verb);
+        let question = Question { method: &known?.1, query: &Query::default(), body: &Value::Null, who: self.who };
+        Some(Route::of(path)?.permission(&question, self.objects))
+    }
+
+    fn rules(&self, namespace: &str) -> Value {
+        let rule = |verbs: &[&str], group: &str, resources: &[&str]| json!({"verbs": verbs, "apiGroups": [group], "resources": resources});
+        let mut resources = OWN_REVIEWS.map(|(group, resources)| rule(&["create"], group, resources)).to_vec();
+        let mut paths = vec![json!({"verbs": ["get"], "nonResourceURLs": OPEN_PATHS})];
+        if self.rights.are_unlimited() {
+            resources.push(rule(&["*"], "*", &["*"]));
+            paths.push(json!({"verbs": ["*"], "nonResourceURLs": ["*"]}));
+        }
+        for info in KINDS.iter().filter(|_| !self.rights.are_unlimited()) {
+            let verbs = VERBS.map(|(verb, _)| verb).into_iter().chain(OPERATIONS).filter(|verb| {
+                let attributes =
+                    json!({"verb": verb, "group": info.group, "resource": info.plural, "namespace": namespace});
+                self.on_resource(&attributes).is_some_and(|permission| self.rights.have(&permission))
+            });
+            let verbs: Vec<&str> = verbs.collect();
+            resources.extend((!verbs.is_empty()).then(|| rule(&verbs, info.group, &[info.plural])));
+        }
+        json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false})
+    }
+}

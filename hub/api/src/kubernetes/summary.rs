@@ -1,0 +1,53 @@
+//! `includeObject=Summary`: what an overview shows of an object.
+
+use std::borrow::Cow;
+
+use serde_json::{Map, Value, json};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord,
+    summary::{self, application},
+};
+use windlass_protocol::resource::Kind;
+
+use super::object::View;
+use crate::server::error::ApiError;
+
+/// Name and type of the cells of a row.
+pub(crate) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
+    if kind == Kind::Application {
+        application::COLUMNS.into_iter().chain([("Cluster", "string")]).collect()
+    } else {
+        vec![("Name", "string")]
+    }
+}
+
+/// Adds the row of an object to a text.
+pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
+    if !summary::exists_for(key.kind) {
+        return Err(ApiError::bad_request(format!("includeObject: {} have no Summary", key.kind.info().plural)));
+    }
+    // A part of a Rollout's status is not stored with it.
+    let found = if key.kind == Kind::Rollout {
+        summary::of(key.kind, &view.text(key, record)?).map(Cow::Owned)
+    } else {
+        record.summary(key.kind).map(Cow::Borrowed)
+    };
+    let found = found.ok_or_else(|| ApiError::internal(format!("the stored text of {} cannot be read", key.name)))?;
+    if key.kind == Kind::Application {
+        // A destination may name its cluster by any of its URLs.
+        let assignment = view.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid);
+        let cluster = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster));
+        let cluster = json!(cluster.map(|cluster| &cluster.name)).to_string();
+        text.extend(["{\"cells\":", found.strip_suffix(']').unwrap_or_default(), ",", &cluster, "]}"]);
+    } else {
+        text.extend(["{\"cells\":[", &json!(key.name.name).to_string(), "],\"object\":", &found, "}"]);
+    }
+    Ok(())
+}
+
+/// The cells of an Application by their names.
+pub(crate) fn cells_of(application: &ObjectRecord) -> Value {
+    let cells = application.summary(Kind::Application).and_then(|text| serde_json::from_str::<Vec<Value>>(text).ok());
+    let names = application::COLUMNS.into_iter().map(|(name, _)| name.to_owned());
+    names.zip(cells.unwrap_or_default()).collect::<Map<_, _>>().into()
+}

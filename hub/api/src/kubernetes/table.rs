@@ -1,0 +1,198 @@
+//! The form in which objects, lists and events are sent: whole, as metadata only, or as a `meta.k8s.io/v1` Table.
+
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+use windlass_hub_core::{ObjectKey, ObjectRecord};
+use windlass_protocol::{ids::StateRevision, resource::Kind, time::Millis};
+
+use super::{
+    columns::{cells, columns},
+    object::{View, partial},
+    paging::ListMeta,
+    query::Query,
+    summary,
+};
+use crate::server::{error::ApiError, media::Form};
+
+/// Group and version of tables and of metadata alone.
+const META_VERSION: &str = "meta.k8s.io/v1";
+
+/// How to write objects of one kind.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Presentation {
+    pub(crate) kind: Kind,
+    pub(crate) form: Form,
+    included: Included,
+    /// Ages are told as of this time.
+    now: Millis,
+}
+
+/// What a row of a table carries besides its cells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Included {
+    Nothing,
+    Metadata,
+    Object,
+    /// Ours: what an overview shows of the object.
+    Summary,
+}
+
+/// Whether a table says what its columns are; watches say it once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Header {
+    Present,
+    Absent,
+}
+
+impl Presentation {
+    pub(crate) fn new(kind: Kind, form: Form, query: &Query, now: Millis) -> Result<Self, ApiError> {
+        let included = match query.get("includeObject") {
+            None | Some("Metadata") => Included::Metadata,
+            Some("None") => Included::Nothing,
+            Some("Object") => Included::Object,
+            Some("Summary") => Included::Summary,
+            Some(other) => return Err(ApiError::bad_request(format!("unrecognized includeObject value: {other:?}"))),
+        };
+        Ok(Self { kind, form, included, now })
+    }
+
+    /// The same at another time.
+    pub(crate) const fn at(self, now: Millis) -> Self {
+        Self { now, ..self }
+    }
+
+    pub(crate) fn object(
+        &self,
+        view: &View,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        header: Header,
+    ) -> Result<String, ApiError> {
+        match self.form {
+            Form::Full => view.text(key, record).map(std::borrow::Cow::into_owned),
+            Form::Partial => Ok(partial(&mut record.value()).to_string()),
+            Form::Table => {
+                let mut row = String::new();
+                self.row(view, key, record, &mut row)?;
+                // The rows are the last field of a table.
+                let table = self.table(Vec::new(), record.revision, header).to_string();
+                Ok([table.strip_suffix("]}").unwrap_or_default(), &row, "]}"].concat())
+            }
+        }
+    }
+
+    /// The text of a list up to its first item; it ends with `]}`.
+    pub(crate) fn begin_list(&self, meta: &ListMeta, text: &mut String) {
+        let info = self.kind.info();
+        let mut metadata = json!({"resourceVersion": meta.revision.to_string()});
+        if !meta.token.is_empty() {
+            crate::server::response::put(&mut metadata, "continue", json!(meta.token));
+        }
+        if let Some(remaining) = meta.remaining {
+            crate::server::response::put(&mut metadata, "remainingItemCount", json!(remaining));
+        }
+        let (kind, version, rest) = match self.form {
+            Form::Table => {
+                let columns = Value::Array(self.definitions());
+                ("Table".to_owned(), META_VERSION.to_owned(), format!("\"columnDefinitions\":{columns},\"rows\""))
+            }
+            Form::Full => (format!("{}List", info.name), info.api_version(), "\"items\"".to_owned()),
+            Form::Partial => ("PartialObjectMetadataList".to_owned(), META_VERSION.to_owned(), "\"items\"".to_owned()),
+        };
+        // Writing to a String cannot fail.
+        let _ = write!(text, "{{\"kind\":\"{kind}\",\"apiVersion\":\"{version}\",\"metadata\":{metadata},{rest}:[");
+    }
+
+    /// Adds one item of a list. Stored texts are copied as they are: a list of many objects costs no parsing.
+    pub(crate) fn item(
+        &self,
+        view: &View,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        text: &mut String,
+    ) -> Result<(), ApiError> {
+        match self.form {
+            Form::Full => text.push_str(&view.text(key, record)?),
+            Form::Partial => text.push_str(&partial(&mut record.value()).to_string()),
+            Form::Table => self.row(view, key, record, text)?,
+        }
+        Ok(())
+    }
+
+    /// Whether two presentations write the same event in the same way, ages aside.
+    pub(crate) const fn shape(&self) -> (Form, u8) {
+        let included = match self.included {
+            Included::Nothing => 0,
+            Included::Metadata => 1,
+            Included::Object => 2,
+            Included::Summary => 3,
+        };
+        (self.form, included)
+    }
+
+    /// The object of a bookmark.
+    pub(crate) fn bookmark(&self, revision: StateRevision, annotations: &Value, header: Header) -> Value {
+        let info = self.kind.info();
+        let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
+        if annotations.is_object() {
+            crate::server::response::put(&mut metadata, "annotations", annotations.clone());
+        }
+        let partial = json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
+        match self.form {
+            Form::Full => json!({"kind": info.name, "apiVersion": info.api_version(), "metadata": metadata}),
+            Form::Partial => partial,
+            Form::Table => {
+                let cells: Vec<Value> = vec![json!(""); self.columns().len()];
+                self.table(vec![json!({"cells": cells, "object": partial})], revision, header)
+            }
+        }
+    }
+
+    fn table(&self, rows: Vec<Value>, revision: StateRevision, header: Header) -> Value {
+        let definitions = match header {
+            Header::Absent => Vec::new(),
+            Header::Present => self.definitions(),
+        };
+        json!({
+            "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": {"resourceVersion": revision.to_string()},
+            "columnDefinitions": definitions, "rows": rows,
+        })
+    }
+
+    fn definitions(&self) -> Vec<Value> {
+        let definition = |(name, kind, description, priority)| {
+            let format = if name == "Name" { "name" } else { "" };
+            json!({"name": name, "type": kind, "format": format, "description": description, "priority": priority})
+        };
+        self.columns().into_iter().map(definition).collect()
+    }
+
+    /// Name, type, description and priority of each.
+    fn columns(&self) -> Vec<(&'static str, &'static str, &'static str, u8)> {
+        if self.included == Included::Summary {
+            summary::columns(self.kind).into_iter().map(|(name, kind)| (name, kind, "", 0)).collect()
+        } else {
+            columns(self.kind).iter().map(|it| (it.name, it.kind, it.description, it.priority)).collect()
+        }
+    }
+
+    fn row(&self, view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
+        // Few cells need more than the stored text.
+        let mut value = match (self.included, key.kind) {
+            (Included::Summary, _) => return summary::row(view, key, record, text),
+            (Included::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout | Kind::Cluster) => {
+                view.value(key, record)?
+            }
+            _ => record.value(),
+        };
+        let cells = cells(self.kind, &value, self.now);
+        let row = match self.included {
+            Included::Nothing => json!({"cells": cells}),
+            Included::Object | Included::Summary => [("cells", cells.into()), ("object", value)].into_iter().collect(),
+            Included::Metadata => json!({"cells": cells, "object": partial(&mut value)}),
+        };
+        text.push_str(&row.to_string());
+        Ok(())
+    }
+}

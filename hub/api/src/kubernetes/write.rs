@@ -1,0 +1,268 @@
+//! `create`, `update` and `patch`: from the body of a request to the write that is proposed. What the object may be is decided in
+//! [`admission`](super::admission), and by `apply`.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, Precondition, Rejection, State, apply::MODIFIED, command::Write, planner::cluster_secrets,
+};
+use windlass_hub_state::replica::CommandError;
+use windlass_protocol::{
+    json,
+    resource::{FieldError, Kind},
+};
+
+use super::{
+    admission::{check, complete, given_revision, place, unchanged_identity},
+    apply::manage,
+    commit::replacement,
+    patch::Patch,
+};
+use crate::server::{
+    body::{self, Document},
+    entry::{ApiServer, Asked},
+    error::ApiError,
+    media,
+    route::TargetPart,
+};
+
+/// Attempts of a patch or an applied configuration while others change the object, and of a generated name.
+const ATTEMPTS_MAX: usize = 5;
+/// Letters of generated names, as Kubernetes: no vowels, no digits that look like letters.
+const NAME_LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
+const GENERATED_LETTERS: usize = 5;
+const GENERATED_PREFIX_MAX: usize = 58;
+
+impl ApiServer {
+    /// `POST` to a collection.
+    pub(crate) async fn create(
+        &self,
+        asked: &Asked,
+        kind: Kind,
+        namespace: &str,
+        bytes: &Bytes,
+    ) -> Result<Response<Body>, ApiError> {
+        let document = body::object(&asked.headers, bytes)?;
+        let mut value = document.value;
+        place(kind, namespace, &mut value)?;
+        let prefix = json::text(&value, &["metadata", "generateName"]).to_owned();
+        let generate = json::text(&value, &["metadata", "name"]).is_empty() && !prefix.is_empty();
+        for attempt in 1..=ATTEMPTS_MAX {
+            if generate {
+                json::set(&mut value, &["metadata", "name"], json!(self.generated_name(&prefix)?));
+            }
+            let key = ObjectKey::new(kind, namespace, json::text(&value, &["metadata", "name"]));
+            if key.name.name.is_empty() {
+                let error = FieldError::new("metadata.name", "Required value: name or generateName is required");
+                return Err(ApiError::invalid(&key, &[error]));
+            }
+            complete(asked, &key, &mut value);
+            let state = self.context.replica.state();
+            let warnings = check((asked, &state), &key, TargetPart::Whole, &mut value, None, &document.duplicates)?;
+            manage(asked, &key, TargetPart::Whole, None, &mut value)?;
+            match self.create_at(asked, &key, value.clone(), &warnings).await? {
+                Ok(response) => return Ok(response),
+                Err(CommandError::Rejected(Rejection::AlreadyExists { .. })) if generate && attempt < ATTEMPTS_MAX => {}
+                Err(error) => return Err(ApiError::of_command(error, &key)),
+            }
+        }
+        Err(ApiError::internal("no free name was found"))
+    }
+
+    /// Proposes a complete object that must not be there yet; the inner error is that of the command.
+    pub(crate) async fn create_at(
+        &self,
+        asked: &Asked,
+        key: &ObjectKey,
+        value: Value,
+        warnings: &[String],
+    ) -> Result<Result<Response<Body>, CommandError>, ApiError> {
+        let prepared = self.prepare(key, value, None)?;
+        let sealed = prepared.sealed.clone();
+        let uid = self.context.replica.new_uid().map_err(|error| ApiError::of_command(error, key))?;
+        let write = Write::Create { key: key.clone(), uid, body: prepared.body, sealed: prepared.sealed };
+        match self.commit(asked, Vec::new(), vec![write], asked.query.mode()?).await {
+            Ok(reply) => self.written(asked, StatusCode::CREATED, key, &reply, sealed, warnings).await.map(Ok),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    /// `PUT` of an object, or of its status.
+    pub(crate) async fn replace(
+        &self,
+        asked: &Asked,
+        key: &ObjectKey,
+        part: TargetPart,
+        bytes: &Bytes,
+    ) -> Result<Response<Body>, ApiError> {
+        let Document { mut value, duplicates } = body::object(&asked.headers, bytes)?;
+        place(key.kind, &key.name.namespace, &mut value)?;
+        let name = json::text(&value, &["metadata", "name"]);
+        if name != key.name.name {
+            let ours = &key.name.name;
+            return Err(ApiError::bad_request(format!(
+                "the name of the object ({name}) does not match the name on the URL ({ours})"
+            )));
+        }
+        let revision = given_revision(&value)?;
+        let mut state = self.context.replica.state();
+        if state.object(key).is_none_or(|record| revision.is_some_and(|revision| revision != record.revision)) {
+            state = self.newest_state().await?;
+        }
+        let record = state.object(key).ok_or_else(|| ApiError::not_found(key))?;
+        complete(asked, key, &mut value);
+        let old = self.view_of(asked, Arc::clone(&state)).stored(key, record)?;
+        if key.kind == Kind::Secret {
+            cluster_secrets::keep_link(&old, &mut value);
+        }
+        let warnings = check((asked, &state), key, part, &mut value, Some(&old), &duplicates)?;
+        manage(asked, key, part, Some(&old), &mut value)?;
+        // Without a revision another writer may come between: then the content is always sent.
+        let prepared = self.prepare(key, value.clone(), revision.map(|_| &old))?;
+        let uid = json::text(&value, &["metadata", "uid"]).to_owned();
+        let preconditions = if revision.is_none() && uid.is_empty() {
+            Vec::new()
+        } else {
+            vec![Precondition::Object { key: key.clone(), uid, revision }]
+        };
+        let sealed = prepared.sealed.clone().or_else(|| record.sealed.clone());
+        let write = replacement(key, part, prepared);
+        let reply = self.commit(asked, preconditions, vec![write], asked.query.mode()?).await;
+        let reply = reply.map_err(|error| ApiError::of_command(error, key))?;
+        self.written(asked, StatusCode::OK, key, &reply, sealed, &warnings).await
+    }
+
+    /// `PATCH` of an object, or of its status: computed again when another writer came between.
+    pub(crate) async fn patch(
+        &self,
+        asked: &Asked,
+        key: &ObjectKey,
+        part: TargetPart,
+        bytes: &Bytes,
+    ) -> Result<Response<Body>, ApiError> {
+        if media::content_type(&asked.headers) == "application/apply-patch+yaml" {
+            return self.server_side_apply(asked, key, part, bytes).await;
+        }
+        if asked.query.get("force").is_some() {
+            return Err(ApiError::invalid(
+                key,
+                &[FieldError::new("force", "Forbidden: may not be specified for non-apply patch")],
+            ));
+        }
+        let (patch, duplicates) = Patch::read(key.kind.info(), &asked.headers, bytes)?;
+        self.retry(key, |state| self.try_patch(asked, key, part, &patch, &duplicates, state)).await
+    }
+
+    /// Tries with the newest state for as long as other writers come between.
+    pub(crate) async fn retry<F: Future<Output = Result<Response<Body>, Attempt>>>(
+        &self,
+        key: &ObjectKey,
+        write: impl Fn(Arc<State>) -> F,
+    ) -> Result<Response<Body>, ApiError> {
+        let mut state = self.context.replica.state();
+        if state.object(key).is_none() {
+            state = self.newest_state().await?;
+        }
+        let mut attempt = 1;
+        loop {
+            match write(state).await {
+                Err(Attempt::Lost(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
+                Err(Attempt::Lost(error) | Attempt::Failed(error)) => return Err(error),
+                Ok(response) => return Ok(response),
+            }
+            state = self.newest_state().await?;
+        }
+    }
+
+    async fn try_patch(
+        &self,
+        asked: &Asked,
+        key: &ObjectKey,
+        part: TargetPart,
+        patch: &Patch,
+        duplicates: &[String],
+        state: Arc<State>,
+    ) -> Result<Response<Body>, Attempt> {
+        let record = state.object(key).ok_or_else(|| ApiError::not_found(key))?;
+        let old = self.view_of(asked, Arc::clone(&state)).stored(key, record)?;
+        let mut new = patch.apply(old.clone())?;
+        let named = json::text(&new, &["metadata", "resourceVersion"]).to_owned();
+        if !named.is_empty() && named != record.revision.to_string() {
+            return Err(Attempt::Lost(ApiError::conflict(key, MODIFIED)));
+        }
+        unchanged_identity(key, &old, &new)?;
+        complete(asked, key, &mut new);
+        let warnings = check((asked, &state), key, part, &mut new, Some(&old), duplicates)
+            .map_err(|error| as_patch_error(key, patch, error))?;
+        if new == old {
+            return Ok(self.shown(asked, StatusCode::OK, key, record, &warnings).await?);
+        }
+        manage(asked, key, part, Some(&old), &mut new)?;
+        self.replace_at(asked, key, part, record, (&old, new), &warnings).await
+    }
+
+    /// Puts a new object in the place of one that must not have changed meanwhile.
+    pub(crate) async fn replace_at(
+        &self,
+        asked: &Asked,
+        key: &ObjectKey,
+        part: TargetPart,
+        record: &ObjectRecord,
+        (old, new): (&Value, Value),
+        warnings: &[String],
+    ) -> Result<Response<Body>, Attempt> {
+        let prepared = self.prepare(key, new, Some(old))?;
+        let sealed = prepared.sealed.clone().or_else(|| record.sealed.clone());
+        let precondition =
+            Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) };
+        let write = replacement(key, part, prepared);
+        match self.commit(asked, vec![precondition], vec![write], asked.query.mode()?).await {
+            Ok(reply) => Ok(self.written(asked, StatusCode::OK, key, &reply, sealed, warnings).await?),
+            Err(error @ CommandError::Rejected(Rejection::Conflict { .. })) => {
+                Err(Attempt::Lost(ApiError::of_command(error, key)))
+            }
+            Err(error) => Err(ApiError::of_command(error, key).into()),
+        }
+    }
+
+    fn generated_name(&self, prefix: &str) -> Result<String, ApiError> {
+        let random: [u8; GENERATED_LETTERS] = self
+            .context
+            .replica
+            .random_bytes()
+            .map_err(|_| ApiError::internal("the operating system gives no random numbers"))?;
+        let letter =
+            |byte: &u8| NAME_LETTERS.get(usize::from(*byte) % NAME_LETTERS.len()).map(|byte| char::from(*byte));
+        let prefix: String = prefix.chars().take(GENERATED_PREFIX_MAX).collect();
+        Ok(prefix + &random.iter().filter_map(letter).collect::<String>())
+    }
+}
+
+/// How one attempt of a patch ended without an answer.
+pub(crate) enum Attempt {
+    /// Another writer came between.
+    Lost(ApiError),
+    Failed(ApiError),
+}
+
+impl From<ApiError> for Attempt {
+    fn from(error: ApiError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// Kubernetes words strict errors of patches as invalid values.
+fn as_patch_error(key: &ObjectKey, patch: &Patch, error: ApiError) -> ApiError {
+    match error.message.split_once("strict decoding error: ") {
+        Some((_, found)) if error.code == StatusCode::BAD_REQUEST => {
+            let quoted = if key.kind == Kind::Secret { super::object::MASK.to_owned() } else { patch.quoted() };
+            let message = format!("Invalid value: {quoted:?}: strict decoding error: {found}");
+            ApiError::invalid(key, &[FieldError::new("patch", message)])
+        }
+        _ => error,
+    }
+}

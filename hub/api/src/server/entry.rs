@@ -1,0 +1,350 @@
+//! The way in: limits, the account, the access log, and the route to what answers.
+
+use std::{fmt, net::SocketAddr, sync::Arc, time::Instant};
+
+use axum::{Router, body::Body, extract::State as Shared};
+use bytes::Bytes;
+use http::{HeaderMap, Method, Request, Response, StatusCode, request::Parts};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use windlass_hub_core::{
+    ObjectKey,
+    access::{Identity, Rights},
+};
+use windlass_raft::Majority;
+
+use super::{
+    body,
+    concurrency::{ConcurrencyLimit, Permit},
+    context::ApiContext,
+    error::ApiError,
+    recorder::Recorder,
+    response,
+    route::{Public, Route, Target, TargetPart},
+    serve::Remote,
+};
+use crate::{
+    administration::problems::MAJORITY_LOST,
+    argo,
+    authentication::Authenticator,
+    authorization::{self, ForArgo, Policies},
+    kubernetes::{discovery, encoded_events::EncodedEvents, openapi, paging::Pins, query::Query},
+};
+
+/// The resource API over one replica.
+pub struct ApiServer {
+    pub(crate) context: ApiContext,
+    pub(crate) authenticator: Authenticator,
+    pub(crate) policies: Arc<Policies>,
+    pub(crate) recorder: Arc<Recorder>,
+    in_flight: ConcurrencyLimit,
+    pub(crate) watches: ConcurrencyLimit,
+    /// Snapshots that lists in pages go on with.
+    pub(crate) pins: Arc<Pins>,
+    /// Events that are written once for all watches.
+    pub(crate) encoded_events: Arc<EncodedEvents>,
+    pub(crate) webhooks: Semaphore,
+}
+
+impl fmt::Debug for ApiServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ApiServer").field("limits", &self.context.limits).finish_non_exhaustive()
+    }
+}
+
+/// One authenticated request without its body.
+#[derive(Debug)]
+pub(crate) struct Asked {
+    pub(crate) method: Method,
+    pub(crate) headers: HeaderMap,
+    pub(crate) query: Query,
+    pub(crate) path: String,
+    /// See [`ForArgo`].
+    pub(crate) is_for_argo: bool,
+    pub(crate) identity: Identity,
+    pub(crate) rights: Arc<Rights>,
+    /// The name of `identity`.
+    pub(crate) account: String,
+    /// In whose name commands are proposed, such as `user:admin`.
+    pub(crate) subject: String,
+    /// From where, for the record of the command: an address.
+    pub(crate) source: String,
+    /// Ends watches when the server stops.
+    pub(crate) stopping: CancellationToken,
+    /// The request's place among those in flight, or the watch's.
+    pub(crate) permit: Option<Arc<Permit>>,
+}
+
+impl ApiServer {
+    #[must_use]
+    pub fn new(context: ApiContext) -> Self {
+        let limits = &context.limits;
+        let permits = |count: usize| count.clamp(1, Semaphore::MAX_PERMITS);
+        Self {
+            authenticator: Authenticator::new(&context),
+            in_flight: ConcurrencyLimit::new(limits.in_flight, limits.in_flight_per_account),
+            watches: ConcurrencyLimit::new(limits.watches, limits.watches_per_account),
+            policies: Arc::default(),
+            recorder: Recorder::new(context.replica.clone()),
+            pins: Arc::default(),
+            encoded_events: Arc::default(),
+            webhooks: Semaphore::new(permits(limits.webhooks)),
+            context,
+        }
+    }
+
+    /// Answers every path, with a `Status` where there is nothing; other routes may be added before it.
+    pub fn router(self) -> Router {
+        Router::new().fallback(entry).with_state(Arc::new(self))
+    }
+
+    /// The answer, and the account that asked.
+    pub(crate) async fn answer(&self, parts: Parts, body: Body) -> (Result<Response<Body>, ApiError>, String) {
+        let Some(route) = Route::of(parts.uri.path()) else {
+            // Strangers learn nothing from 404 either.
+            return match self.authenticate(&parts).await {
+                Ok(identity) => (Err(ApiError::no_such_path()), identity.name),
+                Err(error) => (Err(error), String::new()),
+            };
+        };
+        if let Route::Public(route) = route {
+            return (self.answer_public(route, parts, body).await, String::new());
+        }
+        let asked = match self.asked(parts).await {
+            Ok(asked) => asked,
+            Err(error) => return (Err(error), String::new()),
+        };
+        let account = asked.account.clone();
+        (self.answer_account(&route, asked, body).await, account)
+    }
+
+    async fn answer_public(&self, route: Public, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {
+        match route {
+            Public::Webhook => self.webhook(parts, body).await,
+            Public::Badge => self.badge(&parts.uri).await,
+            Public::SignIn(route) => Box::pin(self.sign_in(route, parts, body)).await,
+            Public::Version => Ok(response::json(StatusCode::OK, &discovery::version())),
+            Public::Ready => Ok(match self.unready() {
+                Some(reason) => response::plain(StatusCode::SERVICE_UNAVAILABLE, reason),
+                None => response::plain(StatusCode::OK, "ok"),
+            }),
+            Public::Health => Ok(response::plain(StatusCode::OK, "ok")),
+        }
+    }
+
+    /// Why this hub cannot answer for its group.
+    fn unready(&self) -> Option<&'static str> {
+        let status = self.context.replica.raft().status();
+        let status = status.borrow();
+        let majority = self.context.replica.raft().majority();
+        if status.leader.is_none() {
+            return Some(if majority == Majority::Lost { MAJORITY_LOST } else { "no leader is known" });
+        }
+        let is_member = status.voters.contains_key(&status.node) || status.learners.contains_key(&status.node);
+        if !is_member {
+            let has_joined = status.applied.is_some();
+            return Some(if has_joined {
+                "this hub was removed from its group"
+            } else {
+                "this hub is joining its group"
+            });
+        }
+        match majority {
+            Majority::Lost => Some(MAJORITY_LOST),
+            Majority::Pending => {
+                Some("this hub has just started, and no majority of the voting hubs has confirmed it yet")
+            }
+            Majority::Confirmed => {
+                self.context.sealer.key_id().err().map(|_| "this hub does not hold the operator key of its group")
+            }
+        }
+    }
+
+    /// A request that this hub makes of itself for a client carries who that is; nothing from outside has extensions.
+    async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
+        match parts.extensions.get::<Identity>() {
+            Some(identity) => Ok(identity.clone()),
+            None => self.identify(&parts.headers, &parts.method, parts.extensions.get()).await,
+        }
+    }
+
+    pub(crate) async fn asked(&self, parts: Parts) -> Result<Asked, ApiError> {
+        let identity = self.authenticate(&parts).await?;
+        let account = identity.name.clone();
+        let remote = parts.extensions.get::<Remote>();
+        Ok(Asked {
+            query: Query::of(&parts.uri)?,
+            path: parts.uri.path().to_owned(),
+            is_for_argo: parts.extensions.get::<ForArgo>().is_some(),
+            subject: format!("user:{}", identity.label()),
+            rights: self.policies.rights(&self.context.replica.state(), &identity),
+            account,
+            identity,
+            source: remote.map(|remote| source(remote.address)).unwrap_or_default(),
+            stopping: remote.map(|remote| remote.stopping.clone()).unwrap_or_default(),
+            // One of several watches comes with the place of all.
+            permit: parts.extensions.get().cloned(),
+            method: parts.method,
+            headers: parts.headers,
+        })
+    }
+
+    async fn answer_account(&self, route: &Route, mut asked: Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        if let Route::Resource(target) = route
+            && asked.method == Method::GET
+            && asked.query.flag("watch")
+        {
+            asked.permit = Some(self.place_of_watch(&asked)?);
+            drop(self.admit(route, &mut asked, body).await?);
+            return self.watch(asked, target).await;
+        }
+        let place = self.in_flight.take(&asked.account).ok_or_else(|| {
+            let (all, own) = (self.context.limits.in_flight, self.context.limits.in_flight_per_account);
+            ApiError::too_many_requests(format!(
+                "too many requests in flight (limits.requests = {all}, {own} of one account), please try again later"
+            ))
+        })?;
+        asked.permit = Some(Arc::clone(&place));
+        refuse_unsupported_dry_run(route, &asked)?;
+        let body = self.admit(route, &mut asked, body).await?;
+        let Route::Resource(target) = route else { return self.answer_other(route, asked, body).await };
+        let limit = self.context.limits.request_timeout;
+        let limit = asked.query.timeout()?.map_or(limit, |asked| asked.min(limit));
+        match tokio::time::timeout(limit, self.resource(&asked, target, body)).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                let words = "Timeout: request did not complete within requested timeout - context deadline exceeded";
+                let error = ApiError::timeout(words);
+                Err(if asked.method == Method::GET { error } else { error.once() })
+            }
+        }
+    }
+
+    async fn answer_other(&self, route: &Route, asked: Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        match route {
+            Route::Review(review) => {
+                let bytes = self.read_body(body).await?;
+                self.review(*review, &asked, &bytes)
+            }
+            Route::Credential(route) => Box::pin(self.credentials(&asked, route, body))
+                .await
+                .inspect_err(|error| self.note_failure(&asked, error)),
+            Route::HubBackup => self.hub_backup(&asked).await,
+            Route::HubStatus => self.hub_status(&asked).await,
+            Route::HubToken => self.hub_token(&asked, body).await,
+            Route::RepositoryCheck => self.repository_check(&asked, body).await,
+            Route::RolloutDecisions => self.rollout_decisions(&asked).await,
+            Route::AuditRecords => self.audit_records(&asked).await,
+            Route::HubTrust(step) => self.hub_trust(&asked, *step, body).await,
+            Route::HubKeys => self.hub_keys(&asked).await,
+            Route::RotateHubKey => self.rotate_hub_key(&asked, body).await,
+            Route::HubAction { node, action } => self.hub_action(&asked, node, *action).await,
+            Route::JoinToken { cluster } => self.join_token(&asked, cluster, body).await,
+            Route::Manifests { namespace, name } => self.manifests(&asked, namespace, name, body).await,
+            Route::Ask { namespace, name, part } => self.ask(&asked, namespace, name, *part, body).await,
+            Route::Generate { namespace } => self.generate(&asked, namespace, body).await,
+            Route::Explanation { namespace, name } => self.explanation(&asked, namespace, name).await,
+            Route::Undelete { namespace, name } => self.undelete(&asked, namespace, name, body).await,
+            _ if asked.method != Method::GET => Err(ApiError::method_not_allowed()),
+            Route::CoreVersions => Ok(discovery::core_versions(&asked.headers)),
+            Route::Groups => Ok(discovery::groups(&asked.headers)),
+            Route::Group(group) => discovery::group(group),
+            Route::GroupVersion { group, version } => discovery::group_version(group, version),
+            Route::OpenApiV2 => openapi::v2(&asked.headers),
+            Route::OpenApiV3 => Ok(openapi::v3()),
+            Route::OpenApiV3Of { group, version } => {
+                openapi::v3_of(group, version, asked.query.get("hash"), &asked.headers)
+            }
+            Route::Resource(_) | Route::Public(_) => Err(ApiError::no_such_path()),
+        }
+    }
+
+    async fn resource(&self, asked: &Asked, target: &Target, body: Body) -> Result<Response<Body>, ApiError> {
+        let namespace = target.namespace.as_deref().unwrap_or_default();
+        let key = target.name.as_deref().map(|name| ObjectKey::new(target.kind, namespace, name));
+        match (&asked.method, key) {
+            (&Method::GET, None) => self.list(asked, target).await,
+            (&Method::GET, Some(key)) => self.get(asked, &key).await,
+            (&Method::POST, None) if !target.spans_namespaces() => {
+                let bytes = self.read_body(body).await?;
+                self.create(asked, target.kind, namespace, &bytes).await
+            }
+            (&Method::PUT, Some(key)) => {
+                let bytes = self.read_body(body).await?;
+                self.replace(asked, &key, target.part, &bytes).await
+            }
+            (&Method::PATCH, Some(key)) => {
+                let bytes = self.read_body(body).await?;
+                self.patch(asked, &key, target.part, &bytes).await
+            }
+            (&Method::DELETE, Some(key)) if target.part == TargetPart::Whole => {
+                let bytes = self.read_body(body).await?;
+                self.delete(asked, &key, &bytes).await
+            }
+            (&Method::DELETE, None) if !target.spans_namespaces() => {
+                let bytes = self.read_body(body).await?;
+                self.delete_collection(asked, target, &bytes).await
+            }
+            _ => Err(ApiError::method_not_allowed()),
+        }
+    }
+
+    pub(crate) async fn read_body(&self, body: Body) -> Result<Bytes, ApiError> {
+        let limits = &self.context.limits;
+        let read = body::read(body, limits.body_bytes, limits.body_timeout).await;
+        let is_too_large = |error: &ApiError| error.code == StatusCode::PAYLOAD_TOO_LARGE;
+        read.map_err(|error| if is_too_large(&error) { error.named("limits.object_bytes") } else { error })
+    }
+}
+
+async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> Response<Body> {
+    let started = Instant::now();
+    let (parts, body) = request.into_parts();
+    if let Some(file) = crate::web::file(&parts) {
+        return file;
+    }
+    let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
+    let (credentials, remote) = (argo::credentials(&parts), parts.extensions.get().cloned());
+    let (result, account) = match argo::path(&path) {
+        Some(segments) => {
+            let (response, account) = api.argo(segments, parts, body).await;
+            (Ok(response), account)
+        }
+        None if path == crate::kubernetes::watches::PATH => api.answer_watches(parts).await,
+        None => api.answer(parts, body).await,
+    };
+    let response = result.unwrap_or_else(|error| {
+        if error.code.is_server_error() {
+            tracing::warn!(%method, path, code = error.code.as_u16(), message = error.message, "request failed");
+        }
+        error.response()
+    });
+    let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    tracing::debug!(%method, path, code = response.status().as_u16(), account, elapsed_ms, "request");
+    if account.is_empty() { response } else { authorization::while_admitted(api, credentials, remote, response) }
+}
+
+/// Refuses `dryRun` on the routes that would make their change anyway.
+fn refuse_unsupported_dry_run(route: &Route, asked: &Asked) -> Result<(), ApiError> {
+    let is_safe = matches!(
+        route,
+        Route::Resource(_)
+            | Route::Review(_)
+            | Route::Generate { .. }
+            | Route::Manifests { .. }
+            | Route::RepositoryCheck
+    );
+    if is_safe || asked.method == Method::GET || asked.query.get("dryRun").is_none() {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(format!("dryRun is not supported for {}: nothing was changed", asked.path)))
+}
+
+/// A path that answers one method alone.
+pub(crate) fn require_method(asked: &Asked, method: &Method) -> Result<(), ApiError> {
+    if asked.method == *method { Ok(()) } else { Err(ApiError::method_not_allowed()) }
+}
+
+fn source(address: SocketAddr) -> String {
+    address.ip().to_string()
+}

@@ -1,0 +1,66 @@
+//! Responses: JSON bodies, warnings, and small lenses for building them.
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use serde_json::Value;
+
+/// Warnings in one answer, and bytes of each: headers are bounded on both sides.
+const WARNINGS_MAX: usize = 20;
+const WARNING_BYTES_MAX: usize = 250;
+
+/// Says where a read came from when it may be behind the leader.
+pub(crate) const READ_HEADER: HeaderName = HeaderName::from_static("windlass-read");
+
+pub(crate) fn json(code: StatusCode, value: &Value) -> Response<Body> {
+    json_text(code, value.to_string())
+}
+
+pub(crate) fn json_text(code: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
+    typed(code, HeaderValue::from_static("application/json"), text.into())
+}
+
+pub(crate) fn plain(code: StatusCode, text: &'static str) -> Response<Body> {
+    typed(code, HeaderValue::from_static("text/plain; charset=utf-8"), Bytes::from_static(text.as_bytes()))
+}
+
+pub(crate) fn typed(code: StatusCode, media: HeaderValue, body: Bytes) -> Response<Body> {
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = code;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, media);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
+    response
+}
+
+/// The warnings of a response as an extension, so that Argo CD's gateway can pass them on.
+#[derive(Clone, Debug)]
+pub(crate) struct Warnings(pub(crate) Vec<String>);
+
+/// Adds `Warning` headers (RFC 7234, code 299), which kubectl prints. If there are too many, the last one counts those left out.
+pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
+    if warnings.is_empty() {
+        return;
+    }
+    response.extensions_mut().insert(Warnings(warnings.to_vec()));
+    let shown = if warnings.len() > WARNINGS_MAX { WARNINGS_MAX - 1 } else { warnings.len() };
+    let omitted = (shown < warnings.len()).then(|| {
+        format!("{} more warnings are not shown: `windlass lint` lists those of a manifest", warnings.len() - shown)
+    });
+    for warning in warnings.iter().take(shown).chain(&omitted) {
+        let text: String =
+            warning.chars().map(|char| if char.is_ascii() && !char.is_ascii_control() { char } else { '?' }).collect();
+        let text: String = text.chars().take(WARNING_BYTES_MAX).collect();
+        let text = text.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{text}\"")) {
+            response.headers_mut().append(header::WARNING, value);
+        }
+    }
+}
+
+/// Sets a field of an object; does nothing to anything else.
+pub(crate) fn put(object: &mut Value, field: &str, value: Value) {
+    if let Value::Object(map) = object {
+        map.insert(field.to_owned(), value);
+    }
+}

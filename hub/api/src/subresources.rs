@@ -1,0 +1,11 @@
+//! Windlass's own endpoints for Applications, ApplicationSets, Rollouts, Clusters and the audit log.
+
+pub(crate) mod audit;
+pub(crate) mod explanation;
+pub(crate) mod generate;
+pub(crate) mod join_token;
+pub(crate) mod live;
+pub(crate) mod manifests;
+pub(crate) mod repository_check;
+pub(crate) mod tree;
+pub(crate) mod undelete;

@@ -1,0 +1,134 @@
+//! The chained records of what was done and decided: all of them, or the decisions about rollouts.
+
+use std::net::IpAddr;
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::json;
+use windlass_hub_core::{
+    ObjectKey,
+    audit::{self, Deed, Verdict},
+};
+use windlass_protocol::{
+    audit::{Decision, Link},
+    resource::Kind,
+};
+
+use crate::{
+    authorization::permission::whole_audit,
+    kubernetes::{object::View, read::off_thread},
+    server::{
+        entry::{ApiServer, Asked, require_method},
+        error::ApiError,
+        recorder::SIGN_IN,
+        response,
+    },
+};
+
+/// Records in one answer: about half a MiB.
+const PAGE: usize = 1_000;
+
+/// What became of somebody at the door.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SignInOutcome {
+    SignedIn,
+    Refused,
+    SignedOut,
+}
+
+impl ApiServer {
+    /// `GET .../auditrecords`: those whose `subject` and `object` hold these texts, with this `verdict`, not before `since`.
+    pub(crate) async fn audit_records(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
+        self.recorder.settle().await;
+        let [subject, object, verdict] =
+            ["subject", "object", "verdict"].map(|name| asked.query.get(name).map(str::to_owned));
+        let since = number(asked, "since")?.unwrap_or_default();
+        self.records(asked, "AuditRecordList", move |_, decision| {
+            decision.at.0 >= since
+                && subject.as_ref().is_none_or(|subject| decision.by.contains(subject))
+                && verdict.as_ref().is_none_or(|verdict| decision.verdict.eq_ignore_ascii_case(verdict))
+                && object.as_ref().is_none_or(|object| audit::object(decision).contains(object))
+        })
+        .await
+    }
+
+    /// `GET .../rolloutdecisions`: about the Rollouts that the caller may get, of everything or of one `owner`.
+    pub(crate) async fn rollout_decisions(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
+        let owner = asked.query.get("owner").map(|owner| format!("/{owner}"));
+        let sees_all = !asked.sees_part(Kind::Rollout) || asked.has(&whole_audit());
+        self.records(asked, "RolloutDecisionList", move |view, decision| {
+            let is_seen = || {
+                let key = ObjectKey { kind: Kind::Rollout, name: decision.rollout.clone() };
+                view.state.object(&key).is_some_and(|record| view.shows(&key, record))
+            };
+            !decision.rollout.name.is_empty()
+                && owner.as_ref().is_none_or(|owner| audit::input(decision, "owner").ends_with(owner))
+                && (sees_all || is_seen())
+        })
+        .await
+    }
+
+    /// A page between `after` and `before`, the oldest first: from the beginning, or the `last` so many.
+    async fn records(
+        &self,
+        asked: &Asked,
+        kind: &'static str,
+        is_asked: impl Fn(&View, &Decision) -> bool + Send + 'static,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::GET)?;
+        let (after, before, last) = (number(asked, "after")?, number(asked, "before")?, number(asked, "last")?);
+        let (state, freshness) = self.read_state(None).await?;
+        let view = self.view_of(asked, state);
+        let found = off_thread(move || {
+            let links = view.state.decisions_after(after.unwrap_or_default());
+            let links = links
+                .filter(|link| before.is_none_or(|before| link.number < before) && is_asked(&view, &link.decision));
+            let mut links: Vec<&Link> = match last {
+                Some(last) => links.rev().take(usize::try_from(last).unwrap_or(PAGE).min(PAGE)).collect(),
+                None => links.take(PAGE).collect(),
+            };
+            links.sort_by_key(|link| link.number);
+            Ok(json!({"apiVersion": "windlass.io/v1alpha1", "kind": kind, "metadata": {}, "items": links}))
+        });
+        let mut response = response::json(StatusCode::OK, &found.await?);
+        freshness.label(&mut response);
+        Ok(response)
+    }
+
+    /// A token that was revoked, has expired, or never was one. All of them share a ration, apart from that of wrong passwords.
+    pub(crate) fn note_dead_token(&self, address: Option<IpAddr>) {
+        self.recorder.note(Deed {
+            subject: "token:unknown".to_owned(),
+            address: address.map(|address| address.to_string()).unwrap_or_default(),
+            verb: "authenticate".to_owned(),
+            object: String::new(),
+            verdict: Verdict::Denied,
+            detail: "the token is unknown, revoked or expired".to_owned(),
+        });
+    }
+
+    /// `name` is empty where it is that of nobody: it may be a password in the wrong field.
+    pub(crate) fn note_sign_in(&self, name: &str, address: Option<IpAddr>, outcome: SignInOutcome) {
+        let (verb, verdict) = match outcome {
+            SignInOutcome::SignedIn => (SIGN_IN, Verdict::Allowed),
+            SignInOutcome::Refused => (SIGN_IN, Verdict::Denied),
+            SignInOutcome::SignedOut => ("sign-out", Verdict::Allowed),
+        };
+        let (subject, address) =
+            (format!("user:{name}"), address.map(|address| address.to_string()).unwrap_or_default());
+        self.recorder.note(Deed {
+            subject,
+            address,
+            verb: verb.to_owned(),
+            object: String::new(),
+            verdict,
+            detail: String::new(),
+        });
+    }
+}
+
+fn number(asked: &Asked, name: &str) -> Result<Option<u64>, ApiError> {
+    let parse =
+        |text: &str| text.parse().map_err(|_| ApiError::bad_request(format!("{name}: {text:?} is not a whole number")));
+    asked.query.get(name).map(parse).transpose()
+}

@@ -1,0 +1,42 @@
+//! `.../rollouts/NAME/explanation`: why a Rollout does not move, member by member, and what ends it.
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::json;
+use windlass_hub_core::{ObjectKey, explain::explain};
+use windlass_hub_state::calendar;
+use windlass_protocol::resource::Kind;
+
+use crate::{
+    kubernetes::read::off_thread,
+    server::{
+        entry::{ApiServer, Asked, require_method},
+        error::ApiError,
+        response,
+    },
+};
+
+impl ApiServer {
+    pub(crate) async fn explanation(
+        &self,
+        asked: &Asked,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::GET)?;
+        let key = ObjectKey::new(Kind::Rollout, namespace, name);
+        let (state, freshness) = self.read_state(None).await?;
+        let found = off_thread(move || {
+            let explanation =
+                explain(&state, &key.name, calendar::moment(&state)).ok_or_else(|| ApiError::not_found(&key))?;
+            let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
+            Ok(json!({
+                "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutExplanation", "metadata": metadata,
+                "status": explanation,
+            }))
+        });
+        let mut response = response::json(StatusCode::OK, &found.await?);
+        freshness.label(&mut response);
+        Ok(response)
+    }
+}

@@ -1,0 +1,43 @@
+//! The Applications that an ApplicationSet would make, before anybody stores it.
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::json;
+use windlass_protocol::{
+    json,
+    resource::{Kind, KindInfo},
+};
+
+use crate::{
+    kubernetes::admission::confine,
+    server::{
+        body,
+        entry::{ApiServer, Asked, require_method},
+        error::ApiError,
+        response,
+    },
+};
+
+impl ApiServer {
+    /// `POST .../applicationsets/generate`
+    pub(crate) async fn generate(
+        &self,
+        asked: &Asked,
+        namespace: &str,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::POST)?;
+        let bytes = self.read_body(body).await?;
+        let mut set = body::object(&asked.headers, &bytes)?.value;
+        let info: &KindInfo = Kind::ApplicationSet.info();
+        if json::text(&set, &["kind"]) != info.name {
+            return Err(ApiError::bad_request("the body of the request is not an ApplicationSet"));
+        }
+        json::set(&mut set, &["metadata", "namespace"], json!(namespace));
+        confine(asked, &mut set);
+        let made = self.context.backend.generate(namespace, set).await?;
+        let mut response = response::json_text(StatusCode::OK, made.list);
+        response::warn(&mut response, &made.warnings);
+        Ok(response)
+    }
+}

@@ -1,0 +1,61 @@
+//! Join tokens: what an agent shows once to become the agent of a Cluster.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::ObjectKey;
+use windlass_protocol::{json, resource::Kind};
+
+use crate::server::{
+    body,
+    entry::{ApiServer, Asked, require_method},
+    error::ApiError,
+    response,
+};
+
+/// How long a join token lives when nobody says.
+const TOKEN_SECONDS: u64 = 3_600;
+/// How long it may live.
+const TOKEN_SECONDS_MAX: u64 = 7 * 86_400;
+
+impl ApiServer {
+    /// `POST .../clusters/NAME/token`
+    pub(crate) async fn join_token(
+        &self,
+        asked: &Asked,
+        cluster: &str,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::POST)?;
+        let bytes = self.read_body(body).await?;
+        let question = body::optional_object(&asked.headers, &bytes)?;
+        let seconds = token_seconds(&question)?;
+        let key = ObjectKey::new(Kind::Cluster, "", cluster);
+        if self.context.replica.state().object(&key).is_none() {
+            return Err(ApiError::not_found(&key));
+        }
+        let lifetime = Duration::from_secs(seconds);
+        let token = self.context.backend.join_token((&asked.subject, &asked.source), cluster, lifetime).await?;
+        let answer = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "JoinToken", "metadata": {"name": cluster},
+            "status": {
+                "token": token.token, "expirationTimestamp": token.expires_at.rfc3339(),
+                "rootPin": token.root_pin, "hubs": token.hubs,
+            },
+        });
+        Ok(response::json(StatusCode::CREATED, &answer))
+    }
+}
+
+/// How long a token shall live.
+pub(crate) fn token_seconds(question: &Value) -> Result<u64, ApiError> {
+    match json::at(question, &["spec", "expirationSeconds"]) {
+        None | Some(Value::Null) => Ok(TOKEN_SECONDS),
+        Some(value) => value.as_u64().filter(|seconds| (60..=TOKEN_SECONDS_MAX).contains(seconds)).ok_or_else(|| {
+            let message = format!("spec.expirationSeconds: must be from 60 to {TOKEN_SECONDS_MAX}");
+            ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message)
+        }),
+    }
+}

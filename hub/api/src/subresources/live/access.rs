@@ -1,0 +1,294 @@
+//! The only path from the API to an agent. Every request is checked against the Application's project, and every response is filtered.
+//!
+//! Current agents enforce the project's limits themselves. The filters here make the result the same with agents that do not.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::stream::{self, BoxStream, StreamExt as _};
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use windlass_engine::pair;
+use windlass_hub_core::{
+    ObjectKey, State,
+    access::Resource,
+    rules::access::{ProjectAccess, masked_annotations},
+};
+use windlass_hub_state::replica::Replica;
+use windlass_protocol::{
+    application_status::{ApplicationStatus, ConditionView},
+    ask::{
+        ActionOffer, AskError, AskFailure, AskRequest, AskedAssignment, LiveObject, LogLine, TreeNode, involved_object,
+    },
+    ids::{Digest, NamespacedName},
+    manifest::ResourceKey,
+    message::{Detail, Permitted},
+    secrets,
+    status::ResourceStatus,
+};
+
+use super::{failure, records::Records};
+use crate::{
+    Answer, ScopedRequest,
+    kubernetes::read::off_thread,
+    server::{
+        entry::{ApiServer, Asked},
+        error::ApiError,
+    },
+};
+
+/// A log without new lines notices a change of its project within this time.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Log lines that are passed on after one check of the project; a check parses four objects.
+const LINES_PER_CHECK: usize = 1_024;
+
+/// The place where an Application runs, and the project's limits there.
+#[derive(Debug, PartialEq, Eq)]
+struct Placement {
+    uid: String,
+    cluster: String,
+    tracking_name: String,
+    access: ProjectAccess,
+}
+
+/// An agent's response. Its content is available only through methods that filter it.
+pub(super) struct AgentResponse {
+    parts: Answer,
+    application: NamespacedName,
+    placement: Placement,
+    replica: Replica,
+}
+
+impl Placement {
+    fn of(state: &State, application: &NamespacedName) -> Option<Self> {
+        let record = state.object(&ObjectKey::application(application))?;
+        let assignment = state.on_agent(application).filter(|assignment| assignment.uid == record.uid)?;
+        Some(Self {
+            uid: record.uid.clone(),
+            cluster: assignment.cluster.clone(),
+            tracking_name: assignment.assignment(application).tracking_name,
+            access: ProjectAccess::of(state, &record.value(), &assignment.cluster),
+        })
+    }
+}
+
+impl ApiServer {
+    /// Sends a request to the agent of an Application's cluster, if the project permits it, and logs the request.
+    pub(super) async fn request_from_agent(
+        &self,
+        asked: &Asked,
+        namespace: &str,
+        name: &str,
+        object: &ResourceKey,
+        request: impl FnOnce(AskedAssignment) -> AskRequest,
+    ) -> Result<AgentResponse, ApiError> {
+        let (state, _) = self.read_state(None).await?;
+        let application = NamespacedName::new(namespace, name);
+        let placement = Placement::of(&state, &application).ok_or_else(|| not_assigned(&state, &application))?;
+        let detail = state.on_agent(&application).and_then(|assignment| assignment.receipt.as_ref()?.detail);
+        // The Application may have moved to another project since the route was authorized.
+        let view = self.view_of(asked, state);
+        if !asked.has(&view.guarded(|objects| objects.on_application(Resource::Applications, "get", &application))) {
+            return Err(ApiError::not_found(&ObjectKey::application(&application)));
+        }
+        let request = request(AskedAssignment { application: application.clone(), uid: placement.uid.clone() });
+        let reported = self.reported_objects(detail).await?;
+        let scope = placement.access.check(&request, &reported);
+        let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
+        let must_be_enforced = placement.access.needs_enforcing_agent(&request, &reported);
+        let (cluster, asking) = (&placement.cluster, request.name());
+        tracing::info!(subject = asked.subject, source = asked.source, %application, cluster, asking, %object, "agent asked");
+        let sent = self.context.backend.ask_agent(cluster, ScopedRequest { request, scope, must_be_enforced }).await;
+        let parts = sent.map_err(|mut error| {
+            if secrets::is_secret_key(object) {
+                error.message = secrets::redact(&error.message, &[]);
+            }
+            failure(error)
+        })?;
+        Ok(AgentResponse { parts, application, placement, replica: self.context.replica.clone() })
+    }
+
+    /// Returns the objects in an agent's status report.
+    async fn reported_objects(&self, detail: Option<Digest>) -> Result<Vec<ResourceKey>, ApiError> {
+        let backend = std::sync::Arc::clone(&self.context.backend);
+        off_thread(move || {
+            let text = detail.and_then(|digest| backend.detail(&digest));
+            let detail: Detail = text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+            Ok(detail.resources.iter().map(ResourceStatus::key).collect())
+        })
+        .await
+    }
+}
+
+fn not_assigned(state: &State, application: &NamespacedName) -> ApiError {
+    let key = ObjectKey::application(application);
+    let Some(record) = state.object(&key).map(|record| record.value()) else { return ApiError::not_found(&key) };
+    let conditions = ApplicationStatus::of(&record).conditions().map(ConditionView::message);
+    let message = match conditions.collect::<Vec<_>>().join("; ").as_str() {
+        "" => format!("Application {application} is on no cluster, or all of it is the hub's own"),
+        reasons => format!("Application {application} is on no cluster: {reasons}"),
+    };
+    ApiError::new(StatusCode::NOT_FOUND, "NotFound", message)
+}
+
+impl AgentResponse {
+    /// Returns desired and live objects. Denied live objects are withheld, and Secrets are masked.
+    pub(super) async fn live_objects(self) -> Result<Vec<LiveObject>, ApiError> {
+        let annotations = masked_annotations(&self.replica.state());
+        let tracking_name = self.placement.tracking_name.clone();
+        let (objects, permitted) = self.records::<LiveObject>().await?;
+        let shown = objects.into_iter().filter_map(|object| {
+            let denial = permitted.check_key(&object.key).err().map(|denied| denied.to_string());
+            shown_object(object, denial, &tracking_name, &annotations)
+        });
+        Ok(shown.collect())
+    }
+
+    /// Returns the Events about permitted objects.
+    pub(super) async fn events(self) -> Result<Vec<Value>, ApiError> {
+        let (mut events, permitted) = self.records::<Value>().await?;
+        events.retain(|event| permitted.check_key(&involved_object(event)).is_ok());
+        Ok(events)
+    }
+
+    /// Returns the permitted nodes whose owners are permitted too.
+    pub(super) async fn tree(self) -> Result<Vec<TreeNode>, ApiError> {
+        let (nodes, permitted) = self.records().await?;
+        Ok(permitted_nodes(nodes, &permitted))
+    }
+
+    /// Returns the actions of the object that the request named.
+    pub(super) async fn actions(self) -> Result<Vec<ActionOffer>, ApiError> {
+        Ok(self.records().await?.0)
+    }
+
+    /// Waits for the end of a response without content.
+    pub(super) async fn done(self) -> Result<(), ApiError> {
+        self.records::<Value>().await.map(drop)
+    }
+
+    /// Returns log lines for as long as the Application keeps its project, its cluster and the project's limits. No line that arrives
+    /// after a change is passed on.
+    pub(super) fn log_lines(self) -> BoxStream<'static, Result<LogLine, AskError>> {
+        let Self { parts, application, placement, replica } = self;
+        let message = format!(
+            "the log has ended because the project or the cluster of Application {application} has changed: request it again"
+        );
+        let is_unchanged = move || Placement::of(&replica.state(), &application).as_ref() == Some(&placement);
+        while_valid(Records::of(parts).stream(), is_unchanged, AskError::new(AskFailure::Forbidden, message))
+    }
+
+    async fn records<T: DeserializeOwned>(self) -> Result<(Vec<T>, Permitted), ApiError> {
+        Ok((Records::of(self.parts).collect().await?, self.placement.access.permitted))
+    }
+}
+
+/// Returns an object as readers see it: without its live state if there is a `denial`, and masked if it is a Secret.
+pub(super) fn shown_object(
+    object: LiveObject,
+    denial: Option<String>,
+    tracking_name: &str,
+    masked_annotations: &[String],
+) -> Option<LiveObject> {
+    let mut object = match denial {
+        Some(reason) => object.withhold(reason)?,
+        None => object,
+    };
+    let is_managed = object.live.as_ref().and_then(pair::tracked_by) == Some(tracking_name);
+    secrets::mask_states(&mut object, is_managed, masked_annotations);
+    Some(object)
+}
+
+/// Filters a tree in which every owner comes before its dependents.
+fn permitted_nodes(mut nodes: Vec<TreeNode>, permitted: &Permitted) -> Vec<TreeNode> {
+    let mut shown = BTreeSet::new();
+    nodes.retain(|node| {
+        let is_owner_shown = node.owner.as_ref().is_none_or(|owner| shown.contains(&owner.uid));
+        let is_shown = is_owner_shown && permitted.check_key(&node.key).is_ok();
+        shown.extend(is_shown.then(|| node.uid.clone()));
+        is_shown
+    });
+    nodes
+}
+
+/// Passes lines on while `is_valid` returns true after their arrival, then ends with `error`.
+fn while_valid(
+    lines: BoxStream<'static, Result<LogLine, AskError>>,
+    is_valid: impl Fn() -> bool + Send + 'static,
+    error: AskError,
+) -> BoxStream<'static, Result<LogLine, AskError>> {
+    let batches = stream::unfold(Some((lines.ready_chunks(LINES_PER_CHECK), is_valid, error)), |open| async move {
+        let (mut lines, is_valid, error) = open?;
+        let batch = tokio::time::timeout(RECHECK_INTERVAL, lines.next()).await.unwrap_or_else(|_| Some(Vec::new()))?;
+        Some(if is_valid() { (batch, Some((lines, is_valid, error))) } else { (vec![Err(error)], None) })
+    });
+    batches.flat_map(stream::iter).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    };
+
+    use serde_json::json;
+    use windlass_protocol::ask::TreeOwner;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_log_passes_no_line_after_it_became_invalid() {
+        let error = AskError::new(AskFailure::Forbidden, "moved");
+        for later_lines in [0, 1] {
+            let (sender, mut receiver) = tokio::sync::mpsc::channel(4);
+            let valid = Arc::new(AtomicBool::new(true));
+            let flag = Arc::clone(&valid);
+            let lines = stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
+            let mut log = while_valid(lines, move || flag.load(Ordering::SeqCst), error.clone());
+            sender.send(Ok(LogLine::default())).await.unwrap();
+            assert_eq!(log.next().await, Some(Ok(LogLine::default())));
+            valid.store(false, Ordering::SeqCst);
+            for _ in 0..later_lines {
+                sender.send(Ok(LogLine::default())).await.unwrap();
+            }
+            assert_eq!(log.collect::<Vec<_>>().await, [Err(error.clone())]);
+        }
+    }
+
+    #[test]
+    fn a_tree_loses_denied_nodes_and_their_dependents() {
+        let node = |uid: &str, namespace: &str, owner: Option<&str>| TreeNode {
+            key: ResourceKey { namespace: namespace.to_owned(), ..ResourceKey::default() },
+            uid: uid.to_owned(),
+            owner: owner.map(|uid| TreeOwner { uid: uid.to_owned(), ..TreeOwner::default() }),
+            ..TreeNode::default()
+        };
+        let nodes = vec![
+            node("a", "shop", None),
+            node("b", "bank", None),
+            node("c", "shop", Some("a")),
+            node("d", "shop", Some("b")),
+        ];
+        let permitted = Permitted { namespaces: vec!["shop".to_owned()], ..Permitted::default() };
+        let shown: Vec<String> = permitted_nodes(nodes, &permitted).into_iter().map(|node| node.uid).collect();
+        assert_eq!(shown, ["a", "c"]);
+    }
+
+    #[test]
+    fn masks_of_different_lengths_from_an_older_agent_are_replaced() {
+        let secret = |mask: &str| {
+            let annotations = json!({"argocd.argoproj.io/tracking-id": "web:/Secret:shop/s", "token": "hidden"});
+            let metadata = json!({"name": "s", "namespace": "shop", "annotations": annotations});
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"a": mask, "b": "++++++++"}})
+        };
+        let (target, live) = (secret("++++++++"), secret("+++++++++"));
+        let object =
+            LiveObject { key: ResourceKey::of(&live), target: Some(target), live: Some(live), ..Default::default() };
+        let shown = shown_object(object, None, "web", &["token".to_owned()]).unwrap();
+        let (target, live) = (shown.target.unwrap(), shown.live.unwrap());
+        assert_eq!(live["data"], json!({"a": secrets::MASK, "b": secrets::MASK}));
+        assert_eq!(target["data"], json!({"a": secrets::CHANGED_MASK, "b": secrets::MASK}));
+        assert_eq!(live["metadata"]["annotations"]["token"], secrets::MASK);
+    }
+}

@@ -1,0 +1,48 @@
+//! The rendered manifests of an Application, Secrets masked: as it is, at another revision, or before anybody stores it.
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::json;
+use windlass_hub_core::{ObjectKey, rules::access::masked_annotations};
+use windlass_protocol::{application_status::ApplicationStatus, ids::NamespacedName, resource::Kind, secrets};
+
+use crate::server::{
+    body,
+    entry::{ApiServer, Asked, require_method},
+    error::ApiError,
+    response,
+};
+
+impl ApiServer {
+    /// `GET .../applications/NAME/manifests`, `POST` with an Application that need not be stored; with `?revision=` at that one.
+    pub(crate) async fn manifests(
+        &self,
+        asked: &Asked,
+        namespace: &str,
+        name: &str,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        let backend = &self.context.backend;
+        let (key, name) = (ObjectKey::new(Kind::Application, namespace, name), NamespacedName::new(namespace, name));
+        let revision = asked.query.get("revision").unwrap_or_default();
+        let mut items = if asked.method == Method::POST {
+            let bytes = self.read_body(body).await?;
+            let application = body::object(&asked.headers, &bytes)?.value;
+            backend.preview(&name, application, revision).await?
+        } else {
+            require_method(asked, &Method::GET)?;
+            let state = self.context.replica.state();
+            let record = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
+            let application = record.value();
+            if revision.is_empty() || revision == ApplicationStatus::of(&application).sync().revision() {
+                backend.manifests(&name).await?
+            } else {
+                backend.preview(&name, application, revision).await?
+            }
+        };
+        let annotations = masked_annotations(&self.context.replica.state());
+        items.iter_mut().for_each(|item| secrets::mask(item, &annotations));
+        let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items});
+        Ok(response::json(StatusCode::OK, &list))
+    }
+}

@@ -1,0 +1,83 @@
+//! `POST /apis/windlass.io/v1alpha1/repositorychecks`: does a repository answer, and take these credentials?
+//!
+//! The question is `{"spec": {"url", "type", "credentials": {"username", "password", "bearerToken"}}}`; all of it may stand at the top
+//! as well. `type` is that of the repository's Secret, whose other options may stand beside it. Without `type` the hub uses what it
+//! knows of the URL, and so for `credentials`. The answer carries
+//! no part of the credentials, and nothing of the question is logged or stored.
+
+use std::collections::BTreeMap;
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_protocol::json;
+
+use crate::server::{
+    backend::RepositoryFields,
+    body,
+    entry::{ApiServer, Asked, require_method},
+    error::ApiError,
+    response,
+};
+
+impl ApiServer {
+    /// `POST .../repositorychecks`
+    pub(crate) async fn repository_check(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        require_method(asked, &Method::POST)?;
+        let bytes = self.read_body(body).await?;
+        let question = body::object(&asked.headers, &bytes)?.value;
+        let spec = question.get("spec").filter(|spec| spec.is_object()).unwrap_or(&question);
+        let url = json::text(spec, &["url"]).trim();
+        if url.is_empty() {
+            return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", "spec.url: Required value"));
+        }
+        let problem = self.context.backend.check_repository(url, read(spec)?).await?;
+        let connection = if problem.is_none() { "Successful" } else { "Failed" };
+        let check = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "RepositoryCheck",
+            "status": {"connection": connection, "message": problem.unwrap_or_default()},
+        });
+        Ok(response::json(StatusCode::CREATED, &check))
+    }
+}
+
+/// What is said of the repository, with what the hub can present to its server.
+fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
+    let invalid = |message: String| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message);
+    let written = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        Value::Number(number) => number.to_string(),
+        Value::Bool(flag) => flag.to_string(),
+        _ => String::new(),
+    };
+    let said = OPTIONS.iter().filter_map(|key| Some(((*key).to_owned(), written(spec.get(*key)?))));
+    let mut fields: BTreeMap<String, String> = said.filter(|(_, value)| !value.is_empty()).collect();
+    let given = match spec.get("credentials") {
+        None | Some(Value::Null) => return Ok(RepositoryFields { fields, has_credentials: false }),
+        Some(Value::Object(given)) => given,
+        Some(_) => return Err(invalid("spec.credentials: must be an object".to_owned())),
+    };
+    let is_given = |value: &Value| value.as_str().is_none_or(|text| !text.is_empty());
+    if let Some((key, _)) = given.iter().find(|(key, value)| !KNOWN.contains(&key.as_str()) && is_given(value)) {
+        let known = KNOWN.join(", ");
+        return Err(invalid(format!("spec.credentials.{key}: the hub cannot use it; it takes {known}")));
+    }
+    fields.extend(given.iter().map(|(key, value)| (key.clone(), written(value))));
+    Ok(RepositoryFields { fields, has_credentials: true })
+}
+
+/// Fields of a repository's Secret that are no credentials.
+const OPTIONS: [&str; 8] =
+    ["project", "type", "enableOCI", "insecure", "insecureOCIForceHttp", "passCredentials", "proxy", "noProxy"];
+const KNOWN: [&str; 10] = [
+    "username",
+    "password",
+    "bearerToken",
+    "tlsClientCertData",
+    "tlsClientCertKey",
+    "sshPrivateKey",
+    "githubAppID",
+    "githubAppInstallationID",
+    "githubAppPrivateKey",
+    "githubAppEnterpriseBaseUrl",
+];

@@ -1,0 +1,109 @@
+//! Argo CD's `ApplicationTree` from what agents and the hub have reported: an Application's objects, below each Application among them
+//! its own.
+
+use serde_json::{Value, json};
+use windlass_hub_core::{ObjectKey, app_of_apps};
+use windlass_protocol::{
+    application_status::ApplicationStatus, ask::TreeNode, json as fields, manifest::ResourceKey, resource::Kind,
+};
+
+use crate::{kubernetes::object::View, server::response};
+
+/// Nodes of one tree; what is below is cut.
+const NODES_MAX: usize = 10_000;
+
+/// The tree of an Application with its detail; `owned` is what its agent has seen of it.
+pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Value {
+    let mut nodes = Vec::new();
+    grow(view, application, None, 0, &mut nodes);
+    for seen in owned {
+        let own = nodes.iter_mut().find(|node| seen.owner.is_none() && is_of(node, &seen.key));
+        if let Some(node) = own {
+            put_seen(node, &seen);
+        } else if nodes.len() < NODES_MAX {
+            // Without an owner it is a hook, or something that no report has yet, or any more.
+            let mut node = of_key(&seen.key);
+            response::put(&mut node, "version", json!(seen.version));
+            if let Some(owner) = &seen.owner {
+                let mut parent = of_key(&owner.key);
+                response::put(&mut parent, "uid", json!(owner.uid));
+                response::put(&mut node, "parentRefs", json!([parent]));
+            }
+            put_seen(&mut node, &seen);
+            nodes.push(node);
+        }
+    }
+    json!({"nodes": nodes, "orphanedNodes": [], "hosts": []})
+}
+
+fn grow(view: &View, application: &Value, parent: Option<&str>, depth: usize, nodes: &mut Vec<Value>) {
+    let resources = ApplicationStatus::of(application).resources();
+    for resource in resources.iter().filter(|resource| resource.get("hook") != Some(&Value::Bool(true))) {
+        if nodes.len() >= NODES_MAX {
+            return;
+        }
+        let mut node = node(resource);
+        if let Some(parent) = parent {
+            response::put(
+                &mut node,
+                "parentRefs",
+                json!([{"group": "argoproj.io", "kind": "Application", "uid": parent}]),
+            );
+        }
+        let text = |field: &str| fields::text(resource, &[field]);
+        let is_child =
+            text("group") == "argoproj.io" && text("kind") == "Application" && depth < app_of_apps::DEPTH_MAX;
+        let key = ObjectKey::new(Kind::Application, text("namespace"), text("name"));
+        let child = view.state.object(&key).filter(|child| is_child && view.shows(&key, child));
+        let Some(child) = child else {
+            nodes.push(node);
+            continue;
+        };
+        response::put(&mut node, "uid", json!(child.uid));
+        nodes.push(node);
+        if let Ok(application) = view.value(&key, child) {
+            grow(view, &application, Some(&child.uid), depth + 1, nodes);
+        }
+    }
+}
+
+fn is_of(node: &Value, key: &ResourceKey) -> bool {
+    let text = |field: &str| fields::text(node, &[field]);
+    text("name") == key.name
+        && text("kind") == key.kind
+        && text("group") == key.group
+        && text("namespace") == key.namespace
+}
+
+fn of_key(key: &ResourceKey) -> Value {
+    let mut node = json!({"group": key.group, "kind": key.kind, "name": key.name});
+    if !key.namespace.is_empty() {
+        response::put(&mut node, "namespace", json!(key.namespace));
+    }
+    node
+}
+
+/// What only the agent knows.
+fn put_seen(node: &mut Value, seen: &TreeNode) {
+    response::put(node, "uid", json!(seen.uid));
+    if !seen.created_at.is_empty() {
+        response::put(node, "createdAt", json!(seen.created_at));
+    }
+    if !seen.images.is_empty() {
+        response::put(node, "images", json!(seen.images));
+    }
+    // Newer than what the agent has reported, by up to ten seconds.
+    if let Some(health) = &seen.health {
+        response::put(node, "health", json!(health));
+    }
+}
+
+fn node(resource: &Value) -> Value {
+    let mut node = json!({"group": fields::text(resource, &["group"])});
+    for field in ["version", "kind", "namespace", "name", "health"] {
+        if let Some(value) = resource.get(field) {
+            response::put(&mut node, field, value.clone());
+        }
+    }
+    node
+}

@@ -1,0 +1,128 @@
+//! `.../applicationsets/NAME/undelete`: what a set took away in the last day, and how it comes back.
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    Command, ObjectKey, Precondition, State,
+    command::{ENVELOPE_OBJECTS_MAX, Undeletion},
+    state::WithdrawnRecord,
+};
+use windlass_protocol::{
+    ids::NamespacedName,
+    json,
+    resource::{FieldError, Kind},
+};
+
+use crate::server::{
+    body,
+    entry::{ApiServer, Asked},
+    error::ApiError,
+    response,
+};
+
+impl ApiServer {
+    /// `GET` lists what can be brought back, `POST` brings `applications` of the body back.
+    pub(crate) async fn undelete(
+        &self,
+        asked: &Asked,
+        namespace: &str,
+        name: &str,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        let key = ObjectKey::new(Kind::ApplicationSet, namespace, name);
+        let (state, _) = self.read_state(None).await?;
+        let uid = state.object(&key).map(|set| set.uid.clone()).ok_or_else(|| ApiError::not_found(&key))?;
+        let items = match asked.method {
+            Method::GET => {
+                state.withdrawals(&uid).map(|(application, record)| withdrawn(&state, application, record)).collect()
+            }
+            Method::POST => {
+                let bytes = self.read_body(body).await?;
+                let names = names(&key, &body::object(&asked.headers, &bytes)?.value)?;
+                self.bring_back(asked, &key, &uid, &names).await?
+            }
+            _ => return Err(ApiError::method_not_allowed()),
+        };
+        let list = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "UndeletionList", "metadata": {"name": name, "namespace": namespace},
+            "items": Value::Array(items),
+        });
+        Ok(response::json(StatusCode::OK, &list))
+    }
+
+    async fn bring_back(
+        &self,
+        asked: &Asked,
+        key: &ObjectKey,
+        uid: &str,
+        names: &[String],
+    ) -> Result<Vec<Value>, ApiError> {
+        let replica = &self.context.replica;
+        let failed = |error| ApiError::of_command(error, key);
+        let undeletion = |name: &String| replica.new_uid().map(|uid| Undeletion { name: name.clone(), uid });
+        let applications = names.iter().map(undeletion).collect::<Result<Vec<_>, _>>().map_err(failed)?;
+        let rollout_uid = replica.new_uid().map_err(failed)?;
+        let suffix: String = rollout_uid.chars().filter(char::is_ascii_hexdigit).take(10).collect();
+        // Room for the suffix within the 253 characters of a name.
+        let stem: String = key.name.name.chars().take(240).collect();
+        let command = Command::Undelete {
+            set: key.clone(),
+            set_uid: uid.to_owned(),
+            applications: applications.clone(),
+            rollout: NamespacedName::new(key.name.namespace.as_str(), format!("{stem}-{suffix}")),
+            rollout_uid,
+        };
+        let precondition = Precondition::Object { key: key.clone(), uid: uid.to_owned(), revision: None };
+        let reply =
+            replica.propose(&asked.subject, &asked.source, vec![precondition], command).await.map_err(failed)?;
+        let outcomes = applications.iter().zip(&reply.bodies).map(|(one, body)| {
+            let object: Value = serde_json::from_str(body).unwrap_or_default();
+            let outcome = if object.is_null() {
+                "Unknown"
+            } else if json::text(&object, &["metadata", "uid"]) == one.uid {
+                "Recreated"
+            } else if json::at(&object, &["metadata", "deletionTimestamp"]).is_some() {
+                "Deleting"
+            } else {
+                "Restored"
+            };
+            item(&NamespacedName::new(key.name.namespace.as_str(), one.name.as_str()), outcome)
+        });
+        Ok(outcomes.collect())
+    }
+}
+
+/// With the time of day until which its resources run, while they do.
+fn withdrawn(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> Value {
+    let mut said = item(application, standing(state, application, record));
+    if let Some((until, now)) = record.held_until.zip(state.time_of_day()) {
+        response::put(&mut said, "heldUntil", json!(now.plus(until.since(state.meta().now)).rfc3339()));
+    }
+    said
+}
+
+/// How an Application stands that its set took away.
+fn standing(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> &'static str {
+    let key = ObjectKey::application(application);
+    match state.object(&key) {
+        None => "Deleted",
+        Some(object) if object.uid != record.uid => "Replaced",
+        Some(_) if record.held_until.is_some() => "Held",
+        Some(_) => "Deleting",
+    }
+}
+
+fn item(application: &NamespacedName, state: &str) -> Value {
+    json!({"application": application.name, "state": state})
+}
+
+fn names(key: &ObjectKey, question: &Value) -> Result<Vec<String>, ApiError> {
+    let list = question.get("applications").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    let names: Vec<String> = list.iter().filter_map(Value::as_str).map(str::to_owned).collect();
+    if names.is_empty() || names.len() != list.len() || names.len() > ENVELOPE_OBJECTS_MAX {
+        let message = format!("Invalid value: must be 1 to {ENVELOPE_OBJECTS_MAX} names of Applications");
+        return Err(ApiError::invalid(key, &[FieldError::new("applications", message)]));
+    }
+    Ok(names)
+}

@@ -1,0 +1,281 @@
+//! A hub's API in this process, and a small client.
+
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+use axum::{Router, body::Body};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{HeaderMap, Request, StatusCode, header};
+use http_body_util::BodyExt;
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
+use windlass_engine::sync::Managed;
+use windlass_hub_core::{Command, ObjectKey};
+use windlass_hub_state::{
+    live::LiveState,
+    replica::{Replica, wall_clock},
+    sealing::Sealer,
+};
+use windlass_protocol::{
+    ask::{AskError, AskFailure},
+    ids::{Digest, NamespacedName},
+};
+use windlass_raft::{NoPeers, Peer, RaftConfig, RaftNode, Role};
+use windlass_source::Addresses;
+use windlass_store::{Identity, Store, StoreId, StoreOptions};
+use windlass_transport::identity::RootPin;
+
+use crate::{
+    authentication::accounts::{ADMIN_ACCOUNT, new_accounts},
+    *,
+};
+
+pub(super) const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
+pub(super) const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets";
+pub(super) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+pub(super) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+pub(super) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
+
+/// A bound on what would otherwise hang when it fails.
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(super) struct Hub {
+    pub(super) router: Router,
+    pub(super) replica: Replica,
+    pub(super) live: Arc<LiveState>,
+    pub(super) operator_key_file: PathBuf,
+    _directory: TempDir,
+}
+
+/// A response, read to its end.
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) code: u16,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Value,
+}
+
+impl Answer {
+    /// `reason: message` of a Status.
+    pub(super) fn failure(&self) -> String {
+        format!("{}: {}", self.body["reason"].as_str().unwrap_or("-"), self.body["message"].as_str().unwrap_or("-"))
+    }
+}
+
+impl Hub {
+    pub(super) async fn start() -> Self {
+        Self::with_limits(ApiLimits::default()).await
+    }
+
+    pub(super) async fn with_limits(limits: ApiLimits) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let id = StoreId::from_bytes([7; 16]);
+        let identity = Identity { cluster: id, node: 1, store: id };
+        let store = Store::create(&directory.path().join("store"), identity, &StoreOptions::default()).unwrap();
+        let live = Arc::new(LiveState::default());
+        let config = RaftConfig::new(directory.path().join("snapshots"));
+        let raft = RaftNode::start(config, store, live.clone(), Arc::new(NoPeers)).await.unwrap();
+        let peer = Peer { name: "hub-1".to_owned(), address: "hub-1:7444".to_owned() };
+        raft.bootstrap(BTreeMap::from([(1, peer)])).await.unwrap();
+        let mut status = raft.status();
+        tokio::time::timeout(PATIENCE, status.wait_for(|status| status.role == Role::Leader)).await.unwrap().unwrap();
+        let replica = Replica::new(Arc::clone(&live), raft);
+        let sealer = Arc::new(Sealer::new(&[9; 32]).unwrap());
+        found(&replica, &sealer).await;
+        // What the leader does for deletions; it ends with the test's runtime.
+        tokio::spawn(windlass_hub_planner::collect_owned(replica.clone(), CancellationToken::new()));
+        tokio::spawn(windlass_hub_planner::write_events(replica.clone(), CancellationToken::new()));
+        tokio::spawn(accounts::sweep(replica.clone(), Arc::clone(&sealer), CancellationToken::new()));
+        let operator_key_file = directory.path().join("operator.key");
+        windlass_hub_state::trust::write_private(&operator_key_file, "09".repeat(32).as_bytes()).unwrap();
+        let context = ApiContext {
+            replica: replica.clone(),
+            sealer,
+            operator_key_file: operator_key_file.clone(),
+            backend: Arc::new(Stub),
+            limits,
+            addresses: Addresses::default(),
+        };
+        Self { router: ApiServer::new(context).router(), replica, live, operator_key_file, _directory: directory }
+    }
+
+    /// Sends a request as it is.
+    pub(super) async fn send(&self, request: Request<Body>) -> http::Response<Body> {
+        TowerToHyperService::new(self.router.clone()).call(request).await.unwrap()
+    }
+
+    /// A request of the admin; `content` is the media type of the body.
+    pub(super) async fn ask(&self, method: &str, path: &str, content: &str, body: impl Into<Bytes>) -> Answer {
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::AUTHORIZATION, "Bearer admin-token")
+            .header(header::CONTENT_TYPE, content)
+            .body(Body::from(body.into()))
+            .unwrap();
+        read(self.send(request).await).await
+    }
+
+    pub(super) async fn get(&self, path: &str) -> Answer {
+        self.ask("GET", path, "", "").await
+    }
+
+    pub(super) async fn get_as(&self, path: &str, accept: &str) -> Answer {
+        let request = Request::get(path)
+            .header(header::AUTHORIZATION, "Bearer admin-token")
+            .header(header::ACCEPT, accept)
+            .body(Body::empty())
+            .unwrap();
+        read(self.send(request).await).await
+    }
+
+    pub(super) async fn post(&self, path: &str, body: &Value) -> Answer {
+        self.ask("POST", path, "application/json", body.to_string()).await
+    }
+
+    pub(super) async fn merge(&self, path: &str, patch: &Value) -> Answer {
+        self.ask("PATCH", path, "application/merge-patch+json", patch.to_string()).await
+    }
+
+    pub(super) async fn delete(&self, path: &str, options: &Value) -> Answer {
+        let body = if options.is_null() { String::new() } else { options.to_string() };
+        self.ask("DELETE", path, "application/json", body).await
+    }
+
+    /// Makes an object that must be accepted.
+    pub(super) async fn make(&self, path: &str, body: &Value) -> Value {
+        let answer = self.post(path, body).await;
+        assert_eq!(answer.code, 201, "{}", answer.body);
+        answer.body
+    }
+}
+
+pub(super) async fn read(response: http::Response<Body>) -> Answer {
+    let (parts, body) = response.into_parts();
+    let bytes = tokio::time::timeout(PATIENCE, body.collect()).await.unwrap().unwrap().to_bytes();
+    let text = || Value::String(String::from_utf8_lossy(&bytes).into_owned());
+    let body = serde_json::from_slice(&bytes).unwrap_or_else(|_| text());
+    Answer { code: parts.status.as_u16(), headers: parts.headers, body }
+}
+
+/// What `windlass-hub init` does: bootstrap, and the accounts `admin` and `guest`.
+async fn found(replica: &Replica, sealer: &Sealer) {
+    let uids = (0..3).map(|_| replica.new_uid().unwrap()).collect();
+    let (cluster_id, trust_domain) = ("c".to_owned(), "fleet.example".to_owned());
+    let bootstrap = Command::Bootstrap { cluster_id, trust_domain, uids };
+    replica.propose("init", "", Vec::new(), bootstrap).await.unwrap();
+    let accounts = [(ADMIN_ACCOUNT, "admin-token"), ("guest", "guest-token")];
+    let write = new_accounts(sealer, replica.new_uid().unwrap(), &accounts).unwrap();
+    replica.propose("init", "", Vec::new(), Command::Write { writes: vec![write] }).await.unwrap();
+}
+
+/// A hub around the API with known answers.
+struct Stub;
+
+impl Backend for Stub {
+    fn hub_objects<'a>(
+        &'a self,
+        _application: &'a NamespacedName,
+    ) -> BoxFuture<'a, Result<Vec<(ObjectKey, Managed)>, BackendError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn detail(&self, _: &Digest) -> Option<String> {
+        None
+    }
+
+    fn manifests<'a>(&'a self, _: &'a NamespacedName) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "data": {"a": "eA=="}});
+        Box::pin(async { Ok(vec![secret]) })
+    }
+
+    fn authorship<'a>(
+        &'a self,
+        _: &'a str,
+        source: &'a windlass_protocol::resource::ApplicationSource,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Option<windlass_source::Authorship>, BackendError>> {
+        let said = windlass_source::Authorship { message: source.repo_url.clone(), ..Default::default() };
+        let is_away = source.repo_url.ends_with("away");
+        Box::pin(async move { if is_away { Err(BackendError::Unavailable("away".into())) } else { Ok(Some(said)) } })
+    }
+
+    fn preview<'a>(
+        &'a self,
+        _: &'a NamespacedName,
+        application: Value,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
+        Box::pin(async { Ok(vec![application]) })
+    }
+
+    fn generate<'a>(&'a self, _: &'a str, set: Value) -> BoxFuture<'a, Result<MadeBySet, BackendError>> {
+        let list = json!({"items": [set]}).to_string().into();
+        Box::pin(async { Ok(MadeBySet { list, warnings: vec!["one is refused".to_owned()] }) })
+    }
+
+    fn check_repository<'a>(
+        &'a self,
+        url: &'a str,
+        given: RepositoryFields,
+    ) -> BoxFuture<'a, Result<Option<String>, BackendError>> {
+        Box::pin(async move { Ok((given.text("password") != "right").then(|| format!("repository {url}: no"))) })
+    }
+
+    fn deliver_webhook(&self, headers: HeaderMap, body: Bytes) -> BoxFuture<'_, Result<String, BackendError>> {
+        let event = headers.get("X-GitHub-Event").map(|value| value.to_str().unwrap().to_owned());
+        Box::pin(async move {
+            let event = event.ok_or_else(|| BackendError::Unauthorized("no event".to_owned()))?;
+            Ok(format!("{event} with {} bytes", body.len()))
+        })
+    }
+
+    fn join_token<'a>(
+        &'a self,
+        (subject, _): (&'a str, &'a str),
+        cluster: &'a str,
+        expires_in: Duration,
+    ) -> BoxFuture<'a, Result<JoinToken, BackendError>> {
+        let token = format!("{cluster} for {subject} in {} s", expires_in.as_secs());
+        let (root_pin, hubs) = ("sha256:00".to_owned(), vec!["hub:7443".to_owned()]);
+        Box::pin(async { Ok(JoinToken { token, expires_at: wall_clock(), root_pin, hubs }) })
+    }
+
+    fn root_pin(&self) -> RootPin {
+        format!("sha256:{}", "0".repeat(64)).parse().unwrap()
+    }
+
+    fn sessions(&self) -> usize {
+        3
+    }
+
+    fn ask_agent<'a>(&'a self, _: &'a str, _: ScopedRequest) -> BoxFuture<'a, Result<crate::Answer, AskError>> {
+        Box::pin(async { Err(AskError::new(AskFailure::Unreachable, "nobody is connected")) })
+    }
+
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, BackendError>> {
+        let pieces = futures::stream::iter([Ok(Bytes::from_static(b"first ")), Ok(Bytes::from_static(b"second"))]);
+        Box::pin(async move {
+            Ok(BackupStream { name: "20260102-030405.windlass-backup".to_owned(), pieces: Box::pin(pieces) })
+        })
+    }
+}
+
+pub(super) fn application(name: &str) -> Value {
+    json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name},
+        "spec": {
+            "project": "default", "source": {"repoURL": "https://git.example/r", "path": "a"},
+            "destination": {"name": "c", "namespace": "n"},
+        },
+    })
+}
+
+pub(super) fn config_map(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"a": "1"}})
+}
+
+pub(super) const CREATED: u16 = StatusCode::CREATED.as_u16();

@@ -1,0 +1,320 @@
+//! Local accounts, tokens and sessions, and what does not get in.
+
+use axum::body::Body;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::{Request, header};
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use windlass_hub_core::{Command, STATE_VERSION};
+use windlass_protocol::resource::Kind;
+
+use super::fixture::{Answer, Hub, PATIENCE, read};
+use crate::Remote;
+
+const CONFIG_MAPS: &str = "/api/v1/namespaces/argocd/configmaps";
+const SECRETS: &str = "/api/v1/namespaces/argocd/secrets";
+const PROJECTS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
+const WHO: &str = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
+const PASSWORD: &str = "correct horse";
+
+/// `alice` signs in, `ci` has tokens; they and `admin` have [`PASSWORD`].
+async fn hub() -> Hub {
+    let (hub, hash) = (Hub::start().await, bcrypt::hash(PASSWORD, 4).unwrap());
+    let data = json!({"accounts.alice": "login", "accounts.ci": "apiKey"});
+    hub.make(
+        CONFIG_MAPS,
+        &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data}),
+    )
+    .await;
+    let data = json!({"admin.password": hash, "accounts.alice.password": hash, "accounts.ci.password": hash});
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "argocd-secret"}, "stringData": data});
+    hub.make(SECRETS, &secret).await;
+    hub
+}
+
+async fn set(hub: &Hub, key: &str, value: &str) {
+    assert_eq!(hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {key: value}})).await.code, 200);
+}
+
+async fn call(hub: &Hub, line: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+    let (method, path) = line.split_once(' ').unwrap();
+    let remote = Remote { address: ([127, 0, 0, 1], 1).into(), certificate: None, stopping: CancellationToken::new() };
+    let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    read(hub.send(request.extension(remote).body(Body::from(body.to_string())).unwrap()).await).await
+}
+
+async fn with_token(hub: &Hub, token: &str, line: &str, body: Value) -> Answer {
+    call(hub, line, &[("authorization", &format!("Bearer {token}"))], body).await
+}
+
+/// A name, or the code of the refusal.
+async fn who(hub: &Hub, headers: &[(&str, &str)]) -> String {
+    let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
+    let answer = call(hub, WHO, headers, review).await;
+    answer.body["status"]["userInfo"]["username"].as_str().map_or_else(|| answer.code.to_string(), str::to_owned)
+}
+
+async fn whose(hub: &Hub, token: &str) -> String {
+    who(hub, &[("authorization", &format!("Bearer {token}"))]).await
+}
+
+async fn log_in(hub: &Hub, name: &str, password: &str) -> Answer {
+    call(hub, "POST /api/v1/session", &[], json!({"username": name, "password": password})).await
+}
+
+fn token(answer: Answer) -> String {
+    answer.body["token"].as_str().unwrap_or_else(|| panic!("{answer:?}")).to_owned()
+}
+
+fn cookie(answer: &Answer) -> &str {
+    answer.headers[header::SET_COOKIE].to_str().unwrap().split(';').next().unwrap()
+}
+
+fn kept(hub: &Hub, prefix: &str) -> Vec<String> {
+    let state = hub.replica.state();
+    state
+        .objects(Kind::Secret, None)
+        .map(|(key, _)| key.name.name.clone())
+        .filter(|it| it.starts_with(prefix))
+        .collect()
+}
+
+async fn swept(hub: &Hub, prefix: &str) {
+    let mut revisions = hub.live.revision();
+    while !kept(hub, prefix).is_empty() {
+        tokio::time::timeout(PATIENCE, revisions.changed()).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_password_needs_an_enabled_account_that_may_log_in() {
+    let hub = hub().await;
+    let refusal = log_in(&hub, "alice", "wrong").await;
+    assert_eq!(refusal.code, 401);
+    for (name, password) in [("nobody", PASSWORD), ("ci", PASSWORD), ("guest", PASSWORD), ("admin", "guest-token")] {
+        assert_eq!(log_in(&hub, name, password).await.body, refusal.body, "{name}");
+    }
+    for (name, key, value) in [("alice", "accounts.alice.enabled", "nope"), ("admin", "admin.enabled", "false")] {
+        let session = token(log_in(&hub, name, PASSWORD).await);
+        assert_eq!(whose(&hub, &session).await, name);
+        set(&hub, key, value).await;
+        assert_eq!((whose(&hub, &session).await.as_str(), log_in(&hub, name, PASSWORD).await.code), ("401", 401));
+    }
+    set(&hub, "accounts.guest.enabled", "false").await;
+    assert_eq!([whose(&hub, "guest-token").await, whose(&hub, "admin-token").await], ["401", "admin"]);
+    let listed = hub.get("/apis/windlass.io/v1alpha1/accounts").await;
+    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("accounts.alice.enabled"));
+}
+
+#[tokio::test]
+async fn the_audit_names_tokens_by_id_and_tells_when_a_dead_one_is_used() {
+    let hub = hub().await;
+    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+    let tokens = "/apis/windlass.io/v1alpha1/accounts/ci/tokens";
+    let nightly = token(hub.post(tokens, &json!({"id": "nightly"})).await);
+    assert_eq!(hub.delete(&format!("{tokens}/nightly"), &json!({})).await.code, 200);
+    assert_eq!(whose(&hub, &nightly).await, "401");
+    let records = hub.get("/apis/windlass.io/v1alpha1/auditrecords").await.body.to_string();
+    for words in ["tokens of ci: nightly", r#"\"nightly\" -> \"\""#, "unknown, revoked or expired"] {
+        assert!(records.contains(words), "{words}: {records}");
+    }
+    assert!(!records.contains(&nightly));
+}
+
+#[tokio::test]
+async fn a_password_without_its_account_is_warned_of() {
+    let hub = hub().await;
+    hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {"accounts.alice": null}})).await;
+    let listed = hub.get("/apis/windlass.io/v1alpha1/accounts").await;
+    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("accounts.alice.password: there is no such"));
+}
+
+#[tokio::test]
+async fn a_repository_with_the_name_of_the_settings_sets_no_password() {
+    let hub = hub().await;
+    let label = json!({"metadata": {"labels": {"argocd.argoproj.io/secret-type": "repository"}}});
+    assert_eq!(hub.merge(&format!("{SECRETS}/argocd-secret"), &label).await.code, 200);
+    assert_eq!(log_in(&hub, "admin", PASSWORD).await.code, 401);
+}
+
+#[tokio::test]
+async fn guesses_are_bounded_by_name_and_address_and_tokens_still_pass() {
+    let hub = hub().await;
+    for name in ["admin", "nobody"] {
+        let answers = futures::future::join_all((0..8).map(|_| log_in(&hub, name, "wrong"))).await;
+        assert_eq!(answers.iter().filter(|answer| answer.code == 401).count(), 5, "{name}");
+        assert_eq!(log_in(&hub, name, PASSWORD).await.code, 429);
+    }
+    let answers = futures::future::join_all((0..8).map(|_| log_in(&hub, "alice", PASSWORD))).await;
+    assert!(answers.iter().all(|answer| answer.code == 200), "right ones do not count: {answers:?}");
+    for number in 0..30 {
+        log_in(&hub, &format!("user{number}"), "wrong").await;
+    }
+    for _ in 0..60 {
+        assert_eq!(whose(&hub, "wrong").await, "401");
+    }
+    assert_eq!((log_in(&hub, "alice", PASSWORD).await.code, whose(&hub, "wrong").await.as_str()), (429, "429"));
+    assert_eq!(token(log_in(&hub, "admin", "admin-token").await), "admin-token");
+}
+
+#[tokio::test]
+async fn a_new_password_takes_the_old_one_and_ends_its_sessions() {
+    let hub = hub().await;
+    set(&hub, "passwordPattern", " ").await;
+    let session = token(log_in(&hub, "alice", PASSWORD).await);
+    for (name, current, new, code) in [
+        ("admin", PASSWORD, "battery staple", 403),
+        ("", "wrong", "battery staple", 400),
+        ("", &session, "battery staple", 400),
+        ("", PASSWORD, "a b", 400),
+        ("", PASSWORD, "batterystaple", 400),
+        ("", PASSWORD, "battery staple", 200),
+    ] {
+        let question = json!({"name": name, "currentPassword": current, "newPassword": new});
+        let answer = with_token(&hub, &session, "PUT /api/v1/account/password", question).await;
+        assert_eq!(answer.code, code, "{new}: {answer:?}");
+    }
+    assert_eq!((whose(&hub, &session).await.as_str(), log_in(&hub, "alice", PASSWORD).await.code), ("401", 401));
+    // Or the password of before would bring it back.
+    swept(&hub, "windlass-session-").await;
+    assert_eq!(log_in(&hub, "alice", "battery staple").await.code, 200);
+    assert_eq!(log_in(&hub, "admin", PASSWORD).await.code, 200, "other keys of the Secret stay");
+}
+
+#[tokio::test]
+async fn a_cookie_writes_only_with_its_csrf_token_and_ends_at_logout() {
+    let hub = hub().await;
+    let alice = json!({"username": "alice", "password": PASSWORD});
+    let begin = async |site| call(&hub, "POST /auth/session", &[("sec-fetch-site", site)], alice.clone()).await;
+    assert_eq!(begin("cross-site").await.code, 403);
+    let (first, other) = (begin("same-origin").await, begin("same-origin").await);
+    assert!(first.headers[header::SET_COOKIE].to_str().unwrap().ends_with("HttpOnly; Secure; SameSite=Strict"));
+    let [csrf, other_csrf] = [&first, &other].map(|it| ("x-csrf-token", it.body["csrfToken"].as_str().unwrap()));
+    let renewed = call(&hub, "GET /auth/session", &[("cookie", cookie(&first))], json!({})).await;
+    let own = ("cookie", cookie(&renewed));
+    assert_eq!(call(&hub, "GET /api/v1/session/userinfo", &[own], json!({})).await.body["username"], "alice");
+    assert_eq!([who(&hub, &[own]).await, who(&hub, &[own, other_csrf]).await], ["403", "403"]);
+    assert_eq!(call(&hub, "DELETE /auth/session", &[own], json!({})).await.code, 403);
+    assert_eq!(who(&hub, &[own, csrf]).await, "alice");
+    assert_eq!(call(&hub, "DELETE /auth/session", &[own, csrf], json!({})).await.body, json!({"logoutURL": null}));
+    assert_eq!(who(&hub, &[("cookie", cookie(&first)), csrf]).await, "401");
+    assert_eq!(call(&hub, "GET /auth/session", &[own], json!({})).await.body["loggedIn"], false);
+    assert_eq!(who(&hub, &[("cookie", cookie(&other)), other_csrf]).await, "alice");
+}
+
+#[tokio::test]
+async fn argos_cookie_serves_scripts_and_no_other_site() {
+    let hub = hub().await;
+    let session = log_in(&hub, "admin", PASSWORD).await;
+    let (own, write) = (("cookie", cookie(&session)), "POST /api/v1/account/ci/token");
+    for (from, code) in
+        [(("user-agent", "curl"), 200), (("sec-fetch-site", "same-site"), 401), (("origin", "null"), 401)]
+    {
+        assert_eq!(call(&hub, write, &[own, from], json!({})).await.code, code, "{from:?}");
+    }
+    assert_eq!(call(&hub, "DELETE /api/v1/session", &[own], json!({})).await.code, 200);
+    assert_eq!(call(&hub, write, &[own], json!({})).await.code, 401);
+}
+
+#[tokio::test]
+async fn a_ticket_is_good_for_one_thing_and_cannot_be_prolonged() {
+    let hub = hub().await;
+    let given = call(&hub, "POST /auth/token", &[], json!({"username": "alice", "password": PASSWORD})).await.body;
+    let [short, renewal] = ["token", "refreshToken"].map(|field| given[field].as_str().unwrap());
+    assert_eq!([whose(&hub, renewal).await, whose(&hub, &short.replacen('.', ".9", 1)).await], ["401", "401"]);
+    for field in ["token", "refreshToken"] {
+        assert_eq!(call(&hub, "POST /auth/token", &[], json!({field: short})).await.code, 401, "{field}");
+    }
+    let next = token(call(&hub, "POST /auth/token", &[], json!({"refreshToken": renewal})).await);
+    assert_eq!(whose(&hub, &next).await, "alice");
+}
+
+#[tokio::test]
+async fn tokens_expire_and_are_revoked_one_by_one_with_their_sessions() {
+    let hub = hub().await;
+    let issue = async |name: &str, body: Value| hub.post(&format!("/api/v1/account/{name}/token"), &body).await;
+    let brief = token(issue("ci", json!({"expiresIn": "1"})).await);
+    let (one, two) = tokio::join!(issue("ci", json!({"id": "one"})), issue("ci", json!({"expiresIn": 3600})));
+    let (one, two) = (token(one), token(two));
+    for (name, body) in [("ci", json!({"id": "one"})), ("ci", json!({"expiresIn": -1})), ("alice", json!({}))] {
+        assert_eq!(issue(name, body).await.code, 400);
+    }
+    assert_eq!(with_token(&hub, &two, "POST /api/v1/account/ci/token", json!({})).await.code, 403);
+    // Once a session of a second is swept, the second of the token is over, too.
+    set(&hub, "users.session.duration", "1s").await;
+    let session = token(log_in(&hub, "alice", PASSWORD).await);
+    swept(&hub, "windlass-session-").await;
+    assert_eq!([whose(&hub, &brief).await, whose(&hub, &session).await], ["401", "401"]);
+
+    set(&hub, "users.session.duration", "1h").await;
+    let session = token(call(&hub, "POST /auth/token", &[], json!({"token": one})).await);
+    assert_eq!([whose(&hub, &one).await, whose(&hub, &session).await], ["ci", "ci"]);
+    assert_eq!(hub.delete("/api/v1/account/ci/token/one", &Value::Null).await.code, 200);
+    assert_eq!([whose(&hub, &one).await, whose(&hub, &session).await, whose(&hub, &two).await], ["401", "401", "ci"]);
+    set(&hub, "accounts.ci", "login").await;
+    assert_eq!(whose(&hub, &two).await, "401");
+    assert_eq!(hub.delete("/api/v1/account/admin/token/admin", &Value::Null).await.code, 400);
+}
+
+#[tokio::test]
+async fn no_edit_moves_a_token_to_another_role() {
+    let hub = hub().await;
+    let roles = async |roles: Value| {
+        assert_eq!(hub.merge(&format!("{PROJECTS}/default"), &json!({"spec": {"roles": roles}})).await.code, 200);
+    };
+    let issue = async || hub.post("/api/v1/projects/default/roles/ci/token", &json!({"id": "one"})).await;
+    assert_eq!(issue().await.code, 404);
+    roles(json!([{"name": "ci"}])).await;
+    let made = issue().await;
+    let boss = json!({"name": "boss", "jwtTokens": [{"id": "one", "iat": made.body["issuedAt"]}]});
+    let first = token(made);
+    assert_eq!(whose(&hub, &first).await, "proj:default:ci");
+    roles(json!([boss])).await;
+    assert_eq!(whose(&hub, &first).await, "401");
+    swept(&hub, "windlass-tokens-").await;
+    roles(json!([{"name": "ci"}, boss])).await;
+    assert_eq!(whose(&hub, &first).await, "401", "a new role of the same name");
+
+    let second = token(issue().await);
+    let path = format!("{SECRETS}/{}", kept(&hub, "windlass-tokens-")[0]);
+    let content = STANDARD.decode(hub.get(&path).await.body["data"]["content"].as_str().unwrap()).unwrap();
+    let content = String::from_utf8(content).unwrap();
+    assert!(!content.contains(&second));
+    for (content, expected) in [(content.replace("\"ci\"", "\"boss\""), "401"), (content, "proj:default:ci")] {
+        assert_eq!(hub.merge(&path, &json!({"stringData": {"content": content}})).await.code, 200);
+        assert_eq!(whose(&hub, &second).await, expected);
+    }
+    assert_eq!(hub.delete("/api/v1/projects/default/roles/ci/token/0?id=one", &Value::Null).await.code, 200);
+    assert_eq!(whose(&hub, &second).await, "401");
+}
+
+#[tokio::test]
+async fn one_account_cannot_take_all_sessions() {
+    let hub = hub().await;
+    let other = token(log_in(&hub, "alice", PASSWORD).await);
+    for _ in 0..102 {
+        assert_eq!(call(&hub, "POST /auth/session", &[], json!({"token": "guest-token"})).await.code, 200);
+    }
+    assert_eq!((kept(&hub, "windlass-session-").len(), whose(&hub, &other).await.as_str()), (101, "alice"));
+}
+
+#[tokio::test]
+async fn single_sign_on_says_what_is_wrong_and_leads_nowhere_else() {
+    let hub = hub().await;
+    for (config, words) in [
+        ("", "has no oidc.config"),
+        ("[", "write a map"),
+        ("{issuer: 'ftp://127.0.0.1', clientID: a}", "issuer must be a URL with https"),
+        ("{issuer: 'https://127.0.0.1:1'}", "clientID is required"),
+        ("{issuer: 'https://127.0.0.1:1', clientID: '$windlass-accounts:admin'}", "clientID names no key"),
+    ] {
+        set(&hub, "oidc.config", config).await;
+        let failure = hub.get("/auth/login").await.failure();
+        assert!(failure.contains(words), "{config}: {failure}");
+    }
+    for url in ["https://a.example", "//a.example", "/%5Ca.example", "/%09/a.example"] {
+        assert!(hub.get(&format!("/auth/login?return_url={url}")).await.failure().contains("return_url"), "{url}");
+    }
+}

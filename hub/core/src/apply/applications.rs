@@ -1,0 +1,10 @@
+//! Commands that change Applications, their assignments and their ApplicationSets.
+
+pub(crate) mod app_of_apps;
+pub(crate) mod assignments;
+pub(crate) mod operations;
+pub(crate) mod plans;
+pub(crate) mod reports;
+pub(crate) mod rerendering;
+pub(crate) mod sets;
+pub(crate) mod sources;

@@ -1,0 +1,165 @@
+//! Applications that the hub syncs itself: what must outlive a leader, and the part of them that an agent runs.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use windlass_protocol::{
+    ids::{Incarnation, NamespacedName},
+    message::{AssignmentPolicy, AssignmentReceipt, BundleRef, Cascade, Tombstone},
+    resource::{IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind},
+};
+
+use crate::{
+    app_of_apps::{self, ParentRecord},
+    apply::Transaction,
+    command::{Rejection, TargetChange},
+    effect::Effect,
+    state::{AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, is_proven},
+};
+
+/// Bytes of one resume point: an inventory of thousands of objects.
+const RESUME_BYTES_MAX: usize = 768 * 1024;
+
+impl Transaction {
+    /// The hub stands for a cluster as soon as something is assigned to it.
+    pub(in crate::apply) fn know_hub_cluster(&mut self, cluster: &str) {
+        if cluster == app_of_apps::CLUSTER && self.state.cluster(cluster).is_none() {
+            self.state.clusters.insert_mut(cluster.to_owned(), Arc::new(ClusterRecord::default()));
+        }
+    }
+
+    pub(in crate::apply) fn keep_parent(
+        &mut self,
+        application: &NamespacedName,
+        uid: &str,
+        incarnation: Incarnation,
+        resume: &str,
+    ) -> Result<(), Rejection> {
+        let size = resume.len();
+        if size > RESUME_BYTES_MAX {
+            return Err(Rejection::Invalid(format!("a resume point of {size} bytes; the limit is {RESUME_BYTES_MAX}")));
+        }
+        let record = self.own_record(application, uid, incarnation)?;
+        self.put_parent(application, ParentRecord { resume: resume.to_owned(), ..record });
+        Ok(())
+    }
+
+    pub(in crate::apply) fn assign_part(
+        &mut self,
+        application: &NamespacedName,
+        uid: &str,
+        incarnation: Incarnation,
+        (cluster, bundle, policy): (&str, &BundleRef, &AssignmentPolicy),
+    ) -> Result<(), Rejection> {
+        let record = self.own_record(application, uid, incarnation)?;
+        let whole = self.state.assignment(application).filter(|whole| whole.uid == uid).cloned();
+        let whole = whole.ok_or_else(|| Rejection::Precondition(format!("{application} is not assigned any more")))?;
+        if self.state.cluster(cluster).is_none() {
+            return Err(Rejection::Precondition(format!("cluster {cluster} is not registered")));
+        }
+        let known = record.part.filter(|part| part.cluster == cluster);
+        let before = known.as_ref().and_then(|part| part.released.clone());
+        let ordinal = known.as_ref().map_or(whole.ordinal, |part| part.ordinal).next();
+        let part = AssignmentRecord {
+            cluster: cluster.to_owned(),
+            target: Some(bundle.clone()),
+            released: Some(bundle.clone()),
+            last_good: before,
+            ordinal,
+            policy: policy.clone(),
+            operation: None,
+            changed_at: self.next_generation(cluster),
+            receipt: known.and_then(|part| part.receipt),
+            rollout: None,
+            ..(*whole).clone()
+        };
+        self.put_parent(application, ParentRecord { part: Some(part), ..record });
+        Ok(())
+    }
+
+    /// What is remembered of an Application that the hub syncs, or ends; only the newest leader may change it.
+    fn own_record(
+        &self,
+        application: &NamespacedName,
+        uid: &str,
+        incarnation: Incarnation,
+    ) -> Result<ParentRecord, Rejection> {
+        let gone = || Rejection::Precondition(format!("the hub does not sync {application} ({uid}) any more"));
+        let hub = self.state.cluster(app_of_apps::CLUSTER).ok_or_else(gone)?;
+        if incarnation < hub.incarnation {
+            return Err(Rejection::Precondition("another hub leads and syncs now".to_owned()));
+        }
+        let assigned = self.state.assignment(application);
+        let assigned = assigned.is_some_and(|record| record.uid == uid && record.cluster == app_of_apps::CLUSTER);
+        let ends = |tombstone: &Tombstone| tombstone.application == *application && tombstone.uid == uid;
+        if !assigned && !hub.tombstones.values().any(ends) {
+            return Err(gone());
+        }
+        let known = self.state.parent(application).filter(|record| record.uid == uid);
+        Ok(known.map_or_else(
+            || ParentRecord { uid: uid.to_owned(), ..ParentRecord::default() },
+            |record| (**record).clone(),
+        ))
+    }
+
+    pub(in crate::apply) fn put_parent(&mut self, application: &NamespacedName, record: ParentRecord) {
+        self.state.parents.insert_mut(application.clone(), Arc::new(record));
+    }
+
+    /// Whether an assignment is this very Application's on `in-cluster`, whose API the hub shares.
+    pub(in crate::apply) fn is_in_cluster(&self, change: &TargetChange, record: &AssignmentRecord) -> bool {
+        let Some(cluster) = self.state.cluster(&record.cluster).filter(|_| record.uid == change.uid) else {
+            return false;
+        };
+        let object = self.state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()));
+        let claims = |object: &Arc<ObjectRecord>| {
+            let value = object.value();
+            let servers = value.pointer("/spec/servers").and_then(Value::as_array).into_iter().flatten();
+            servers.filter_map(Value::as_str).any(|server| server.trim_end_matches('/') == IN_CLUSTER_SERVER)
+        };
+        cluster.name == IN_CLUSTER_NAME || object.is_some_and(claims)
+    }
+
+    /// An assignment moves from the agent of `in-cluster` to the hub: the agent keeps what it runs until it is told otherwise.
+    pub(in crate::apply) fn take_over(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
+        self.supersede_member(application, record);
+        self.state.remove_assignment(application);
+        let part = AssignmentRecord { rollout: None, ..record.clone() };
+        self.put_parent(application, ParentRecord { uid: record.uid.clone(), resume: String::new(), part: Some(part) });
+    }
+
+    /// The agent's part of an Application ends with the whole.
+    pub(in crate::apply) fn end_part(&mut self, application: &NamespacedName, cascade: Cascade) {
+        let Some(record) = self.state.parent(application).cloned() else { return };
+        let Some(part) = &record.part else { return };
+        self.bury(application, part, cascade);
+        self.put_parent(application, ParentRecord { part: None, ..(*record).clone() });
+    }
+
+    /// The cluster of an agent's part is gone.
+    pub(in crate::apply) fn forget_part(&mut self, application: &NamespacedName) {
+        if let Some(record) = self.state.parent(application).cloned() {
+            self.put_parent(application, ParentRecord { part: None, ..(*record).clone() });
+        }
+    }
+
+    /// A receipt about the agent's part of an Application that the hub syncs.
+    pub(in crate::apply) fn part_receipt(&mut self, cluster: &str, receipt: &AssignmentReceipt) {
+        let application = &receipt.application;
+        let Some(record) = self.state.parent(application).cloned() else { return };
+        let Some(mut part) = record.part.clone().filter(|part| part.cluster == cluster && part.uid == receipt.uid)
+        else {
+            return;
+        };
+        if receipt.ordinal > part.ordinal {
+            return;
+        }
+        if is_proven(self.state.meta.version, &part, receipt) {
+            part.last_good.clone_from(&part.released);
+        }
+        part.receipt = Some(receipt.clone());
+        self.put_parent(application, ParentRecord { part: Some(part), ..(*record).clone() });
+        let (cluster, application) = (app_of_apps::CLUSTER.to_owned(), application.clone());
+        self.effects.push(Effect::Refresh { cluster, application, hard: false });
+    }
+}

@@ -1,0 +1,338 @@
+//! Assignments: what each cluster should run, how it changes, and how it ends. Absence is never deletion: only a tombstone,
+//! made here, ends an assignment on its cluster.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    ids::{Generation, NamespacedName, OperationId, Ordinal},
+    json, manifest,
+    message::{Cascade, Tombstone},
+    resource::{Kind, RESOURCES_FINALIZER, RESOURCES_FINALIZER_FOREGROUND, RolloutCause},
+};
+
+use crate::{
+    app_of_apps,
+    apply::{Transaction, objects::drop_resource_finalizers, within_limit},
+    command::{Rejection, TargetChange},
+    feature::Feature,
+    state::{AssignmentRecord, ClusterRecord, ObjectKey},
+    status::{self, operation::Reported},
+};
+
+/// Assignments of one cluster: an agent holds all of them in memory.
+const ASSIGNMENTS_PER_CLUSTER_MAX: usize = 1_000;
+
+/// An assignment on its way to another content.
+pub(in crate::apply) struct Draft {
+    before: Option<Arc<AssignmentRecord>>,
+    pub(in crate::apply) record: AssignmentRecord,
+    /// Its target has another digest.
+    pub(in crate::apply) is_new: bool,
+}
+
+impl Transaction {
+    pub(in crate::apply) fn targets(
+        &mut self,
+        rollout: &NamespacedName,
+        rollout_uid: &str,
+        owner: &ObjectKey,
+        cause: RolloutCause,
+        changes: &[TargetChange],
+    ) -> Result<(), Rejection> {
+        within_limit(changes.len())?;
+        let mut members = Vec::new();
+        for change in changes {
+            let key = ObjectKey::new(
+                Kind::Application,
+                change.application.namespace.as_str(),
+                change.application.name.as_str(),
+            );
+            // A planner may be behind: what it says about another object of the same name, or one that goes, is void.
+            let current = self.state.object(&key).is_some_and(|record| record.uid == change.uid && !record.deleting);
+            if !current {
+                continue;
+            }
+            if self.target(change)? {
+                members.push(change.application.clone());
+            }
+            self.note_conditions(change);
+            self.dirty_applications.insert(change.application.clone());
+        }
+        if !members.is_empty() {
+            self.begin_rollout(rollout, rollout_uid, owner, cause, &members)?;
+        }
+        Ok(())
+    }
+
+    /// Takes over what the planner found; says whether the target digest changed.
+    fn target(&mut self, change: &TargetChange) -> Result<bool, Rejection> {
+        let Some(draft) = self.draft(change)? else { return Ok(false) };
+        let is_new = draft.is_new;
+        self.keep_draft(&change.application, draft);
+        Ok(is_new)
+    }
+
+    /// The assignment as the planner wants it; `None` where there is no cluster for it.
+    pub(in crate::apply) fn draft(&mut self, change: &TargetChange) -> Result<Option<Draft>, Rejection> {
+        let Some(cluster) = &change.cluster else { return Ok(None) };
+        self.know_hub_cluster(cluster);
+        if self.state.cluster(cluster).is_none() {
+            return Ok(None);
+        }
+        let known = self.state.assignment(&change.application).cloned();
+        let moved = known.as_ref().is_some_and(|record| record.cluster != *cluster || record.uid != change.uid);
+        match &known {
+            Some(record) if moved && cluster == app_of_apps::CLUSTER && self.is_in_cluster(change, record) => {
+                self.take_over(&change.application, record);
+            }
+            // As Argo CD: what a former destination runs stays there, without an owner.
+            Some(_) if moved => self.end_assignment(&change.application, Cascade::Orphan),
+            _ => {}
+        }
+        let before = known.filter(|_| !moved);
+        let mut record = if let Some(record) = &before {
+            (**record).clone()
+        } else {
+            let count = self.state.assignments_of(cluster).count();
+            if count >= ASSIGNMENTS_PER_CLUSTER_MAX {
+                return Err(Rejection::Forbidden(format!(
+                    "cluster {cluster} has {count} assignments; the limit is {ASSIGNMENTS_PER_CLUSTER_MAX}"
+                )));
+            }
+            new_assignment(change, cluster)
+        };
+        let approval = std::mem::replace(&mut record.policy, change.policy.clone()).prune_approval;
+        record.namespace.clone_from(&change.namespace);
+        record.tracking_name.clone_from(&change.tracking_name);
+        // The same bundle from a later commit is no change: its revision stays the one that made it.
+        let new_digest = change.target.as_ref().map(|bundle| bundle.digest);
+        let is_new = new_digest.is_some() && new_digest != record.target.as_ref().map(|bundle| bundle.digest);
+        if is_new {
+            record.target.clone_from(&change.target);
+        } else {
+            // It is for this target: another one that loses as much asks again.
+            record.policy.prune_approval = approval;
+        }
+        Ok(Some(Draft { before, record, is_new }))
+    }
+
+    pub(in crate::apply) fn keep_draft(&mut self, application: &NamespacedName, draft: Draft) {
+        if draft.is_new {
+            // The target tells again.
+            self.state.tried.remove_mut(application);
+            let before = draft.before.as_ref().and_then(|before| before.target.as_ref());
+            self.hand_on_quarantine(application, before, &draft.record);
+            self.update_rendering(application, &draft.record);
+        }
+        if draft.before.as_deref() != Some(&draft.record) {
+            self.put_assignment(application, draft.record);
+        }
+        if draft.before.is_none() {
+            self.return_member(application);
+        }
+    }
+
+    /// Stores an assignment and tells its agent.
+    pub(in crate::apply) fn put_assignment(&mut self, application: &NamespacedName, mut record: AssignmentRecord) {
+        let cluster = record.cluster.clone();
+        record.changed_at = self.next_generation(&cluster);
+        self.state.insert_assignment(application.clone(), record);
+        self.dirty_applications.insert(application.clone());
+    }
+
+    /// Stores what the agent need not hear of.
+    pub(in crate::apply) fn keep_assignment(&mut self, application: &NamespacedName, record: AssignmentRecord) {
+        self.state.insert_assignment(application.clone(), record);
+        self.dirty_applications.insert(application.clone());
+    }
+
+    /// The agent that runs an Application, or a part of it, has to hear its rules anew.
+    pub(in crate::apply) fn tell_rules(&mut self, application: &NamespacedName) {
+        self.ruled.extend(self.state.on_agent(application).map(|record| record.cluster.clone()));
+    }
+
+    pub(in crate::apply) fn next_generation(&mut self, cluster: &str) -> Generation {
+        let Some(record) = self.state.cluster(cluster).cloned() else { return Generation::ZERO };
+        let mut record = (*record).clone();
+        record.generation = record.generation.next();
+        let generation = record.generation;
+        self.put_cluster(cluster, record);
+        self.desired.insert(cluster.to_owned(), generation);
+        generation
+    }
+
+    /// Ends an assignment by a tombstone for its agent.
+    pub(in crate::apply) fn end_assignment(&mut self, application: &NamespacedName, cascade: Cascade) {
+        let Some(record) = self.state.assignment(application).cloned() else { return };
+        self.state.remove_assignment(application);
+        self.state.candidates.remove_mut(application);
+        self.remove_member(application, &record);
+        self.bury(application, &record, cascade);
+        self.end_part(application, cascade);
+    }
+
+    pub(in crate::apply) fn bury(&mut self, application: &NamespacedName, record: &AssignmentRecord, cascade: Cascade) {
+        let generation = self.next_generation(&record.cluster);
+        if let Some(cluster) = self.state.cluster(&record.cluster).cloned() {
+            let mut cluster = (*cluster).clone();
+            let tombstone = Tombstone { application: application.clone(), uid: record.uid.clone(), cascade };
+            cluster.tombstones.insert(generation, tombstone);
+            self.put_cluster(&record.cluster, cluster);
+            // An agent that loses its memory meanwhile must know what is protected, and which hooks there are.
+            if self.state.has(Feature::Endings) && cascade != Cascade::Orphan && record.cluster != app_of_apps::CLUSTER
+            {
+                let key = (record.cluster.clone(), application.clone());
+                self.state.endings.insert_mut(key, Arc::new(record.clone()));
+            }
+        }
+    }
+
+    /// An Application began to be deleted.
+    pub(in crate::apply) fn begin_deletion(&mut self, application: &NamespacedName) {
+        let key = ObjectKey::application(application);
+        let Some(record) = self.state.object(&key).cloned() else { return };
+        let value = record.value();
+        if self.state.assignment(application).is_some() && !self.is_held(&value) {
+            self.end_assignment(application, cascade(&value));
+        }
+        self.dirty_applications.insert(application.clone());
+    }
+
+    /// An Application is gone.
+    pub(in crate::apply) fn forget_application(&mut self, application: &NamespacedName, uid: &str) {
+        self.state.tried.remove_mut(application);
+        self.state.replaced.remove_mut(application);
+        self.state.renderings.remove_mut(application);
+        self.forget_quarantine(&ObjectKey::application(application), false);
+        if self.state.assignment(application).is_some_and(|record| record.uid == uid) {
+            self.end_assignment(application, Cascade::Orphan);
+        }
+        if self.state.has(Feature::GivenUpEnds) {
+            self.give_up_end(application, uid);
+        }
+    }
+
+    /// Somebody let an Application go whose end was under way (`--cascade=orphan`, or its finalizer taken off): what is still there
+    /// stays.
+    fn give_up_end(&mut self, application: &NamespacedName, uid: &str) {
+        let is_left = |tombstone: &Tombstone| {
+            tombstone.uid == uid && tombstone.application == *application && tombstone.cascade != Cascade::Orphan
+        };
+        let clusters = self.state.clusters.iter();
+        let waiting = clusters.filter(|(_, record)| record.tombstones.values().any(is_left));
+        let waiting: Vec<String> = waiting.map(|(cluster, _)| cluster.clone()).collect();
+        for cluster in waiting {
+            self.forget_ending(&cluster, application, uid);
+            let generation = self.next_generation(&cluster);
+            let Some(record) = self.state.cluster(&cluster).cloned() else { continue };
+            let mut record = (*record).clone();
+            record.tombstones.retain(|_, tombstone| !is_left(tombstone));
+            let (application, uid) = (application.clone(), uid.to_owned());
+            record.tombstones.insert(generation, Tombstone { application, uid, cascade: Cascade::Orphan });
+            self.put_cluster(&cluster, record);
+        }
+    }
+
+    /// The end of an Application on a cluster needs nothing any more.
+    pub(in crate::apply) fn forget_ending(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
+        let key = (cluster.to_owned(), application.clone());
+        if self.state.endings.get(&key).is_some_and(|record| record.uid == uid) {
+            self.state.endings.remove_mut(&key);
+        }
+    }
+
+    fn note_conditions(&mut self, change: &TargetChange) {
+        let now = self.wall.rfc3339();
+        let version = self.state.meta.version;
+        self.edit_status(&ObjectKey::application(&change.application), |value| {
+            status::planned(value, change, version, &now)
+        });
+    }
+
+    /// Computes the status of an Application again, and finishes its deletion when nothing is left of it.
+    pub(in crate::apply) fn settle_application(&mut self, application: &NamespacedName) {
+        let key = ObjectKey::application(application);
+        let Some(record) = self.state.object(&key).cloned() else { return };
+        let mut value = record.value();
+        let is_held = record.deleting && self.is_held(&value);
+        if is_held && !self.state.has(Feature::WholeHeldStatus) {
+            status::held(&mut value, self.held_for(application), &self.wall.rfc3339());
+        } else if record.deleting && !is_held {
+            let waits_for = self.tombstone_holder(application, &record.uid);
+            let Some(online) = waits_for else {
+                drop_resource_finalizers(&mut value);
+                if manifest::finalizers(&value).is_empty() {
+                    self.remove(&key);
+                } else {
+                    self.put(&key, value, record.sealed.clone());
+                }
+                return;
+            };
+            status::deletion(&mut value, online, &self.wall.rfc3339());
+            if !online && self.state.has(Feature::UnknownWhileAway) {
+                status::unknown(&mut value);
+            }
+        } else {
+            if let Some(change) = self.planned.remove(application) {
+                let mut planned = value.get("status").cloned().unwrap_or_else(|| json!({}));
+                status::planned(&mut planned, &change, self.state.meta.version, &self.wall.rfc3339());
+                json::set(&mut value, &["status"], planned);
+            }
+            let mut reported = self.reported.remove(application).unwrap_or_default();
+            let is_answer = |one: &Reported| one.report.id.is_some() && one.report.phase.is_final();
+            if let Some(last) =
+                reported.iter().rposition(is_answer).filter(|_| self.state.has(Feature::ShownOperations))
+            {
+                // Who asked has to see the end; what the agent has begun by itself since is told with its next word.
+                reported.truncate(last + 1);
+            }
+            status::application(&mut value, &self.state.standing(application, &record.uid), &reported, self.wall);
+            if is_held {
+                status::held(&mut value, self.held_for(application), &self.wall.rfc3339());
+            }
+        }
+        self.put(&key, value, record.sealed.clone());
+    }
+
+    /// Whether a cluster still has to carry out the end of this Application, and whether its agent is connected.
+    fn tombstone_holder(&self, application: &NamespacedName, uid: &str) -> Option<bool> {
+        let holds = |tombstone: &Tombstone| tombstone.uid == uid && tombstone.application == *application;
+        let clusters = self.state.clusters.iter();
+        let mut holders = clusters.filter(|(_, record)| record.tombstones.values().any(holds));
+        let (uid, first) = holders.next()?;
+        let online = |uid: &String, record: &ClusterRecord| uid == app_of_apps::CLUSTER || record.session.is_some();
+        Some(online(uid, first) && holders.all(|(uid, record)| online(uid, record)))
+    }
+}
+
+fn new_assignment(change: &TargetChange, cluster: &str) -> AssignmentRecord {
+    AssignmentRecord {
+        uid: change.uid.clone(),
+        cluster: cluster.to_owned(),
+        tracking_name: change.tracking_name.clone(),
+        namespace: change.namespace.clone(),
+        target: None,
+        released: None,
+        last_good: None,
+        ordinal: Ordinal::ZERO,
+        policy: change.policy.clone(),
+        operation: None,
+        last_operation: OperationId::ZERO,
+        changed_at: Generation::ZERO,
+        receipt: None,
+        rollout: None,
+    }
+}
+
+/// What the finalizers of a deleted Application ask for.
+fn cascade(value: &Value) -> Cascade {
+    let finalizers = manifest::finalizers(value);
+    if finalizers.contains(&RESOURCES_FINALIZER_FOREGROUND) {
+        Cascade::Foreground
+    } else if finalizers.iter().any(|name| name.starts_with(RESOURCES_FINALIZER)) {
+        Cascade::Background
+    } else {
+        Cascade::Orphan
+    }
+}

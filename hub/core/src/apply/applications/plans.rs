@@ -1,0 +1,240 @@
+//! Plans of any size: made visible at once, carried out in parts that hold up nobody.
+//!
+//! ```text
+//! Stage ─► Stage ─► … ─► Activate ─► Proceed ─► Proceed ─► …
+//! nothing is visible     the Rollout      each carries
+//!                        and its members  one part out
+//! ```
+//!
+//! A plan without parts is one `Activate`.
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    ids::NamespacedName,
+    message::BundleRef,
+    resource::{RolloutCause, RolloutMember, RolloutStep},
+    status::{Condition, conditions},
+    time::Millis,
+};
+
+use crate::{
+    apply::{Transaction, within_limit},
+    command::{Planned, Rejection, TargetChange},
+    feature::Feature,
+    planner::asks_to_go_back,
+    state::{MemberState, ObjectKey, PlanRecord},
+};
+
+/// Members of one Rollout: the design point of one ApplicationSet on every cluster.
+pub const ROLLOUT_MEMBERS_MAX: usize = 10_000;
+pub const PLAN_PARTS_MAX: u32 = 1_000;
+/// Plans that are staged or carried out at a time.
+const PLANS_MAX: usize = 100;
+/// What nobody activates for so long, has lost its planner: to render a whole fleet may take many minutes.
+const STAGED_MAX: Millis = Millis::from_secs(3_600);
+
+/// A plan that takes effect.
+pub(in crate::apply) struct Activation<'a> {
+    pub(in crate::apply) rollout: &'a NamespacedName,
+    pub(in crate::apply) uid: &'a str,
+    pub(in crate::apply) owner: &'a ObjectKey,
+    pub(in crate::apply) cause: RolloutCause,
+    pub(in crate::apply) parts: u32,
+}
+
+impl Transaction {
+    pub(in crate::apply) fn stage(&mut self, plan: &str, part: u32, changes: &[Planned]) -> Result<(), Rejection> {
+        within_limit(changes.len())?;
+        if part >= PLAN_PARTS_MAX {
+            return Err(Rejection::Invalid(format!("part {part} of a plan; the limit is {PLAN_PARTS_MAX} parts")));
+        }
+        match self.state.plans.get(plan) {
+            Some(known) if known.next.is_some() => {
+                return Err(Rejection::Precondition(format!("plan {plan} has begun: plan again")));
+            }
+            None if self.state.plans.size() >= PLANS_MAX => self.make_room()?,
+            _ => {}
+        }
+        let record = PlanRecord { staged_at: self.state.meta.now, ..PlanRecord::default() };
+        self.state.plans.insert_mut(plan.to_owned(), Arc::new(record));
+        self.state.staged.insert_mut((plan.to_owned(), part), Arc::new(changes.to_vec()));
+        Ok(())
+    }
+
+    pub(in crate::apply) fn activate(&mut self, plan: &Activation<'_>, changes: &[Planned]) -> Result<(), Rejection> {
+        within_limit(changes.len())?;
+        let mut parts = Vec::new();
+        for part in 0..plan.parts {
+            let staged = self.state.staged.get(&(plan.uid.to_owned(), part)).cloned();
+            let missing =
+                || Rejection::Precondition(format!("part {part} of plan {} is missing: plan again", plan.uid));
+            parts.push(staged.ok_or_else(missing)?);
+        }
+        let all = parts.iter().flat_map(|part| part.iter()).chain(changes);
+        let revision = |planned: &Planned| planned.change.target.as_ref().map(|bundle| bundle.revision.clone());
+        let revision = all.clone().find_map(revision).unwrap_or_default();
+        let mut members = Vec::new();
+        for planned in all {
+            // Members of a gated Rollout are frozen when it begins.
+            let cluster = planned.change.cluster.as_deref().unwrap_or_default();
+            if self.gated_by(&planned.change.application, cluster).is_none() {
+                members.extend(self.member(planned));
+            }
+        }
+        if members.len() > ROLLOUT_MEMBERS_MAX {
+            let count = members.len();
+            return Err(Rejection::Invalid(format!(
+                "{count} members of a Rollout; the limit is {ROLLOUT_MEMBERS_MAX}"
+            )));
+        }
+        members.sort_by(|a, b| a.application.cmp(&b.application));
+        let rollout = (!members.is_empty()).then(|| plan.rollout.clone());
+        if let Some(name) = &rollout {
+            let steps = vec![RolloutStep { members }];
+            self.open_rollout(name, plan.uid, (plan.owner, plan.cause, revision), steps)?;
+            self.forget_finished(name, plan.owner);
+        }
+        if plan.parts > 0 {
+            let staged_at = self.state.meta.now;
+            let record = PlanRecord { staged_at, rollout: rollout.clone(), parts: plan.parts, next: Some(0) };
+            self.state.plans.insert_mut(plan.uid.to_owned(), Arc::new(record));
+        }
+        self.carry_out(rollout.as_ref(), changes);
+        Ok(())
+    }
+
+    pub(in crate::apply) fn proceed(&mut self, plan: &str, part: u32) -> Result<(), Rejection> {
+        let record = self.state.plans.get(plan).filter(|record| record.next == Some(part)).cloned();
+        let record =
+            record.ok_or_else(|| Rejection::Precondition(format!("part {part} of plan {plan} is not the next one")))?;
+        let key = (plan.to_owned(), part);
+        let changes = self.state.staged.get(&key).cloned().unwrap_or_default();
+        self.state.staged.remove_mut(&key);
+        let next = part.saturating_add(1);
+        if next < record.parts {
+            let record = PlanRecord { next: Some(next), ..(*record).clone() };
+            self.state.plans.insert_mut(plan.to_owned(), Arc::new(record));
+        } else {
+            self.state.plans.remove_mut(plan);
+        }
+        self.carry_out(record.rollout.as_ref(), &changes);
+        Ok(())
+    }
+
+    /// Time has passed: parts that no planner comes back to are forgotten.
+    pub(in crate::apply) fn forget_plans(&mut self) {
+        let now = self.state.meta.now;
+        let plans = self.state.plans.iter();
+        let lost = plans.filter(|(_, record)| record.next.is_none() && record.staged_at.plus(STAGED_MAX) <= now);
+        let lost: Vec<String> = lost.map(|(uid, _)| uid.clone()).collect();
+        lost.iter().for_each(|uid| self.forget_plan(uid));
+    }
+
+    /// A planner stages few plans at a time: the oldest that nobody has activated is that of an earlier one.
+    fn make_room(&mut self) -> Result<(), Rejection> {
+        let staged = self.state.plans.iter().filter(|(_, record)| record.next.is_none());
+        let oldest = staged.min_by_key(|(uid, record)| (record.staged_at, *uid)).map(|(uid, _)| uid.clone());
+        let oldest = oldest
+            .ok_or_else(|| Rejection::Precondition(format!("{PLANS_MAX} plans are carried out: try again later")))?;
+        self.forget_plan(&oldest);
+        Ok(())
+    }
+
+    fn forget_plan(&mut self, uid: &str) {
+        self.state.plans.remove_mut(uid);
+        let all = (uid.to_owned(), 0)..=(uid.to_owned(), u32::MAX);
+        let parts: Vec<_> = self.state.staged.range(all).map(|(part, _)| part.clone()).collect();
+        for part in parts {
+            self.state.staged.remove_mut(&part);
+        }
+    }
+
+    /// Whether the Application and what it is to run are as the planner saw them.
+    fn is_current(&self, planned: &Planned) -> bool {
+        let change = &planned.change;
+        let object = self.state.object(&ObjectKey::application(&change.application));
+        let target = self.state.assignment(&change.application).and_then(|record| record.target.as_ref());
+        target.map(|bundle| bundle.digest) == planned.replaces
+            && object.is_some_and(|object| {
+                object.uid == change.uid && object.generation == planned.generation && !object.deleting
+            })
+    }
+
+    /// The member of a Rollout that a change is, where it brings another digest.
+    fn member(&self, planned: &Planned) -> Option<RolloutMember> {
+        let change = &planned.change;
+        let (cluster, target) = (change.cluster.as_ref()?, change.target.as_ref()?);
+        let known = self.state.assignment(&change.application);
+        let known = known.filter(|record| record.cluster == *cluster && record.uid == change.uid);
+        let same = known.and_then(|record| record.target.as_ref()).is_some_and(|bundle| bundle.digest == target.digest);
+        let is_held = self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
+        (!same && !is_held && self.is_current(planned)).then(|| RolloutMember {
+            application: change.application.clone(),
+            cluster: cluster.clone(),
+            digest: target.digest,
+            previous: known.and_then(|record| Some(record.released.as_ref()?.digest)),
+        })
+    }
+
+    fn carry_out(&mut self, rollout: Option<&NamespacedName>, changes: &[Planned]) {
+        let mut done = Vec::new();
+        for planned in changes {
+            let change = &planned.change;
+            let has = |name: &NamespacedName| self.state.rollout(name).is_some_and(|it| it.has(&change.application));
+            let member = rollout.filter(|name| has(name));
+            let state = if self.is_current(planned) {
+                self.dirty_applications.insert(change.application.clone());
+                let mut conditions = change.conditions.clone();
+                let state = self.release(member, change).unwrap_or_else(|rejection| {
+                    conditions.push(Condition::new(conditions::SYNC_ERROR, rejection.to_string()));
+                    Some(MemberState::Failed)
+                });
+                self.planned.insert(change.application.clone(), TargetChange { conditions, ..change.clone() });
+                state
+            } else {
+                Some(MemberState::Superseded)
+            };
+            done.extend(member.and(state).map(|state| (change.application.clone(), state)));
+        }
+        if let Some(name) = rollout {
+            self.note_members(name, done);
+        }
+    }
+
+    /// Takes a change over, and releases it where its digest is new; says where its member stands if that is known already.
+    fn release(
+        &mut self,
+        rollout: Option<&NamespacedName>,
+        change: &TargetChange,
+    ) -> Result<Option<MemberState>, Rejection> {
+        let Some(mut draft) = self.draft(change)? else { return Ok(Some(MemberState::Superseded)) };
+        let mut state = None;
+        let is_held =
+            |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
+        if draft.is_new && change.target.as_ref().is_some_and(is_held) {
+            state = Some(MemberState::Superseded);
+        } else if let Some(owner) = self.gated_by(&change.application, &draft.record.cluster).filter(|_| draft.is_new) {
+            self.await_rollout(&change.application, owner);
+            self.note_successor(&change.application, &draft.record);
+            // A policy came between its plan and this.
+            state = Some(MemberState::Superseded);
+        } else if draft.is_new {
+            // Its Rollout was deleted meanwhile: without one nothing is released, and the next plan begins another.
+            let Some(name) = rollout else { return Ok(None) };
+            let object = self.state.object(&ObjectKey::application(&change.application));
+            let record = &mut draft.record;
+            if self.state.has(Feature::GoingBack) && object.is_some_and(|object| asks_to_go_back(object)) {
+                // What they ask for is released instead, or this, where that cannot be.
+                state = Some(MemberState::Superseded);
+            } else {
+                if let Some(target) = record.target.clone() {
+                    self.release_bundle(&change.application, record, target, Some(name));
+                }
+                state = record.policy.automated.is_none().then_some(MemberState::Manual);
+            }
+        }
+        self.keep_draft(&change.application, draft);
+        Ok(state)
+    }
+}

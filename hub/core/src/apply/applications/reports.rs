@@ -1,0 +1,171 @@
+//! What agents prove: receipts change assignments, finish tombstones, and move Rollouts.
+
+use windlass_protocol::{
+    ids::{Incarnation, NamespacedName, ReceiptSeq},
+    message::{AssignmentReceipt, OperationReport, Receipt, ReleaseHealth, Tombstone},
+    status::conditions,
+};
+
+use crate::{
+    app_of_apps,
+    apply::{Transaction, rollout::checks::Said},
+    command::{ENVELOPE_OBJECTS_MAX, Rejection},
+    feature::Feature,
+    state::{AssignmentRecord, ObjectKey, Stage},
+    status::operation::Reported,
+};
+
+/// Orphaned assignments of one cluster that are listed.
+const ORPHANED_MAX: usize = 1_000;
+
+impl Transaction {
+    pub(in crate::apply) fn receipts(
+        &mut self,
+        cluster: &str,
+        incarnation: Incarnation,
+        up_to: ReceiptSeq,
+        receipts: &[Receipt],
+    ) -> Result<(), Rejection> {
+        let gone = || Rejection::Precondition(format!("cluster {cluster} is not registered"));
+        let mut record = (**self.state.cluster(cluster).ok_or_else(gone)?).clone();
+        if incarnation < record.incarnation {
+            let newest = record.incarnation;
+            return Err(Rejection::Precondition(format!(
+                "receipts of incarnation {incarnation}, the newest is {newest}"
+            )));
+        }
+        let (count, limit) = (receipts.len(), ENVELOPE_OBJECTS_MAX);
+        if count > limit {
+            return Err(Rejection::Invalid(format!("{count} receipts in one command; the limit is {limit}")));
+        }
+        if incarnation > record.incarnation {
+            // A newer process counts from the beginning. Its session may become known only later: what it proves must not be
+            // taken for a repetition of what the process before it said.
+            record.incarnation = incarnation;
+            record.receipts = ReceiptSeq::ZERO;
+            self.begin_anew(cluster);
+        }
+        if up_to <= record.receipts {
+            // Sent again after a lost acknowledgement.
+            return Ok(());
+        }
+        record.receipts = up_to;
+        self.state.clusters.insert_mut(cluster.to_owned(), std::sync::Arc::new(record));
+        for receipt in receipts {
+            match receipt {
+                Receipt::V1(receipt) => self.receipt(cluster, receipt, None),
+                Receipt::V2(receipt, release) => self.receipt(cluster, receipt, Some(release)),
+                Receipt::Ended { application, uid } => self.ended(cluster, application, uid),
+                Receipt::Orphaned { application, uid } => self.orphaned(cluster, application, uid),
+                Receipt::EndFailed { application, uid, message } => {
+                    self.end_failed(cluster, application, uid, message);
+                }
+                Receipt::Checked { application, uid, ordinal, check, answer } => {
+                    self.note_check(cluster, Said { application, uid, ordinal: *ordinal, check, answer });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn receipt(&mut self, cluster: &str, receipt: &AssignmentReceipt, release: Option<&ReleaseHealth>) {
+        let Some(record) = self.state.assignment(&receipt.application).cloned() else { return };
+        if record.cluster == app_of_apps::CLUSTER && cluster != app_of_apps::CLUSTER {
+            self.part_receipt(cluster, receipt);
+            return;
+        }
+        // A late receipt about another object of the same name, or another cluster's, proves nothing.
+        if record.cluster != cluster || record.uid != receipt.uid || receipt.ordinal > record.ordinal {
+            return;
+        }
+        let mut record = (*record).clone();
+        let detail = record.receipt.as_ref().and_then(|receipt| receipt.detail);
+        if detail != receipt.detail {
+            // The Application shows another detail: its watchers must learn of it even where its own text stays.
+            self.touched.insert(ObjectKey::application(&receipt.application));
+        }
+        self.note_report(&record, receipt);
+        let before = record.receipt.as_ref().and_then(|before| before.operation.clone());
+        record.receipt = Some(receipt.clone());
+        // What was to be ended has ended, or another one runs: the next wish to end one is a new one.
+        let is_over = receipt.operation.as_ref().is_some_and(|report| {
+            let is_same = before.as_ref().is_some_and(|before| before.started_at == report.started_at);
+            before.as_ref() != Some(report) && (report.phase.is_final() || !is_same)
+        });
+        let is_terminated = is_over && record.operation.as_ref().is_some_and(|asked| asked.terminate);
+        if self.state.has(Feature::EndedOperations) && (record.has_ended() || is_terminated) {
+            // An agent that has lost its memory would begin it again.
+            record.operation = None;
+        }
+        let released = record.released.as_ref().map(|bundle| bundle.digest);
+        let proven = crate::state::is_proven(self.state.meta.version, &record, receipt);
+        // With gates, all members move on together.
+        let gates = record.rollout.as_ref().and_then(|name| self.state.gates(name));
+        let is_decided = gates.is_none_or(|gates| matches!(gates.stage, Stage::Succeeded | Stage::RolledBack));
+        if proven && is_decided && receipt.applied == released {
+            if gates.is_some() && record.last_good != record.released {
+                // Its rules name the way back.
+                self.tell_rules(&receipt.application);
+            }
+            record.last_good.clone_from(&record.released);
+            self.state.replaced.remove_mut(&receipt.application);
+        }
+        self.note_release_health(&receipt.application, &record, release);
+        self.progress_rollout(&receipt.application, &record);
+        self.keep_assignment(&receipt.application, record);
+    }
+
+    /// Keeps what an agent newly says of an operation until the status is written.
+    fn note_report(&mut self, known: &AssignmentRecord, receipt: &AssignmentReceipt) {
+        let Some(report) = &receipt.operation else { return };
+        let applied = known.receipt.as_ref().and_then(|before| before.applied);
+        let before = known.receipt.as_ref().and_then(|before| before.operation.as_ref());
+        if before != Some(report) {
+            let of = |report: &OperationReport| (report.id, report.started_at, report.bundle);
+            let is_known = before.is_some_and(|before| of(before) == of(report));
+            let asked = known.operation.as_ref().filter(|asked| Some(asked.id) == report.id);
+            let asked = asked.filter(|_| self.state.has(Feature::ShownOperations));
+            let revision = asked.and_then(|asked| asked.bundle.as_ref()).map(|bundle| bundle.revision.clone());
+            let reported =
+                Reported { report: report.clone(), applied, revision, is_known, sent_at: receipt.observed_at };
+            self.reported.entry(receipt.application.clone()).or_default().push(reported);
+        }
+    }
+
+    fn ended(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
+        let Some(record) = self.state.cluster(cluster).cloned() else { return };
+        let mut record = (*record).clone();
+        record.tombstones.retain(|_, tombstone| tombstone.application != *application || tombstone.uid != uid);
+        record.orphaned.remove(application);
+        self.put_cluster(cluster, record);
+        self.forget_ending(cluster, application, uid);
+        if cluster == app_of_apps::CLUSTER && self.state.parent(application).is_some_and(|record| record.uid == uid) {
+            self.state.parents.remove_mut(application);
+        }
+        self.dirty_applications.insert(application.clone());
+    }
+
+    fn orphaned(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
+        let Some(record) = self.state.cluster(cluster).cloned() else { return };
+        if record.orphaned.len() < ORPHANED_MAX {
+            let mut record = (*record).clone();
+            record.orphaned.insert(application.clone(), uid.to_owned());
+            self.put_cluster(cluster, record);
+        }
+    }
+
+    fn end_failed(&mut self, cluster: &str, application: &NamespacedName, uid: &str, message: &str) {
+        // Another cluster has nothing to say about it.
+        let is_of = |tombstone: &Tombstone| tombstone.application == *application && tombstone.uid == uid;
+        let is_its = self.state.cluster(cluster).is_some_and(|record| record.tombstones.values().any(is_of));
+        if self.state.has(Feature::OwnEnds) && !is_its {
+            return;
+        }
+        let key = ObjectKey::application(application);
+        if self.state.object(&key).is_some_and(|record| record.uid == uid && record.deleting) {
+            let now = self.wall.rfc3339();
+            let condition = windlass_protocol::status::Condition::new(conditions::DELETION_ERROR, message);
+            self.edit_status(&key, |status| crate::status::set_conditions(status, &[condition], &now));
+        }
+    }
+}

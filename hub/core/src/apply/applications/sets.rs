@@ -1,0 +1,321 @@
+//! What ApplicationSets take away: within the budget or with an approval, held for a while, and brought back.
+//!
+//! ```text
+//! Withdraw ─► Terminating, held ──time──► tombstone: the agent deletes what runs ──► gone
+//!                  │ Undelete                                                          │ Undelete
+//!                  ▼                                                                   ▼
+//!             as it was                                             made again, released from its blobs
+//! ```
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    json, manifest,
+    resource::{APPROVED_ANNOTATION, HELD_FINALIZER, Kind, RolloutCause, UNDELETED_ANNOTATION},
+    time::Millis,
+};
+
+use crate::{
+    apply::{Transaction, not_found, objects::json_of, within_limit},
+    brake::{self, Allowance},
+    command::{ENVELOPE_OBJECTS_MAX, Part, Rejection, TargetChange, Undeletion, Withdrawal, Write},
+    feature::Feature,
+    planner::owners,
+    state::{ObjectKey, ObjectRecord, SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
+};
+
+/// What a withdrawal is a part of.
+pub(in crate::apply) struct Scope<'a> {
+    pub(in crate::apply) parts: &'a [Digest],
+    pub(in crate::apply) part: u32,
+    pub(in crate::apply) total: u64,
+}
+
+impl Transaction {
+    pub(in crate::apply) fn withdraw(
+        &mut self,
+        key: &ObjectKey,
+        uid: &str,
+        scope: &Scope<'_>,
+        changes: &[Withdrawal],
+    ) -> Result<(), Rejection> {
+        within_limit(changes.len())?;
+        let set = self.living_set(key, uid)?;
+        let named = usize::try_from(scope.part).ok().and_then(|part| scope.parts.get(part));
+        if named != Some(&brake::part(changes)) {
+            return Err(Rejection::Invalid("the changes are not those that the part names".to_owned()));
+        }
+        // What a person did meanwhile stands.
+        let owned = |change: &&Withdrawal| {
+            let record = self.state.object(&beside(key, &change.name)).filter(|record| record.uid == change.uid);
+            record.is_some_and(|record| {
+                let kept = change.body.is_none() && brake::is_undeleted(record);
+                record.owners.contains(&set.uid) && !record.deleting && !kept
+            })
+        };
+        let current: Vec<Withdrawal> = changes.iter().filter(owned).cloned().collect();
+        if let Some(pause) = brake::pause(&self.state, key, &current) {
+            return Err(Rejection::Precondition(format!("{key}: {pause}")));
+        }
+        let value = set.value();
+        let approved =
+            json::text(&value, &["metadata", "annotations", APPROVED_ANNOTATION]) == brake::approval(scope.parts);
+        if !approved {
+            let objections = brake::objections(&self.state, key, &set, &current, scope.total);
+            if !objections.is_empty() {
+                let reasons = objections.join("; ");
+                return Err(Rejection::Precondition(format!("{key} needs an approval: {reasons}")));
+            }
+        }
+        let hold = Allowance::of(&self.state, &value).hold;
+        let mut spent = 0;
+        for change in &current {
+            let runs = self.state.assignment(&beside(key, &change.name).name).is_some();
+            let counted = runs && !approved;
+            spent += u64::from(counted);
+            match &change.body {
+                Some(body) => self.write(&replace(&beside(key, &change.name), body.clone()))?,
+                None => self.take_away(&beside(key, &change.name), uid, counted, hold)?,
+            }
+        }
+        if spent > 0 {
+            let now = self.state.meta.now;
+            self.edit_set(uid, |record| record.spend(now, spent));
+        }
+        Ok(())
+    }
+
+    /// Begins the deletion of an Application; what runs stays for as long as it is held.
+    fn take_away(&mut self, key: &ObjectKey, set: &str, counted: bool, hold: Millis) -> Result<(), Rejection> {
+        let object = self.state.object(key).cloned().ok_or_else(|| not_found(key))?;
+        let assignment = self.state.assignment(&key.name).map(|record| Box::new((**record).clone()));
+        let at = self.state.meta.now;
+        let held_until = (assignment.is_some() && hold > Millis(0)).then(|| at.plus(hold));
+        let record = WithdrawnRecord {
+            set: set.to_owned(),
+            uid: object.uid.clone(),
+            at,
+            held_until,
+            counted,
+            body: object.body.clone(),
+            assignment,
+        };
+        self.state.withdrawn.insert_mut(key.name.clone(), Arc::new(record));
+        if held_until.is_some() {
+            let mut value = object.value();
+            let list = manifest::finalizers(&value).into_iter().chain([HELD_FINALIZER]).map(str::to_owned).collect();
+            manifest::set_finalizers(&mut value, list);
+            self.put(key, value, object.sealed.clone());
+        }
+        self.write(&Write::Delete { key: key.clone() })
+    }
+
+    /// Whether an Application that is being deleted can still be brought back as it is.
+    pub(in crate::apply) fn is_held(&self, value: &Value) -> bool {
+        manifest::finalizers(value).contains(&HELD_FINALIZER)
+    }
+
+    /// How long an Application is held, for its status.
+    pub(in crate::apply) fn held_for(&self, application: &NamespacedName) -> Millis {
+        let record = self.state.withdrawn(application);
+        record.map_or(Millis(0), |record| record.held_until.unwrap_or(record.at).since(record.at))
+    }
+
+    /// Time has passed: what was held long enough goes, and what nobody brings back is forgotten.
+    pub(in crate::apply) fn end_holds(&mut self) {
+        let now = self.state.meta.now;
+        let is_due = |record: &WithdrawnRecord| match record.held_until {
+            Some(until) => until <= now,
+            None => record.at.plus(WITHDRAWAL_MEMORY) <= now,
+        };
+        let due = self.state.withdrawn.iter().filter(|(_, record)| is_due(record)).take(ENVELOPE_OBJECTS_MAX);
+        let due: Vec<_> = due.map(|(name, record)| (name.clone(), Arc::clone(record))).collect();
+        for (name, record) in due {
+            if record.held_until.is_none() {
+                self.state.withdrawn.remove_mut(&name);
+                continue;
+            }
+            self.state
+                .withdrawn
+                .insert_mut(name.clone(), Arc::new(WithdrawnRecord { held_until: None, ..(*record).clone() }));
+            let object = self.state.object(&ObjectKey::application(&name)).filter(|object| object.uid == record.uid);
+            if let Some(object) = object.cloned() {
+                self.let_go(&ObjectKey::application(&name), &object);
+            }
+        }
+    }
+
+    /// Ends the hold of an Application; its deletion goes on as for any other.
+    pub(in crate::apply) fn let_go(&mut self, key: &ObjectKey, object: &ObjectRecord) {
+        let mut value = object.value();
+        without_hold(&mut value);
+        // It exists, and its text was made here: nothing can be refused.
+        let _ = self.write(&replace(key, value.to_string()));
+    }
+
+    pub(in crate::apply) fn undelete(
+        &mut self,
+        key: &ObjectKey,
+        uid: &str,
+        applications: &[Undeletion],
+        (rollout, rollout_uid): (&NamespacedName, &str),
+    ) -> Result<(), Rejection> {
+        within_limit(applications.len())?;
+        self.living_set(key, uid)?;
+        let mut changes = Vec::new();
+        for one in applications {
+            let application = beside(key, &one.name);
+            let moves = one.uid.is_empty() && self.state.has(Feature::MovesBetweenSets);
+            let record = self.state.withdrawn(&application.name).filter(|record| record.set == uid || moves);
+            let Some(record) = record.cloned() else { continue };
+            match self.state.object(&application).cloned() {
+                Some(object) if object.uid == record.uid && self.is_held(&object.value()) => {
+                    self.restore(&application, &object, &record, (key, uid), !one.uid.is_empty());
+                }
+                None if !one.uid.is_empty() => changes.extend(self.make_again(&application, &record, &one.uid)?),
+                // Its end has begun, or another one has its name.
+                _ => {}
+            }
+        }
+        if !changes.is_empty() {
+            self.targets(rollout, rollout_uid, key, RolloutCause::Rollback, &changes)?;
+        }
+        self.settle();
+        Ok(())
+    }
+
+    /// Nothing has happened to what a held Application runs: only its deletion is taken back.
+    fn restore(
+        &mut self,
+        key: &ObjectKey,
+        object: &ObjectRecord,
+        record: &WithdrawnRecord,
+        (set, set_uid): (&ObjectKey, &str),
+        by_person: bool,
+    ) {
+        let mut value = object.value();
+        without_hold(&mut value);
+        for field in ["deletionTimestamp", "deletionGracePeriodSeconds"] {
+            json::remove(&mut value, &["metadata", field]);
+        }
+        json::remove(&mut value, &["status", "conditions"]);
+        if record.set != set_uid {
+            json::set(&mut value, &["metadata", "ownerReferences"], owners::by_set(set, set_uid));
+        }
+        if by_person {
+            json::set(&mut value, &["metadata", "annotations", UNDELETED_ANNOTATION], json!(self.wall.rfc3339()));
+        }
+        self.put(key, value, object.sealed.clone());
+        self.forget_withdrawal(&key.name, record);
+        self.return_member(&key.name);
+        self.dirty_applications.insert(key.name.clone());
+    }
+
+    /// The Application once more, and the change that releases what it ran last.
+    fn make_again(
+        &mut self,
+        key: &ObjectKey,
+        record: &WithdrawnRecord,
+        uid: &str,
+    ) -> Result<Option<TargetChange>, Rejection> {
+        let mut value = json_of(key, &record.body)?;
+        let status = json::remove(&mut value, &["status"]).unwrap_or_default();
+        json::set(&mut value, &["metadata", "annotations", UNDELETED_ANNOTATION], json!(self.wall.rfc3339()));
+        self.write(&Write::Create { key: key.clone(), uid: uid.to_owned(), body: value.to_string(), sealed: None })?;
+        self.forget_withdrawal(&key.name, record);
+        let images = json::at(&status, &["summary", "images"]).cloned().unwrap_or_default();
+        Ok(record.assignment.as_deref().map(|assignment| TargetChange {
+            application: key.name.clone(),
+            uid: uid.to_owned(),
+            cluster: Some(assignment.cluster.clone()),
+            tracking_name: assignment.tracking_name.clone(),
+            namespace: assignment.namespace.clone(),
+            target: assignment.released.clone().or_else(|| assignment.target.clone()),
+            policy: assignment.policy.clone(),
+            conditions: Vec::new(),
+            source_type: json::text(&status, &["sourceType"]).to_owned(),
+            images: serde_json::from_value(images).unwrap_or_default(),
+        }))
+    }
+
+    /// An Application is back: it counts no longer.
+    fn forget_withdrawal(&mut self, application: &NamespacedName, record: &WithdrawnRecord) {
+        self.state.withdrawn.remove_mut(application);
+        if record.counted {
+            self.edit_set(&record.set, |set| set.refund(record.at));
+        }
+    }
+
+    fn edit_set(&mut self, uid: &str, edit: impl FnOnce(&mut SetRecord)) {
+        let mut record = self.state.sets.get(uid).map(|record| (**record).clone()).unwrap_or_default();
+        edit(&mut record);
+        if record == SetRecord::default() {
+            self.state.sets.remove_mut(uid);
+        } else {
+            self.state.sets.insert_mut(uid.to_owned(), Arc::new(record));
+        }
+    }
+
+    fn living_set(&self, key: &ObjectKey, uid: &str) -> Result<Arc<ObjectRecord>, Rejection> {
+        let set =
+            self.state.object(key).filter(|set| set.uid == uid && !set.deleting && key.kind == Kind::ApplicationSet);
+        set.cloned().ok_or_else(|| not_found(key))
+    }
+
+    /// Holds the hub's own tasks to the brake: only [`crate::Command::Withdraw`] takes something away from a set that lives.
+    pub(in crate::apply) fn check_own_delete(&self, key: &ObjectKey) -> Result<(), Rejection> {
+        if !self.guarded || !self.belongs_to_set(key) {
+            return Ok(());
+        }
+        Err(Rejection::Forbidden(format!("{key} belongs to an ApplicationSet: only a withdrawal may delete it")))
+    }
+
+    /// As [`Self::check_own_delete`], for other places; and only a person approves what waits.
+    pub(in crate::apply) fn check_own_replace(
+        &self,
+        key: &ObjectKey,
+        old: &Value,
+        new: &Value,
+    ) -> Result<(), Rejection> {
+        let approval = |value: &Value| json::text(value, &["metadata", "annotations", APPROVED_ANNOTATION]).to_owned();
+        let refused = match key.kind {
+            _ if !self.guarded => false,
+            Kind::Application => brake::moves(old, new) && self.belongs_to_set(key),
+            Kind::ApplicationSet => !approval(new).is_empty() && approval(new) != approval(old),
+            _ => false,
+        };
+        if !refused {
+            return Ok(());
+        }
+        Err(Rejection::Forbidden(format!("{key}: neither a move nor an approval is for the hub itself to write")))
+    }
+
+    /// Whether an object is an Application of a set that is not being deleted.
+    fn belongs_to_set(&self, key: &ObjectKey) -> bool {
+        let namespace = key.name.namespace.as_str();
+        let Some(record) = self.state.object(key).filter(|record| key.kind == Kind::Application && !record.deleting)
+        else {
+            return false;
+        };
+        let ends = self.state.object(&ObjectKey::new(Kind::Namespace, "", namespace)).is_none_or(|it| it.deleting);
+        let mut sets = self.state.objects(Kind::ApplicationSet, Some(namespace));
+        !record.owners.is_empty() && !ends && sets.any(|(_, set)| record.owners.contains(&set.uid) && !set.deleting)
+    }
+}
+
+/// An Application of a set.
+pub(in crate::apply) fn beside(set: &ObjectKey, name: &str) -> ObjectKey {
+    ObjectKey::new(Kind::Application, set.name.namespace.as_str(), name)
+}
+
+fn replace(key: &ObjectKey, body: String) -> Write {
+    Write::Replace { key: key.clone(), part: Part::Main, body, sealed: None }
+}
+
+fn without_hold(value: &mut Value) {
+    let kept =
+        manifest::finalizers(value).into_iter().filter(|name| *name != HELD_FINALIZER).map(str::to_owned).collect();
+    manifest::set_finalizers(value, kept);
+}

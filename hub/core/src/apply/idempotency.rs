@@ -1,0 +1,96 @@
+//! Requests that are remembered for a while, so that who repeats one is answered, and nothing is done twice.
+
+use std::sync::Arc;
+
+use windlass_protocol::time::Millis;
+
+use super::applications::sets::beside;
+use crate::{
+    command::{Command, Envelope, REQUEST_MEMORY, REQUESTS_MAX, Rejection, Reply},
+    feature::Feature,
+    state::{ObjectKey, RequestRecord, State},
+};
+
+impl State {
+    /// What was answered to a request, if it was seen before.
+    pub(super) fn answered(&self, envelope: &Envelope) -> Option<Result<Reply, Rejection>> {
+        let known = self.requests.get(&envelope.request)?;
+        Some(known.result.clone().map(|reply| match reply.bodies.is_empty() {
+            true => Reply { bodies: self.bodies(&envelope.command), ..reply },
+            false => reply,
+        }))
+    }
+
+    /// The objects that a command has written, as they are now; empty for one that is gone.
+    pub(super) fn bodies(&self, command: &Command) -> Vec<String> {
+        let body = |key: &ObjectKey| self.object(key).map(|record| record.body.clone()).unwrap_or_default();
+        match command {
+            Command::Write { writes } => writes.iter().map(|write| body(write.key())).collect(),
+            Command::Undelete { set, applications, .. } => {
+                applications.iter().map(|one| body(&beside(set, &one.name))).collect()
+            }
+            Command::Bootstrap { .. }
+            | Command::Tick { .. }
+            | Command::RaiseVersion { .. }
+            | Command::AddToken { .. }
+            | Command::RedeemToken { .. }
+            | Command::RenewCertificate { .. }
+            | Command::Reserved7
+            | Command::Reserved8
+            | Command::Operate { .. }
+            | Command::RefuseOperation { .. }
+            | Command::Refreshed { .. }
+            | Command::Receipts { .. }
+            | Command::AddHubToken { .. }
+            | Command::AdmitHub { .. }
+            | Command::AnnounceHub { .. }
+            | Command::RemoveHub { .. }
+            | Command::SetTrust { .. }
+            | Command::StateHash { .. }
+            | Command::Restored { .. }
+            | Command::Batch { .. }
+            | Command::Withdraw { .. }
+            | Command::KeepParent { .. }
+            | Command::AssignPart { .. }
+            | Command::Stage { .. }
+            | Command::Activate { .. }
+            | Command::Proceed { .. }
+            | Command::Tried { .. }
+            | Command::Rerendered { .. }
+            | Command::Silence { .. }
+            | Command::Clock { .. }
+            | Command::Begin { .. }
+            | Command::Advance { .. }
+            | Command::HoldKeys { .. }
+            | Command::ChangeKey { .. }
+            | Command::Reseal { .. }
+            | Command::Opening { .. }
+            | Command::Closed { .. }
+            | Command::Compared { .. }
+            | Command::Join { .. }
+            | Command::Audit { .. } => Vec::new(),
+        }
+    }
+
+    pub(super) fn remember(&mut self, envelope: &Envelope, result: &Result<Reply, Rejection>) {
+        let at = self.meta.now;
+        let result = match result {
+            // Ten minutes of writes would outgrow the objects themselves.
+            Ok(reply) if self.has(Feature::ShortAnswers) => {
+                Ok(Reply { bodies: Vec::new(), cluster: reply.cluster.clone(), ..*reply })
+            }
+            other => other.clone(),
+        };
+        self.requests.insert_mut(envelope.request, Arc::new(RequestRecord { at, result }));
+        self.requests_by_time.insert_mut((at, envelope.request), Arc::new(()));
+        let forget_before = Millis(at.0.saturating_sub(REQUEST_MEMORY.0));
+        while let Some(((time, request), _)) = self.requests_by_time.first() {
+            if *time >= forget_before && self.requests_by_time.size() <= REQUESTS_MAX {
+                break;
+            }
+            let (time, request) = (*time, *request);
+            self.requests.remove_mut(&request);
+            self.requests_by_time.remove_mut(&(time, request));
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The operator key of the group is replaced: first for everything new, then, piece by piece, for what is there.
+
+use std::sync::Arc;
+
+use crate::{
+    apply::Transaction,
+    command::{ENVELOPE_OBJECTS_MAX, KeyChange, Rejection, Resealed},
+    effect::Effect,
+    state::{GroupKey, HeldKeys, ObjectRecord, TrustRecord},
+};
+
+/// Operator keys that one hub may hold at a time: the newest, the one before, and some that were never taken out.
+pub const HELD_KEYS_MAX: usize = 16;
+
+impl Transaction {
+    pub(in crate::apply) fn hold_keys(&mut self, node: u64, keys: &HeldKeys) -> Result<(), Rejection> {
+        let count = keys.held.len();
+        if count > HELD_KEYS_MAX {
+            return Err(Rejection::Invalid(format!("{count} operator keys; the limit is {HELD_KEYS_MAX}")));
+        }
+        if self.state.hub(node).is_none_or(|hub| hub.removed) {
+            return Err(Rejection::NotFound { kind: "hubs".to_owned(), name: node.to_string() });
+        }
+        self.state.held_keys.insert_mut(node, Arc::new(keys.clone()));
+        Ok(())
+    }
+
+    /// From here on everything is sealed with the new key, so every hub must hold it.
+    pub(in crate::apply) fn change_key(&mut self, change: &KeyChange) -> Result<(), Rejection> {
+        let version = self.state.trust.version;
+        if change.trust_version != version {
+            return Err(Rejection::Precondition(
+                "the root or the operator key was just replaced: look again".to_owned(),
+            ));
+        }
+        let id = change.key.id;
+        let without: Vec<String> = self
+            .state
+            .without_key(id)
+            .filter(|node| !change.away.contains(node))
+            .filter_map(|node| Some(format!("node {node} ({})", self.state.hub(node)?.name)))
+            .collect();
+        if !without.is_empty() {
+            return Err(Rejection::Precondition(format!(
+                "these hubs do not hold the operator key {id}: {}; add it to the file of each, and try again a few seconds later",
+                without.join(", ")
+            )));
+        }
+        // A new root that was sealed with the old key just now comes too late.
+        let version = version + 1;
+        let root_key = change.root_key.clone();
+        self.state.trust = Arc::new(TrustRecord { version, sealed_root_key: root_key, ..(*self.state.trust).clone() });
+        self.effects.push(Effect::Trust { version });
+        self.state.group_key = Some(Arc::new(GroupKey::clone(&change.key)));
+        if change.ends_tokens {
+            self.forget_tokens(|token| token.redeemed_by.is_none());
+            for (hash, _) in self.state.hub_tokens.clone().iter().filter(|(_, token)| token.redeemed_by.is_none()) {
+                self.state.hub_tokens.remove_mut(hash);
+            }
+        }
+        Ok(())
+    }
+
+    /// The content stays, so nobody is told. What was written meanwhile stays as it is.
+    pub(in crate::apply) fn reseal(&mut self, secrets: &[Resealed]) -> Result<(), Rejection> {
+        if secrets.len() > ENVELOPE_OBJECTS_MAX {
+            let count = secrets.len();
+            return Err(Rejection::Invalid(format!(
+                "{count} Secrets in one command; the limit is {ENVELOPE_OBJECTS_MAX}"
+            )));
+        }
+        for Resealed { key, uid, revision, sealed } in secrets {
+            let Some(record) = self.state.object(key) else { continue };
+            if record.uid == *uid && record.revision == *revision && record.sealed.is_some() {
+                let record = ObjectRecord { sealed: Some(sealed.clone()), ..(**record).clone() };
+                self.state.objects.insert_mut(key.clone(), Arc::new(record));
+            }
+        }
+        Ok(())
+    }
+}

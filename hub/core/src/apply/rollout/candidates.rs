@@ -1,0 +1,299 @@
+//! Targets that wait for a Rollout, the steps that it makes of them, and those that it leaves to the next one.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use rpds::RedBlackTreeMapSync;
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    message::BundleRef,
+    resource::{Kind, LabelSelector, RolloutCause, RolloutMember, RolloutStep},
+    status::HealthStatus,
+    time::Millis,
+};
+
+use crate::{
+    apply::Transaction,
+    command::Rejection,
+    feature::Feature,
+    gating::{Governed, Member, Policy, Role, StepRules, lead},
+    planner,
+    state::{AssignmentRecord, GatesRecord, ObjectKey, Origin, Owner, RolloutRecord, Stage, Testimony},
+};
+
+impl Transaction {
+    /// Whose Rollouts release an Application on a cluster, if its changes follow a policy.
+    pub(in crate::apply) fn gated_by(&mut self, application: &NamespacedName, cluster: &str) -> Option<Owner> {
+        if !self.state.has(Feature::Policies) {
+            return None;
+        }
+        let (governed, key) = (self.governed(), ObjectKey::application(application));
+        let own = governed.follows(&key, self.state.object(&key)?, cluster).map(|(owner, _)| owner);
+        // Nothing but its end, or another one, takes it out of a Rollout that has yet to release it.
+        own.or_else(|| self.frozen_by(application).map(|_| key.into()))
+    }
+
+    /// Whether the changes of an Application follow a policy, or steps.
+    pub(in crate::apply) fn is_governed(&mut self, application: &NamespacedName) -> bool {
+        self.governed().of_application(&self.state, application).is_some()
+    }
+
+    fn governed(&mut self) -> Arc<Governed> {
+        self.governed.get_or_insert_with(|| Arc::new(Governed::of(&self.state))).clone()
+    }
+
+    /// A target waits for its Rollout.
+    pub(in crate::apply) fn await_rollout(&mut self, application: &NamespacedName, owner: Owner) {
+        // Only a commit or a user's decision about a Rollout leads here.
+        self.lift_rendering_hold(application);
+        self.state.candidates.insert_mut(application.clone(), Arc::new(owner));
+    }
+
+    /// Makes a Rollout of everything that an owner may release now.
+    pub(in crate::apply) fn begin(
+        &mut self,
+        owner: &Owner,
+        (name, uid): (&NamespacedName, &str),
+        taken: &Digest,
+    ) -> Result<(), Rejection> {
+        let startable = self.state.startable(owner);
+        let refuse = |why: &str| Rejection::Precondition(format!("{} {why}: plan again", owner.key));
+        let first = startable.applications.first().ok_or_else(|| refuse("has nothing to release"))?;
+        if startable.digest(&self.state) != *taken {
+            return Err(refuse("has something else to release"));
+        }
+        if startable.applications.iter().any(|application| self.state.is_uncompared(application)) {
+            return Err(refuse("has something that is yet to be compared with a failure"));
+        }
+        let policy = Governed::of(&self.state).policy_for(&self.state, first);
+        let policy = policy.map_err(|why| Rejection::Precondition(why.to_string()))?;
+        // What was not released of them waits again.
+        startable.replaces.iter().for_each(|older| self.leave(older, Stage::Superseded));
+        let applications = self.state.startable(owner).applications;
+        let members = self.state.members_of(owner);
+        let objects = members.iter().filter_map(|name| self.state.object(&ObjectKey::application(name)));
+        let added = Governed::of(&self.state).added(&self.state, &applications);
+        let added = added.map_err(|why| Rejection::Precondition(why.to_string()))?;
+        let by_itself = policy.releases_by_itself() && added.iter().all(|(policy, _)| policy.releases_by_itself());
+        let (policy, added) = match by_itself && self.state.are_joining(owner, &applications) {
+            true => (Policy::open(), Vec::new()),
+            false => (policy.sized(objects.map(|object| &object.labels)), added),
+        };
+        let (steps, rules, revision) = self.cohorts(owner, &policy, &added, &applications);
+        let frozen = steps.iter().flat_map(|step| &step.members).map(|member| member.digest).collect();
+        self.open_rollout(name, uid, (&owner.key, RolloutCause::Commit, revision), steps)?;
+        let stage = rules.first().map_or(Stage::Releasing, GatesRecord::first_stage);
+        let gates = GatesRecord {
+            rules,
+            repository: owner.repository.clone(),
+            stage,
+            next: 0,
+            open: Default::default(),
+            excused: Default::default(),
+            calm_since: self.state.meta.now,
+            failures: 0,
+            is_promoted: false,
+            opening: None,
+            failed: Default::default(),
+            decisions: Vec::new(),
+            paused_by: String::new(),
+            paused_at: Millis(0),
+            reason: String::new(),
+            frozen,
+            unwell: self.unwell(&applications),
+            stalled: None,
+        };
+        self.put_gates(name, gates);
+        for application in &applications {
+            self.state.candidates.remove_mut(application);
+            self.dirty_applications.insert(application.clone());
+        }
+        self.forget_finished(name, &owner.key);
+        Ok(())
+    }
+
+    /// Who is not healthy by now.
+    fn unwell(&self, applications: &[NamespacedName]) -> RedBlackTreeMapSync<NamespacedName, HealthStatus> {
+        let health = |name: &NamespacedName| Some(self.state.assignment(name)?.receipt.as_ref()?.health);
+        let known = applications.iter().filter_map(|name| Some((name.clone(), health(name)?)));
+        known.filter(|(_, health)| *health != HealthStatus::Healthy).collect()
+    }
+
+    fn cohorts(
+        &self,
+        owner: &Owner,
+        policy: &Policy,
+        added: &[(Policy, Vec<usize>)],
+        applications: &[NamespacedName],
+    ) -> (Vec<RolloutStep>, Vec<StepRules>, String) {
+        let nothing = BTreeMap::new();
+        let labels = |key: &ObjectKey| self.state.object(key).map(|record| &record.labels);
+        let witnesses = self.state.witnesses(owner, applications);
+        let others = witnesses.iter().map(|(name, testimony)| {
+            let role = match testimony {
+                Testimony::Doubtful => Role::Doubtful,
+                Testimony::Held(why) => Role::Held(why),
+                Testimony::Missing(why) => Role::Missing(why),
+            };
+            (name, role)
+        });
+        let changes = applications.iter().map(|name| {
+            let is_sick = self
+                .state
+                .assignment(name)
+                .is_some_and(|record| is_sick_unproven(record) && !self.state.was_sick_anyway(name, record));
+            (name, if is_sick { Role::Doubtful } else { Role::Changes })
+        });
+        let known: Vec<_> =
+            changes.chain(others).map(|(name, role)| (name, role, self.state.assignment(name))).collect();
+        let members = known.iter().map(|(name, role, record)| {
+            let cluster = record.and_then(|record| self.state.cluster(&record.cluster));
+            let cluster = cluster.and_then(|cluster| labels(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())));
+            let is_healthy = |record: &AssignmentRecord| {
+                record.receipt.as_ref().is_some_and(|receipt| receipt.health == HealthStatus::Healthy)
+                    && self.state.silent(&record.cluster).is_none()
+            };
+            Member {
+                cluster: cluster.unwrap_or(&nothing),
+                application: labels(&ObjectKey::application(name)).unwrap_or(&nothing),
+                is_healthy: record.is_some_and(|record| is_healthy(record)),
+                role: *role,
+            }
+        });
+        let exists = |selector: &LabelSelector| {
+            let mut clusters = self.state.objects(Kind::Cluster, None);
+            clusters.any(|(_, record)| selector.matches(|key| record.labels.get(key).map(String::as_str)))
+        };
+        let members: Vec<Member<'_>> = members.collect();
+        let mut cohorts = policy.cohorts(&members, exists);
+        added.iter().for_each(|(policy, named)| policy.add_to(&mut cohorts, &members, named));
+        if applications.iter().any(|name| self.state.is_suspect(name)) {
+            lead(&mut cohorts, &members);
+        }
+        let member = |index: usize| {
+            let (name, _, record) = known.get(index)?;
+            let record = (*record)?;
+            Some(RolloutMember {
+                application: (*name).clone(),
+                cluster: record.cluster.clone(),
+                digest: record.target.as_ref()?.digest,
+                previous: record.released.as_ref().map(|bundle| bundle.digest),
+            })
+        };
+        let step = |taken: Vec<usize>| {
+            let mut members: Vec<RolloutMember> = taken.into_iter().filter_map(member).collect();
+            members.sort_by(|a, b| a.application.cmp(&b.application));
+            RolloutStep { members }
+        };
+        let (rules, steps): (Vec<_>, Vec<_>) = cohorts.into_iter().map(|(rules, taken)| (rules, step(taken))).unzip();
+        let first = applications.first().and_then(|name| self.state.assignment(name)?.target.as_ref());
+        (steps, rules, first.map(|target| target.revision.clone()).unwrap_or_default())
+    }
+
+    /// A Rollout ends without having released everything: the rest waits for the next one.
+    pub(in crate::apply) fn leave(&mut self, name: &NamespacedName, stage: Stage) {
+        let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
+        if gates.is_over() {
+            return;
+        }
+        let gates = GatesRecord { stage, frozen: Arc::default(), open: Default::default(), ..gates.clone() };
+        for member in rollout.spec.steps.iter().flat_map(|step| &step.members) {
+            let Some(record) = self.state.assignment(&member.application) else { continue };
+            let target = record.target.as_ref().map(|target| target.digest);
+            let owner = ObjectKey::application(&member.application);
+            let is_held = target.is_some_and(|target| self.state.quarantine(&owner, &target).is_some());
+            // It has received this Rollout's change, and only an upgrade has changed its target since.
+            let is_rerendered =
+                record.rollout.as_ref() == Some(name) && self.state.has_held_target(&member.application);
+            if !is_held && !is_rerendered && target != record.released.as_ref().map(|released| released.digest) {
+                self.await_again(&member.application, &rollout);
+            }
+        }
+        self.put_gates(name, gates);
+    }
+
+    /// An ApplicationSet is gone, and left its Applications behind: its Rollouts end, and each decides for itself what it syncs.
+    pub(in crate::apply) fn disown(&mut self, set: &ObjectKey) {
+        if !self.state.has(Feature::Policies) {
+            return;
+        }
+        let is_its =
+            |rollout: &RolloutRecord| rollout.spec.owner == set.name && rollout.spec.owner_kind == set.kind.info().name;
+        let running = self.state.gated().filter(|(_, _, rollout)| is_its(rollout));
+        let running: Vec<NamespacedName> = running.map(|(name, ..)| name.clone()).collect();
+        running.iter().for_each(|name| self.leave(name, Stage::Superseded));
+        let waiting = self.state.candidates().filter(|(_, owner)| owner.key == *set);
+        let waiting: Vec<NamespacedName> = waiting.map(|(application, _)| application.clone()).collect();
+        for application in waiting {
+            self.state.candidates.remove_mut(&application);
+            let Some(record) = self.state.assignment(&application).cloned() else { continue };
+            let key = ObjectKey::application(&application);
+            let of_project = self.gated_by(&application, &record.cluster);
+            let object = self.state.object(&key);
+            let goes_too = object.is_none_or(|object| self.state.goes_with_its_set(&key, object));
+            if let Some(project) = of_project.filter(|owner| owner.key.kind == Kind::AppProject) {
+                self.await_rollout(&application, project);
+            } else if goes_too || object.is_some_and(|object| planner::syncs_itself(&object.value())) {
+                self.await_rollout(&application, key.into());
+            } else if let Some(target) = record.target.clone() {
+                // It is what the next sync by hand deploys; nobody begins that.
+                let mut record = (*record).clone();
+                // Steps had what they released healed and pruned.
+                record.policy.automated = None;
+                self.release_bundle(&application, &mut record, target, None);
+                self.put_assignment(&application, record);
+            }
+        }
+    }
+
+    /// A change that a Rollout did not release waits for the next one, of whoever releases it by now.
+    pub(in crate::apply) fn await_again(&mut self, application: &NamespacedName, rollout: &RolloutRecord) {
+        let set = ObjectKey { kind: Kind::ApplicationSet, name: rollout.spec.owner.clone() };
+        let is_of_set = rollout.spec.owner_kind == set.kind.info().name;
+        let owner = if is_of_set { set.into() } else { self.owner_of(application) };
+        self.await_rollout(application, owner);
+    }
+
+    /// A project, or an Application that waits for a Rollout, was written: somebody else may release it by now.
+    pub(in crate::apply) fn reassign(&mut self, application: &NamespacedName) {
+        let Some(before) = self.state.candidates.get(application).cloned() else { return };
+        let owner = self.owner_of(application);
+        let is_projects = |owner: &Owner| owner.key.kind == Kind::AppProject;
+        if owner != *before && (is_projects(&owner) || is_projects(&before)) {
+            self.await_rollout(application, owner);
+            self.dirty_applications.insert(application.clone());
+        }
+    }
+
+    /// A project was written: its policy may hold for other changes than before.
+    pub(in crate::apply) fn reassign_all(&mut self) {
+        let waiting: Vec<NamespacedName> = self.state.candidates().map(|(name, _)| name.clone()).collect();
+        waiting.iter().for_each(|application| self.reassign(application));
+    }
+
+    /// Whose Rollouts release an Application; without a policy, its own. A project that is gone releases nothing.
+    fn owner_of(&mut self, application: &NamespacedName) -> Owner {
+        if let Some((owner, _)) = self.governed().of_application(&self.state, application) {
+            return owner;
+        }
+        let project = self.state.origin(application).map(Origin::owner);
+        let gone = project.filter(|project| self.state.object(&project.key).is_none());
+        gone.unwrap_or_else(|| ObjectKey::application(application).into())
+    }
+
+    /// The Rollout that has frozen a change for an Application and has not released it yet.
+    pub(in crate::apply) fn frozen_by(&self, application: &NamespacedName) -> Option<NamespacedName> {
+        let mut frozen = self.state.gated().filter(|(name, gates, rollout)| {
+            !matches!(gates.stage, Stage::Returning)
+                && rollout.has(application)
+                && self.state.assignment(application).is_some_and(|record| record.rollout.as_ref() != Some(name))
+        });
+        frozen.next().map(|(name, ..)| name.clone())
+    }
+}
+
+/// Whether a member is sick with something that it has never proven, as after an aborted Rollout: it is broken already, and goes first.
+fn is_sick_unproven(record: &AssignmentRecord) -> bool {
+    let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
+    let is_unproven = record.last_good.is_some() && digest(&record.last_good) != digest(&record.released);
+    is_unproven && record.receipt.as_ref().is_some_and(|receipt| receipt.health == HealthStatus::Degraded)
+}

@@ -1,0 +1,160 @@
+//! Checks of a step: agents ask them while it soaks, and what they answer counts here.
+//!
+//! Without an answer the soak stands still, and at the deadline a person is asked: silence proves nothing, for or against a change.
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    checks::CheckAnswer,
+    ids::{NamespacedName, Ordinal},
+    time::Millis,
+};
+
+use crate::{
+    app_of_apps,
+    apply::Transaction,
+    explain::duration,
+    gating::StepRules,
+    state::{Checked, CheckedRecord, GatesRecord, MemberState, Stage, Stall},
+};
+
+/// What an agent says of a check.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::apply) struct Said<'a> {
+    pub application: &'a NamespacedName,
+    pub uid: &'a str,
+    pub ordinal: Ordinal,
+    pub check: &'a str,
+    pub answer: &'a CheckAnswer,
+}
+
+impl Transaction {
+    /// A member is healthy with what was released to it: its agent is asked for the checks of the step.
+    pub(in crate::apply) fn ask_checks(&mut self, name: &NamespacedName, application: &NamespacedName) {
+        let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
+        let Some(rules) = gates.rule(rollout.step).filter(|rules| !rules.checks.is_empty()) else { return };
+        let Some(record) = self.state.assignment(application) else { return };
+        let key = (name.clone(), application.clone());
+        // What the hub syncs itself are Applications: each of them has checks of its own.
+        let has_agent = record.cluster != app_of_apps::CLUSTER;
+        // Also while a person is asked: `skip` would take a member without checks for one that has passed them.
+        let is_in_step = matches!(gates.stage, Stage::Releasing | Stage::Halted | Stage::Unhealthy);
+        let is_due = is_in_step && rollout.step_of(application) == Some(rollout.step);
+        if is_due && has_agent && !self.state.checked.contains_key(&key) {
+            let checks = vec![Checked::asked(self.state.meta.now); rules.checks.len()];
+            self.ruled.insert(record.cluster.clone());
+            self.state.checked.insert_mut(key, Arc::new(CheckedRecord { checks }));
+        }
+    }
+
+    /// Nothing is asked of a member any more.
+    pub(in crate::apply) fn forget_checks_of(&mut self, name: &NamespacedName, application: &NamespacedName) {
+        if self.state.checked.remove_mut(&(name.clone(), application.clone())) {
+            self.ruled.extend(self.state.assignment(application).map(|record| record.cluster.clone()));
+        }
+    }
+
+    /// Nothing is asked for a Rollout any more.
+    pub(in crate::apply) fn forget_checks(&mut self, name: &NamespacedName) {
+        let members: Vec<NamespacedName> = self.state.checked_by(name).map(|(member, _)| member.clone()).collect();
+        members.iter().for_each(|application| self.forget_checks_of(name, application));
+    }
+
+    /// Whether a member has failed by its checks: that it is healthy does not mend it.
+    pub(in crate::apply) fn fails_checks(&self, name: &NamespacedName, application: &NamespacedName) -> bool {
+        let record = self.state.checked.get(&(name.clone(), application.clone()));
+        record.is_some_and(|record| record.has_failed())
+    }
+
+    /// An agent has asked a check.
+    pub(in crate::apply) fn note_check(&mut self, cluster: &str, said: Said<'_>) {
+        let Said { application, uid, ordinal, check, answer } = said;
+        let record = self.state.assignment(application);
+        let record = record.filter(|it| it.cluster == cluster && it.uid == uid && it.ordinal == ordinal);
+        let Some(name) = record.and_then(|record| record.rollout.clone()).filter(|_| answer.is_short()) else { return };
+        let (Some(gates), Some(rollout)) = (self.state.gates(&name), self.state.rollout(&name).cloned()) else {
+            return;
+        };
+        let Some(rules) = gates.rule(rollout.step) else { return };
+        let key = (name.clone(), application.clone());
+        let Some(before) = self.state.checked.get(&key).cloned() else { return };
+        let mut known = (*before).clone();
+        let index = rules.checks.iter().position(|rules| rules.question.name == check);
+        let found = index.and_then(|index| Some((rules.checks.get(index)?, known.checks.get_mut(index)?)));
+        let Some((rules, checked)) = found else { return };
+        let (now, mut gates) = (self.state.meta.now, gates.clone());
+        checked.learn(answer, rules.judge(answer), now);
+        let words = checked.words(rules, now);
+        let (has_failed, is_good) = (known.has_failed(), known.is_good(now));
+        self.state.checked.insert_mut(key, Arc::new(known));
+        self.dirty_gates.insert(name.clone());
+        if has_failed && !before.has_failed() {
+            gates.failures += usize::from(self.counts(application, &rollout));
+            gates.note_failure(application, words);
+            self.put_gates(&name, gates);
+            self.move_member(&name, application, Some(MemberState::Failed));
+        } else if is_good && before.has_failed() {
+            gates.failed.remove_mut(application);
+            gates.calm_since = now;
+            self.put_gates(&name, gates);
+            self.move_member(&name, application, Some(MemberState::Proven));
+        }
+    }
+
+    /// Notes whether the soak stands still for lack of good answers; that time does not count. Says whether that is news.
+    pub(in crate::apply) fn note_stall(
+        &self,
+        name: &NamespacedName,
+        gates: &mut GatesRecord,
+        rules: &StepRules,
+    ) -> bool {
+        let now = self.state.meta.now;
+        let why = if rules.checks.is_empty() { None } else { self.state.stalled_by(name, &rules.checks) };
+        let stalled = match (why, gates.stalled.take()) {
+            (Some(why), before) => Some(Stall { since: before.map_or(now, |before| before.since), why }),
+            (None, Some(before)) => {
+                let soaked = before.since.since(gates.calm_since);
+                gates.calm_since = Millis(now.0.saturating_sub(soaked.0));
+                None
+            }
+            (None, None) => None,
+        };
+        gates.stalled = stalled;
+        self.state.gates(name).is_none_or(|known| known.stalled != gates.stalled)
+    }
+
+    /// Time has passed: who has had no good answer for too long asks for a person, unless it is away.
+    pub(in crate::apply) fn lapse_checks(&mut self, name: &NamespacedName) {
+        let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
+        let is_waiting = gates.stage == Stage::Releasing && gates.paused_by.is_empty() && !gates.is_promoted;
+        let Some(rules) = gates.rule(rollout.step).filter(|rules| is_waiting && !rules.checks.is_empty()) else {
+            return;
+        };
+        let now = self.state.meta.now;
+        let is_open = |check: &Checked| !check.is_good(now) && !check.is_outside(now);
+        let is_late = |check: &Checked| is_open(check) && check.good_at.plus(rules.deadline) <= now;
+        let late = self.state.checked_by(name).filter(|(_, record)| !record.has_failed());
+        let late = late.filter(|(_, record)| record.checks.iter().any(is_late));
+        let (away, here): (Vec<_>, Vec<_>) =
+            late.map(|(name, _)| name.clone()).partition(|name| self.state.is_away(name));
+        let (skips, deadline) = (rules.skips_unreachable, rules.deadline);
+        if !here.is_empty() {
+            let why = self.state.stalled_by(name, &rules.checks).unwrap_or_default();
+            let reason = format!("step {} has stood still for {}: {why}", rules.name, duration(deadline));
+            return self.put_gates(name, GatesRecord { stage: Stage::Halted, reason, ..gates.clone() });
+        }
+        for application in away.into_iter().filter(|_| skips) {
+            self.forget_checks_of(name, &application);
+            self.move_member(name, &application, Some(MemberState::Unreached));
+        }
+    }
+
+    /// A pause uses up no patience.
+    pub(in crate::apply) fn postpone_checks(&mut self, name: &NamespacedName, pause: Millis) {
+        let known: Vec<_> = self.state.checked_by(name).map(|(name, record)| (name.clone(), record.clone())).collect();
+        for (application, mut record) in known {
+            record.checks.iter_mut().for_each(|check| check.good_at = check.good_at.plus(pause));
+            self.state.checked.insert_mut((name.clone(), application), Arc::new(record));
+        }
+    }
+}

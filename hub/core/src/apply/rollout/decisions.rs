@@ -1,0 +1,139 @@
+//! What people decide about a Rollout: an annotation that is acted on and taken away, so that `kubectl annotate` is enough.
+
+use serde_json::Value;
+use windlass_protocol::{
+    ids::NamespacedName,
+    json,
+    resource::{DECISION_ANNOTATION, Decision, Kind},
+};
+
+use crate::{
+    apply::Transaction,
+    command::Rejection,
+    gating::Failure,
+    state::{DECISIONS_MAX, Decided, GatesRecord, ObjectKey, Stage},
+};
+
+impl Transaction {
+    /// Carries out the decision that was written to a Rollout, if any.
+    pub(in crate::apply) fn take_decision(&mut self, key: &ObjectKey) -> Result<(), Rejection> {
+        let Some(record) = self.state.object(key).filter(|record| record.body.contains(DECISION_ANNOTATION)).cloned()
+        else {
+            return Ok(());
+        };
+        let mut value = record.value();
+        let path = ["metadata", "annotations", DECISION_ANNOTATION];
+        let Some(text) = json::remove(&mut value, &path) else { return Ok(()) };
+        let text = text.as_str().unwrap_or_default();
+        let words = Decision::ALL.map(Decision::as_str).join(", ");
+        let decision = Decision::parse(text).ok_or_else(|| {
+            Rejection::Invalid(format!("metadata.annotations.{DECISION_ANNOTATION}: {text:?}: must be one of {words}"))
+        })?;
+        self.put(key, value, None);
+        let by = self.subject.strip_prefix("user:").unwrap_or(&self.subject).to_owned();
+        if let Some(gates) = self.state.gates(&key.name).cloned() {
+            self.record(&key.name, &gates, (decision.as_str(), &by), "a person said so".to_owned());
+        }
+        self.decide(&key.name, decision, &by)?;
+        if let Some(mut gates) = self.state.gates(&key.name).cloned() {
+            let excess = gates.decisions.len().saturating_sub(DECISIONS_MAX - 1);
+            gates.decisions.drain(..excess);
+            gates.decisions.push(Decided { decision, by, at: self.wall });
+            self.put_gates(&key.name, gates);
+        }
+        Ok(())
+    }
+
+    fn decide(&mut self, name: &NamespacedName, decision: Decision, by: &str) -> Result<(), Rejection> {
+        if let Some(why) = self.state.refusal(name, decision) {
+            return Err(Rejection::Invalid(format!("rollout {name}: {}: {why}", decision.as_str())));
+        }
+        let Some(mut gates) = self.state.gates(name).cloned() else { return Ok(()) };
+        match decision {
+            Decision::Approve => {
+                let step = self.state.rollout(name).map_or(0, |rollout| rollout.step);
+                match gates.rule(step).map_or(Stage::Releasing, GatesRecord::after_approval) {
+                    Stage::Releasing => self.open_step(&mut gates),
+                    later => gates.stage = later,
+                }
+            }
+            Decision::Promote | Decision::Emergency => self.promote(name, &mut gates, decision),
+            Decision::Pause => (gates.paused_by, gates.paused_at) = (by.to_owned(), self.state.meta.now),
+            Decision::Resume => {
+                self.postpone_checks(name, self.state.meta.now.since(gates.paused_at));
+                gates.resume(self.state.meta.now);
+            }
+            Decision::Rollback => {
+                // Whoever says so means it, also while it is paused.
+                gates.paused_by.clear();
+                self.fail(name, gates, format!("{by} said so"), Failure::Rollback);
+                return Ok(());
+            }
+            Decision::Skip => self.skip(name, &mut gates),
+            Decision::Abort => {
+                self.abort(name, gates, by);
+                return Ok(());
+            }
+            Decision::Retry => {
+                self.retry(name);
+                return Ok(());
+            }
+        }
+        self.put_gates(name, gates);
+        Ok(())
+    }
+
+    /// A pause holds everything, and another destination would take effect without any Rollout.
+    pub(in crate::apply) fn check_move(&mut self, key: &ObjectKey, old: &Value, new: &Value) -> Result<(), Rejection> {
+        let [before, after] = [old, new].map(|value| json::at(value, &["spec", "destination"]));
+        if key.kind != Kind::Application || before == after || self.state.paused().next().is_none() {
+            return Ok(());
+        }
+        let running = self.state.assignment(&key.name).filter(|record| record.released.is_some());
+        let cluster = running.map(|record| record.cluster.clone());
+        let owner = cluster.and_then(|cluster| self.gated_by(&key.name, &cluster));
+        let Some((name, gates)) = owner.and_then(|owner| self.state.pause_of(&owner)) else { return Ok(()) };
+        Err(Rejection::Invalid(format!(
+            "spec.destination: {} has paused its rollouts, and nothing moves before `windlass rollout resume {name}`",
+            gates.paused_by
+        )))
+    }
+
+    /// Lets the current step go on without its gates, or all that are left.
+    fn promote(&mut self, name: &NamespacedName, gates: &mut GatesRecord, decision: Decision) {
+        if gates.stage != Stage::Releasing {
+            self.open_step(gates);
+        }
+        if decision == Decision::Emergency {
+            self.hurry(name, gates);
+        } else {
+            gates.is_promoted = true;
+        }
+    }
+
+    /// Nothing holds the current step any more.
+    pub(in crate::apply) fn open_step(&self, gates: &mut GatesRecord) {
+        gates.stage = Stage::Releasing;
+        gates.reason.clear();
+        gates.calm_since = self.state.meta.now;
+    }
+
+    /// What failed is a candidate again.
+    fn retry(&mut self, name: &NamespacedName) {
+        let Some(rollout) = self.state.rollout(name).cloned() else { return };
+        for member in rollout.spec.steps.iter().flat_map(|step| &step.members) {
+            let application = &member.application;
+            let is_awaited = self.state.awaits_again(member);
+            let owner = ObjectKey::application(application);
+            let repeated = self.state.repetition(member).map(|target| target.digest);
+            for candidate in repeated.into_iter().chain([member.digest]) {
+                self.state.quarantined.remove_mut(&(owner.clone(), candidate));
+            }
+            if is_awaited {
+                self.await_again(application, &rollout);
+                self.dirty_applications.insert(application.clone());
+            }
+        }
+        self.leave(name, Stage::Superseded);
+    }
+}

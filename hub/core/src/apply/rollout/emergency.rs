@@ -1,0 +1,83 @@
+//! A change that cannot wait: everybody at once, as soon as one member has shown that it runs.
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    ids::NamespacedName,
+    json,
+    resource::{Kind, RolloutMember, RolloutSpec, RolloutStep},
+    status::HealthStatus,
+    time::Millis,
+};
+
+use crate::{
+    apply::Transaction,
+    gating::StepRules,
+    state::{GatesRecord, MemberState, ObjectKey, RolloutRecord},
+};
+
+impl Transaction {
+    /// Makes one step of what is left of a Rollout, with no gate but health. Where nobody has proven the change, one member goes first.
+    pub(in crate::apply) fn hurry(&mut self, name: &NamespacedName, gates: &mut GatesRecord) {
+        let Some(rollout) = self.state.rollout(name).cloned() else { return };
+        let known = || rollout.spec.steps.iter().cloned().zip(gates.rules.iter().cloned());
+        let mut joined = join(known().skip(rollout.step));
+        if let Some((step, rules)) = joined.first_mut().filter(|_| rollout.done.count(MemberState::Proven) == 0) {
+            if gates.next == 0 {
+                let first = step.members.iter().position(|member| self.can_prove(member)).unwrap_or_default();
+                step.members.get_mut(..=first).into_iter().for_each(|members| members.rotate_right(1));
+            }
+            let others = step.members.split_off(gates.next.max(1).min(step.members.len()));
+            if !others.is_empty() {
+                let after = StepRules { name: EVERYBODY.to_owned(), ..rules.clone() };
+                rules.blocked_by.clear();
+                rules.name = gates.rule(rollout.step).map(|first| first.name.clone()).unwrap_or_default();
+                joined.insert(1, (RolloutStep { members: others }, after));
+            }
+        }
+        let (steps, rules) = known().take(rollout.step).chain(joined).unzip();
+        gates.rules = rules;
+        gates.stalled = None;
+        self.forget_checks(name);
+        let spec = RolloutSpec { steps, ..(*rollout.spec).clone() };
+        self.put_rollout(name, RolloutRecord { spec: Arc::new(spec), ..(*rollout).clone() });
+        // It is written anew with the status.
+        let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
+        if let Some(record) = self.state.object(&key).cloned() {
+            let mut value = record.value();
+            json::remove(&mut value, &["spec"]);
+            self.put(&key, value, None);
+        }
+    }
+
+    /// Whether a member can be reached, and is healthy with what it runs.
+    fn can_prove(&self, member: &RolloutMember) -> bool {
+        let receipt = self.state.assignment(&member.application).and_then(|record| record.receipt.as_ref());
+        !self.state.is_away(&member.application)
+            && receipt.is_some_and(|receipt| receipt.health == HealthStatus::Healthy)
+    }
+}
+
+/// Name of the step that others are joined into.
+const EVERYBODY: &str = "emergency";
+
+/// Takes every gate but health from steps, and joins them. What only people release, and what a person has to decide first, stays apart.
+fn join(steps: impl Iterator<Item = (RolloutStep, StepRules)>) -> Vec<(RolloutStep, StepRules)> {
+    let mut joined: Vec<(RolloutStep, StepRules)> = Vec::new();
+    for (step, rules) in steps {
+        let is_free = |rules: &StepRules| rules.max_update != Some(0);
+        let last = joined.last_mut().filter(|(_, last)| last.blocked_by.is_empty() && is_free(last) && is_free(&rules));
+        if let Some((members, last)) = last {
+            members.members.extend(step.members);
+            EVERYBODY.clone_into(&mut last.name);
+            last.max_failures = last.max_failures.min(rules.max_failures);
+            last.blocked_by = rules.blocked_by;
+            continue;
+        }
+        let max_update = rules.max_update.filter(|most| *most == 0);
+        let open =
+            StepRules { approval: false, window: None, soak: Millis(0), checks: Vec::new(), max_update, ..rules };
+        joined.push((step, open));
+    }
+    joined
+}

@@ -1,0 +1,381 @@
+//! Rollouts that follow a policy: a step is released when the one before has proven itself, and everybody goes back when one fails.
+//!
+//! ```text
+//! candidates ─► begin ─► [approval] ─► release ─► all proven ─► soak ─► next step … ─► succeeded: last-good moves
+//!                                        │
+//!                                        └─ too many fail ─► go back to last-good ─► rolled back, quarantined
+//! ```
+//!
+//! Planners only ask for the next part; whether it may come is decided here, from receipts and the group's own clock.
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    ids::NamespacedName,
+    resource::{Decision, RolloutMember},
+    time::Millis,
+};
+
+use super::releases::{PART, is_released, runs_what_it_has};
+use crate::{
+    apply::Transaction,
+    command::Rejection,
+    gating::{Failure, Opening, StepRules},
+    state::{AssignmentRecord, GatesRecord, MemberState, ObjectKey, RolloutRecord, Stage},
+};
+
+/// Failed members that are named.
+const NAMED_MAX: usize = 5;
+/// Characters of what an agent says that stand in a sentence about the Rollout.
+const WORDS_MAX: usize = 300;
+
+impl Transaction {
+    /// Moves a Rollout on as far as what is known lets it.
+    pub(in crate::apply) fn weigh(&mut self, name: &NamespacedName) {
+        let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
+        if gates.is_over() || !gates.paused_by.is_empty() {
+            return;
+        }
+        let mut gates = gates.clone();
+        if let Some(revision) = self.reverted_by(&gates, &rollout) {
+            return self.fail(name, gates, format!("commit {revision} reverts it"), Failure::Rollback);
+        }
+        match gates.stage {
+            Stage::Releasing => self.weigh_step(name, &rollout, gates),
+            Stage::Returning if gates.open.is_empty() && gates.room(&rollout) == 0 => {
+                if gates.failures > 0 {
+                    gates.stage = Stage::Stranded;
+                    gates.reason =
+                        format!("{} was not healthy again in time: {}", failed(&rollout, &gates), gates.reason);
+                } else {
+                    gates.stage = Stage::RolledBack;
+                    gates.frozen = Arc::default();
+                }
+                self.put_gates(name, gates);
+            }
+            Stage::Stranded if gates.open.is_empty() && !self.has_failed(&rollout) => {
+                gates.stage = Stage::RolledBack;
+                gates.frozen = Arc::default();
+                self.put_gates(name, gates);
+            }
+            Stage::Unhealthy if !self.has_failed(&rollout) => {
+                gates.failures = 0;
+                self.open_step(&mut gates);
+                self.put_gates(name, gates);
+            }
+            Stage::Halted if self.has_news(&gates, &rollout) => {
+                self.open_step(&mut gates);
+                self.put_gates(name, gates);
+            }
+            Stage::Window => {
+                if gates.opening.as_ref().is_some_and(|opening| opening.is_open(self.state.meta.wall)) {
+                    self.open_step(&mut gates);
+                    self.put_gates(name, gates);
+                } else {
+                    self.fail_while_waiting(name, &rollout, gates);
+                }
+            }
+            Stage::Approval => self.fail_while_waiting(name, &rollout, gates),
+            Stage::Returning
+            | Stage::Stranded
+            | Stage::Unhealthy
+            | Stage::Halted
+            | Stage::Succeeded
+            | Stage::RolledBack
+            | Stage::Superseded
+            | Stage::Aborted => {}
+        }
+    }
+
+    /// The current step is being released: it may have failed, or be over.
+    fn weigh_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord) {
+        let Some(rules) = gates.rule(rollout.step).cloned() else { return };
+        let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
+        if self.note_stall(name, &mut gates, &rules) {
+            return self.put_gates(name, gates);
+        }
+        let is_stalled = !gates.is_promoted && gates.stalled.is_some();
+        let is_decided = gates.next >= step.len() && gates.open.is_empty() && !is_stalled;
+        let is_done = is_decided && !self.soaks(&gates, rollout, &rules);
+        let is_end = is_done && rules.failure == Failure::Wait;
+        if gates.failures > if is_end { 0 } else { rules.max_failures } {
+            return self.fail_step(name, rollout, gates, &rules);
+        }
+        if rules.max_update == Some(0) && step.get(gates.next).is_some_and(|next| self.is_decided(name, next)) {
+            gates.next += 1;
+            return self.put_gates(name, gates);
+        }
+        if !is_done {
+            return;
+        }
+        self.end_step(name, rollout, gates, &rules);
+    }
+
+    /// Whether the healthy members of a step have to stay so for a while. Where nobody has proven anything, time adds nothing to it.
+    fn soaks(&self, gates: &GatesRecord, rollout: &RolloutRecord, rules: &StepRules) -> bool {
+        let mut members = rollout.spec.steps.get(rollout.step).into_iter().flat_map(|step| &step.members);
+        let is_over = gates.is_promoted || gates.calm_since.plus(rules.soak) <= self.state.meta.now;
+        !is_over && members.any(|member| rollout.done.get(&member.application) == Some(MemberState::Proven))
+    }
+
+    /// Whether a step stopped only for want of a proof, and members are back who give one or have yet to.
+    fn has_news(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
+        let (Some(rules), Some(step)) = (gates.rule(rollout.step), rollout.spec.steps.get(rollout.step)) else {
+            return false;
+        };
+        let has_other_cause = gates.failures > rules.max_failures
+            || gates.stalled.is_some()
+            || !rules.blocked_by.is_empty()
+            || gates.decisions.iter().any(|it| it.decision == Decision::Rollback);
+        let is_proven =
+            || self.unproven(rollout, &step.members).is_none() && self.silence_among(rollout, &step.members).is_none();
+        !has_other_cause && (!gates.open.is_empty() || is_proven())
+    }
+
+    /// Whether a failed member still counts.
+    fn has_failed(&self, rollout: &RolloutRecord) -> bool {
+        let mut failed = rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed);
+        failed.any(|(application, _)| self.counts(application, rollout))
+    }
+
+    /// Members of earlier steps may fail while the next one waits for a person or its window: nobody has to approve the way back.
+    fn fail_while_waiting(&mut self, name: &NamespacedName, rollout: &RolloutRecord, gates: GatesRecord) {
+        let rules = gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait);
+        if let Some(rules) = rules.filter(|rules| gates.failures > rules.max_failures).cloned() {
+            self.fail_step(name, rollout, gates, &rules);
+        }
+    }
+
+    /// More members have failed than may.
+    fn fail_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord, rules: &StepRules) {
+        // A member of an earlier step may be the one.
+        let steps = rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed);
+        let step = steps.filter_map(|(name, _)| rollout.step_of(name)).max();
+        let step = step.and_then(|step| gates.rule(step)).unwrap_or(rules);
+        let reason = format!("step {} failed on {}", step.name, failed(rollout, &gates));
+        let elsewhere = self.fails_elsewhere(name, rollout, &gates, rules.max_failures);
+        if let Some(elsewhere) = elsewhere.filter(|_| rules.failure != Failure::Wait) {
+            (gates.reason, gates.stage) = (format!("{reason}; {elsewhere}"), Stage::Halted);
+            return self.put_gates(name, gates);
+        }
+        self.fail(name, gates, reason, rules.failure);
+    }
+
+    /// All members of the current step are decided: the next one begins, unless this one proves nothing.
+    fn end_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord, rules: &StepRules) {
+        let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
+        let soaked = rules.soak > Millis(0) && !gates.is_promoted;
+        if let Some(silence) = self.silence_among(rollout, step).filter(|_| soaked) {
+            let is_lasting = rules.skips_unreachable && silence.is_longer_than(rules.deadline);
+            gates.reason = format!("step {}: {}", rules.name, silence.words());
+            gates.stage = if is_lasting { Stage::Halted } else { Stage::Releasing };
+            return self.put_gates(name, gates);
+        }
+        if let Some(what) = self.unproven(rollout, step) {
+            gates.reason = format!("step {}: {what}", rules.name);
+            gates.stage = Stage::Halted;
+            return self.put_gates(name, gates);
+        }
+        if !rules.blocked_by.is_empty() && rollout.step.saturating_add(1) < gates.rules.len() {
+            gates.reason = format!("step {}: {}", rules.name, rules.blocked_by);
+            gates.stage = Stage::Halted;
+            return self.put_gates(name, gates);
+        }
+        self.next_step(name, rollout, gates);
+    }
+
+    /// Why a step whose members are all decided proves nothing, if that is so.
+    fn unproven(&self, rollout: &RolloutRecord, step: &[RolloutMember]) -> Option<String> {
+        let is = |state: MemberState| {
+            step.iter().filter(|member| rollout.done.get(&member.application) == Some(state)).count()
+        };
+        let (proven, lost, failed) = (is(MemberState::Proven), is(MemberState::Unreached), is(MemberState::Failed));
+        // Who fails alone, as it never ran anything, is no proof for the others either; nor is who was taken away.
+        let gone = step.iter().filter(|member| self.state.is_gone(member)).count();
+        // A person who leaves somebody out has decided for the step.
+        let is_waived = is(MemberState::Skipped) > 0;
+        let members = proven + lost + failed + gone;
+        let proves_nothing = !is_waived && (proven < lost || proven == 0 && failed + gone > 0);
+        proves_nothing.then(|| format!("only {proven} of {members} members have proven it"))
+    }
+
+    /// The leader tells when the window of a step is open; whether it is by now, [`Self::weigh`] decides.
+    pub(in crate::apply) fn note_opening(
+        &mut self,
+        name: &NamespacedName,
+        step: usize,
+        opening: &Opening,
+    ) -> Result<(), Rejection> {
+        let at_step = self.state.rollout(name).is_some_and(|rollout| rollout.step == step);
+        let waiting = self.state.gates(name).filter(|gates| at_step && gates.needs_calendar(self.state.meta.wall));
+        let Some(gates) = waiting.cloned() else {
+            return Err(Rejection::Precondition(format!("rollout {name} waits for no window there: plan again")));
+        };
+        self.put_gates(name, GatesRecord { opening: Some(opening.clone()), ..gates });
+        Ok(())
+    }
+
+    /// Whether nobody has to release a member any more: a person did, or it is gone.
+    fn is_decided(&self, name: &NamespacedName, member: &RolloutMember) -> bool {
+        let record = self.state.assignment(&member.application).filter(|record| record.cluster == member.cluster);
+        let stands = self.state.rollout(name).and_then(|rollout| rollout.done.get(&member.application));
+        stands.is_some() || record.is_none_or(|record| is_released(name, member, record))
+    }
+
+    /// Whether the failure of a member is one of the Rollout: who never ran anything fails alone.
+    pub(in crate::apply) fn counts(&self, application: &NamespacedName, rollout: &RolloutRecord) -> bool {
+        let has_before = self.state.assignment(application).is_some_and(|record| record.last_good.is_some());
+        has_before || rollout.is_first_install()
+    }
+
+    fn next_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord) {
+        let step = rollout.step.saturating_add(1);
+        let Some(rules) = gates.rule(step) else {
+            gates.stage = Stage::Succeeded;
+            gates.frozen = Arc::default();
+            self.put_gates(name, gates);
+            self.await_skipped(rollout);
+            return self.move_last_good(name, rollout);
+        };
+        (gates.stage, gates.opening) = (GatesRecord::first_stage(rules), None);
+        gates.calm_since = self.state.meta.now;
+        (gates.next, gates.failures, gates.is_promoted) = (0, 0, false);
+        gates.reason.clear();
+        gates.stalled = None;
+        self.forget_checks(name);
+        let names =
+            [rollout.step, step].map(|step| gates.rule(step).map(|rules| rules.name.clone()).unwrap_or_default());
+        self.note_step(name, &gates, &names[0], &names[1]);
+        self.put_gates(name, gates);
+        self.put_rollout(name, RolloutRecord { step, ..rollout.clone() });
+    }
+
+    /// Everybody who has the change goes back to it from now on, no further; those who have got it from an earlier Rollout of the same
+    /// commit, too.
+    fn move_last_good(&mut self, name: &NamespacedName, rollout: &RolloutRecord) {
+        let repository = |name: &NamespacedName| self.state.gates(name).map(|gates| gates.repository.clone());
+        let (spec, own) = (&rollout.spec, repository(name));
+        let is_same = |(other, it): &(&NamespacedName, &Arc<RolloutRecord>)| {
+            (&it.spec.owner_kind, &it.spec.owner, &it.spec.revision) == (&spec.owner_kind, &spec.owner, &spec.revision)
+                && repository(other) == own
+        };
+        let same: Vec<_> = self.state.rollouts().filter(is_same).map(|(name, it)| (name.clone(), it.clone())).collect();
+        same.iter().for_each(|(name, rollout)| self.settle_last_good(name, rollout));
+    }
+
+    fn settle_last_good(&mut self, name: &NamespacedName, rollout: &RolloutRecord) {
+        for member in rollout.spec.steps.iter().flat_map(|step| &step.members) {
+            let application = &member.application;
+            let has_it = match rollout.done.get(application) {
+                Some(MemberState::Proven) => true,
+                // Nobody is to go back to what it was sick with.
+                Some(MemberState::Skipped) => self
+                    .state
+                    .assignment(application)
+                    .is_some_and(|record| is_released(name, member, record) && runs_what_it_has(record)),
+                // Left out of the count, and not of the change.
+                Some(MemberState::Unreached) => {
+                    self.state.assignment(application).is_some_and(|record| is_released(name, member, record))
+                }
+                _ => false,
+            };
+            let record = self.state.assignment(application).filter(|record| record.rollout.as_ref() == Some(name));
+            if let Some(record) = record.filter(|_| has_it).cloned() {
+                // Its agent learns by its rules that there is no way back any more.
+                self.tell_rules(application);
+                let last_good = record.released.clone();
+                if let Some(good) = &last_good {
+                    // What it still had of a failed one was not what failed.
+                    self.state.quarantined.remove_mut(&(ObjectKey::application(application), good.digest));
+                }
+                self.state.insert_assignment(application.clone(), AssignmentRecord { last_good, ..(*record).clone() });
+                self.state.replaced.remove_mut(application);
+            }
+        }
+    }
+
+    /// Too many have failed, or a person says so.
+    pub(in crate::apply) fn fail(
+        &mut self,
+        name: &NamespacedName,
+        mut gates: GatesRecord,
+        reason: String,
+        failure: Failure,
+    ) {
+        gates.reason = reason;
+        let Some(rollout) = self.state.rollout(name).cloned() else { return };
+        if failure != Failure::Rollback || rollout.is_first_install() {
+            gates.stage = if failure == Failure::Wait { Stage::Unhealthy } else { Stage::Halted };
+            return self.put_gates(name, gates);
+        }
+        gates.stage = Stage::Returning;
+        (gates.next, gates.failures) = (0, 0);
+        // What follows is judged anew; those that failed go first.
+        gates.open = Default::default();
+        let members = rollout.spec.steps.iter().flat_map(|step| &step.members);
+        let failed = members.filter(|member| rollout.done.get(&member.application) == Some(MemberState::Failed));
+        let failed: Vec<&RolloutMember> = failed.take(PART).collect();
+        let is_back = |state: &MemberState| matches!(state, MemberState::Proven | MemberState::Gone);
+        let states: Vec<_> =
+            failed.iter().map(|member| self.take_back(name, member, &mut gates).filter(is_back)).collect();
+        self.put_gates(name, gates);
+        failed.iter().zip(states).for_each(|(member, state)| self.move_member(name, &member.application, state));
+    }
+
+    /// An Application that was released is gone, or something newer took over.
+    pub(in crate::apply) fn drop_member(&mut self, name: &NamespacedName, application: &NamespacedName) {
+        self.forget_checks_of(name, application);
+        let Some(gates) = self.state.gates(name).filter(|gates| gates.open.contains_key(application)) else { return };
+        let mut gates = gates.clone();
+        gates.open.remove_mut(application);
+        self.put_gates(name, gates);
+    }
+
+    /// Says where a member stands; `None` for one that is on its way.
+    pub(in crate::apply) fn move_member(
+        &mut self,
+        name: &NamespacedName,
+        application: &NamespacedName,
+        state: Option<MemberState>,
+    ) {
+        let Some(rollout) = self.state.rollout(name).filter(|rollout| rollout.done.get(application) != state) else {
+            return;
+        };
+        let mut rollout = (**rollout).clone();
+        match state {
+            Some(state) => rollout.done.insert(application.clone(), state),
+            None => rollout.done.remove(application),
+        }
+        self.put_rollout(name, rollout);
+    }
+
+    /// Stores how far a Rollout is; what follows is weighed at the end of the envelope.
+    pub(in crate::apply) fn put_gates(&mut self, name: &NamespacedName, gates: GatesRecord) {
+        if self.state.gates(name) == Some(&gates) {
+            return;
+        }
+        if gates.is_over() || gates.stage == Stage::Returning {
+            self.forget_checks(name);
+        }
+        self.note_turn(name, self.state.gates(name).map(|before| before.stage), &gates);
+        self.state.gates.insert_mut(name.clone(), Arc::new(gates));
+        self.dirty_gates.insert(name.clone());
+        if let Some(rollout) = self.state.rollout(name).cloned() {
+            self.put_rollout(name, (*rollout).clone());
+        }
+    }
+}
+
+/// Failed members, for people.
+fn failed(rollout: &RolloutRecord, gates: &GatesRecord) -> String {
+    let failed = || rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed).map(|(name, _)| name);
+    let names: Vec<String> = failed().take(NAMED_MAX).map(ToString::to_string).collect();
+    let more = rollout.done.count(MemberState::Failed).saturating_sub(names.len());
+    let names = names.join(", ");
+    let names = if more == 0 { names } else { format!("{names} and {more} more") };
+    // The words of one are enough for a sentence; `explain` has those of all.
+    match failed().find_map(|name| gates.failed.get(name).filter(|words| !words.is_empty())) {
+        Some(words) => format!("{names} ({})", words.chars().take(WORDS_MAX).collect::<String>()),
+        None => names,
+    }
+}

@@ -1,0 +1,372 @@
+//! Rollouts: every change of desired digests goes through one, also when it has one step and no gate.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    ids::NamespacedName,
+    json,
+    message::BundleRef,
+    resource::{Kind, RolloutCause, RolloutMember, RolloutPhase, RolloutSpec, RolloutStep},
+    status::{HealthStatus, OperationPhase},
+};
+
+use crate::{
+    apply::Transaction,
+    command::{Rejection, Write},
+    feature::Feature,
+    gating::Rolling,
+    projects::{PROJECTS_LABEL, projects_label},
+    state::{AssignmentRecord, GatesRecord, MemberState, Members, ObjectKey, RolloutRecord, Stage, is_proven},
+};
+
+/// Finished Rollouts kept per owner.
+const FINISHED_PER_OWNER_MAX: usize = 10;
+/// Members listed in the API object; the state has all of them.
+const MEMBERS_LISTED_MAX: usize = 200;
+
+impl Transaction {
+    pub(in crate::apply) fn begin_rollout(
+        &mut self,
+        name: &NamespacedName,
+        uid: &str,
+        owner: &ObjectKey,
+        cause: RolloutCause,
+        members: &[NamespacedName],
+    ) -> Result<(), Rejection> {
+        let (mut frozen, mut revision) = (Vec::new(), String::new());
+        for application in members {
+            let Some(record) = self.state.assignment(application).cloned() else { continue };
+            let Some(target) = &record.target else { continue };
+            self.supersede_member(application, &record);
+            revision.clone_from(&target.revision);
+            frozen.push(RolloutMember {
+                application: application.clone(),
+                cluster: record.cluster.clone(),
+                digest: target.digest,
+                previous: record.released.as_ref().map(|bundle| bundle.digest),
+            });
+        }
+        self.open_rollout(name, uid, (owner, cause, revision), vec![RolloutStep { members: frozen }])?;
+        self.release_step(name);
+        self.forget_finished(name, owner);
+        Ok(())
+    }
+
+    /// Makes a Rollout; nothing is released yet.
+    pub(in crate::apply) fn open_rollout(
+        &mut self,
+        name: &NamespacedName,
+        uid: &str,
+        (owner, cause, revision): (&ObjectKey, RolloutCause, String),
+        steps: Vec<RolloutStep>,
+    ) -> Result<(), Rejection> {
+        if self.state.rollout(name).is_some() {
+            return Err(Rejection::Precondition(format!("rollout {name} exists already: plan again")));
+        }
+        let members = steps.iter().flat_map(|step| &step.members);
+        let projects = members.filter_map(|it| self.state.object(&ObjectKey::application(&it.application)));
+        let projects = projects_label(projects.map(|record| record.project()));
+        let spec = RolloutSpec {
+            owner_kind: owner.kind.info().name.to_owned(),
+            owner: owner.name.clone(),
+            cause,
+            revision,
+            steps,
+        };
+        let record = RolloutRecord {
+            spec: Arc::new(spec),
+            phase: RolloutPhase::Progressing,
+            step: 0,
+            done: Members::default(),
+            created_at: self.state.meta.now,
+        };
+        self.state.rollouts.insert_mut(name.clone(), Arc::new(record));
+        self.dirty_rollouts.insert(name.clone());
+        let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
+        // Its owner and its phase are written at the end of the envelope: nobody sees it without them.
+        self.unfinished.insert(key.clone());
+        let mut body = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "Rollout",
+            "metadata": {"name": name.name, "namespace": name.namespace},
+        });
+        if self.state.has(Feature::RolloutProjects) {
+            json::set(&mut body, &["metadata", "labels", PROJECTS_LABEL], json!(projects));
+        }
+        self.write(&Write::Create { key, uid: uid.to_owned(), body: body.to_string(), sealed: None })
+    }
+
+    /// From now on its agent may apply this bundle. Nothing else decides that, but for the parts of Applications that the hub syncs
+    /// itself (`app_of_apps`).
+    pub(in crate::apply) fn release_bundle(
+        &mut self,
+        application: &NamespacedName,
+        record: &mut AssignmentRecord,
+        bundle: BundleRef,
+        rollout: Option<&NamespacedName>,
+    ) {
+        if rollout.is_none() || record.rollout.as_ref() != rollout {
+            self.supersede_member(application, record);
+        }
+        self.note_replaced(application, record);
+        record.released = Some(bundle);
+        record.ordinal = record.ordinal.next();
+        if let Some(name) = rollout {
+            record.rollout = Some(name.clone());
+        }
+    }
+
+    /// Says where members of a Rollout stand.
+    pub(in crate::apply) fn note_members(&mut self, name: &NamespacedName, states: Vec<(NamespacedName, MemberState)>) {
+        let Some(rollout) = self.state.rollout(name).cloned().filter(|_| !states.is_empty()) else { return };
+        let mut rollout = (*rollout).clone();
+        states.into_iter().for_each(|(application, state)| rollout.done.insert(application, state));
+        self.put_rollout(name, rollout);
+    }
+
+    /// Releases every member of the current step: from now on their agents may apply it.
+    fn release_step(&mut self, name: &NamespacedName) {
+        let Some(rollout) = self.state.rollout(name).cloned() else { return };
+        let Some(step) = rollout.spec.steps.get(rollout.step) else { return };
+        let mut rollout = (*rollout).clone();
+        for member in &step.members {
+            let Some(record) = self.state.assignment(&member.application).cloned() else { continue };
+            let mut record = (*record).clone();
+            let Some(target) = record.target.clone() else { continue };
+            self.release_bundle(&member.application, &mut record, target, Some(name));
+            if record.policy.automated.is_none() {
+                rollout.done.insert(member.application.clone(), MemberState::Manual);
+            }
+            self.put_assignment(&member.application, record);
+        }
+        self.put_rollout(name, rollout);
+    }
+
+    /// A receipt has arrived for a member.
+    pub(in crate::apply) fn progress_rollout(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
+        let (Some(name), Some(receipt)) = (&record.rollout, &record.receipt) else { return };
+        if self.state.gates(name).is_some() {
+            return self.progress_gated(name, application, record, receipt);
+        }
+        let Some(rollout) = self.state.rollout(name).cloned().filter(|rollout| !rollout.phase.is_final()) else {
+            return;
+        };
+        let released = record.released.as_ref().map(|bundle| bundle.digest);
+        let failed_operation = receipt.operation.as_ref().is_some_and(|operation| {
+            Some(operation.bundle) == released
+                && matches!(operation.phase, OperationPhase::Failed | OperationPhase::Error)
+        });
+        let current = receipt.ordinal == record.ordinal;
+        let degraded = receipt.applied == released && receipt.worst_health == HealthStatus::Degraded;
+        let verdict = if is_proven(self.state.meta.version, record, receipt) {
+            MemberState::Proven
+        } else if current && (failed_operation || degraded) {
+            MemberState::Failed
+        } else {
+            return;
+        };
+        if rollout.done.get(application) != Some(verdict) {
+            self.note_members(name, vec![(application.clone(), verdict)]);
+        }
+    }
+
+    /// A newer change of an assignment took over from the Rollout that it was in.
+    pub(in crate::apply) fn supersede_member(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
+        self.leave_rollout(application, record, MemberState::Superseded);
+    }
+
+    /// An assignment is gone, alone or with its cluster: no Rollout on its way waits for it, or counts it.
+    pub(in crate::apply) fn remove_member(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
+        if !self.state.has(Feature::LostClusters) {
+            return self.supersede_member(application, record);
+        }
+        self.leave_rollout(application, record, MemberState::Gone);
+        let waits = |rollout: &RolloutRecord| {
+            rollout.has(application) && matches!(rollout.done.get(application), None | Some(MemberState::Unreached))
+        };
+        let running = self.state.gated().filter(|(_, _, rollout)| waits(rollout));
+        let running: Vec<NamespacedName> = running.map(|(name, ..)| name.clone()).collect();
+        running.iter().for_each(|name| self.note_members(name, vec![(application.clone(), MemberState::Gone)]));
+    }
+
+    /// An Application is there again before its turn has come: it counts, since it will get the change.
+    pub(in crate::apply) fn return_member(&mut self, application: &NamespacedName) {
+        let gone = self.state.gated().filter(|(_, _, it)| it.done.get(application) == Some(MemberState::Gone));
+        let awaited = gone.filter(|(_, gates, rollout)| {
+            let steps = rollout.spec.steps.iter().skip(rollout.step);
+            let mut ahead = steps.flat_map(|step| &step.members).skip(gates.next);
+            !gates.is_returning() && ahead.any(|it| it.application == *application && !self.state.is_gone(it))
+        });
+        let awaited: Vec<NamespacedName> = awaited.map(|(name, ..)| name.clone()).collect();
+        awaited.iter().for_each(|name| self.move_member(name, application, None));
+    }
+
+    /// An Application that is taken away may run on for a while: no Rollout waits for it.
+    pub(in crate::apply) fn leave_when_deleted(&mut self, key: &ObjectKey) {
+        let assignment = self.state.assignment(&key.name).filter(|_| key.kind == Kind::Application).cloned();
+        if let Some(record) = assignment.filter(|_| self.state.has(Feature::LostClusters)) {
+            self.remove_member(&key.name, &record);
+        }
+    }
+
+    fn leave_rollout(&mut self, application: &NamespacedName, record: &AssignmentRecord, state: MemberState) {
+        let Some(name) = &record.rollout else { return };
+        let Some(rollout) = self.state.rollout(name).cloned().filter(|rollout| !rollout.phase.is_final()) else {
+            return;
+        };
+        if rollout.done.get(application) != Some(MemberState::Proven) {
+            self.note_members(name, vec![(application.clone(), state)]);
+        }
+        self.drop_member(name, application);
+    }
+
+    pub(in crate::apply) fn put_rollout(&mut self, name: &NamespacedName, mut rollout: RolloutRecord) {
+        rollout.phase = self.state.gates(name).map_or_else(|| phase(&rollout), GatesRecord::phase);
+        self.state.rollouts.insert_mut(name.clone(), Arc::new(rollout));
+        self.dirty_rollouts.insert(name.clone());
+    }
+
+    /// Keeps the newest finished Rollouts of an owner.
+    pub(in crate::apply) fn forget_finished(&mut self, newest: &NamespacedName, owner: &ObjectKey) {
+        let kind = owner.kind.info().name;
+        let repository = |name: &NamespacedName| self.state.gates(name).map(|gates| gates.repository.as_str());
+        let is_same = |(name, rollout): &(&NamespacedName, &Arc<RolloutRecord>)| {
+            let spec = &rollout.spec;
+            spec.owner == owner.name
+                && spec.owner_kind == kind
+                && repository(name).unwrap_or_default() == repository(newest).unwrap_or_default()
+        };
+        let finished = self.state.rollouts.iter().filter(|one| is_same(one) && one.1.phase.is_final());
+        let mut finished: Vec<_> = finished.map(|(name, rollout)| (rollout.created_at, name.clone())).collect();
+        finished.sort();
+        let excess = finished.len().saturating_sub(FINISHED_PER_OWNER_MAX);
+        for (_, name) in finished.into_iter().take(excess).filter(|(_, name)| name != newest) {
+            self.state.rollouts.remove_mut(&name);
+            self.state.gates.remove_mut(&name);
+            self.remove(&ObjectKey { kind: Kind::Rollout, name });
+        }
+    }
+
+    /// Writes the API object of a Rollout.
+    pub(in crate::apply) fn settle_rollout(&mut self, name: &NamespacedName) {
+        let Some(rollout) = self.state.rollout(name).cloned() else { return };
+        let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
+        let Some(record) = self.state.object(&key).cloned() else { return };
+        let mut value = record.value();
+        if json::at(&value, &["spec"]).is_none() {
+            let listed = |step: &RolloutStep| RolloutStep {
+                members: step.members.iter().take(MEMBERS_LISTED_MAX).cloned().collect(),
+            };
+            let spec = &rollout.spec;
+            let spec = RolloutSpec {
+                owner_kind: spec.owner_kind.clone(),
+                owner: spec.owner.clone(),
+                cause: spec.cause,
+                revision: spec.revision.clone(),
+                steps: spec.steps.iter().map(listed).collect(),
+            };
+            json::set(&mut value, &["spec"], serde_json::to_value(spec).unwrap_or_default());
+        }
+        let count = |state: MemberState| rollout.done.count(state);
+        let failed = rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed);
+        let failed = failed.take(count(MemberState::Failed).min(MEMBERS_LISTED_MAX));
+        let failed: Vec<String> = failed.map(|(name, _)| name.to_string()).collect();
+        let finished_at = self.finished_at(&rollout, &value);
+        let status = json!({
+            "phase": rollout.phase.as_str(),
+            "step": rollout.step.saturating_add(1),
+            "steps": rollout.spec.steps.len(),
+            "members": rollout.members_left(),
+            "proven": count(MemberState::Proven),
+            "manual": count(MemberState::Manual),
+            "superseded": count(MemberState::Superseded),
+            "failed": failed,
+        });
+        let place = |status: Option<&Value>| {
+            status.map(|status| ["phase", "step"].map(|field| status.get(field).cloned().unwrap_or_default()))
+        };
+        let has_moved = place(value.get("status")) != place(Some(&status));
+        json::set(&mut value, &["status"], status);
+        if let Some(finished_at) = finished_at {
+            json::set(&mut value, &["status", "finishedAt"], json!(finished_at));
+        }
+        if let Some(gates) = self.state.gates(name) {
+            show_gates(&mut value, gates, &rollout);
+            let step = gates.rule(rollout.step).map(|rules| rules.name.as_str()).unwrap_or_default();
+            json::set(&mut value, &["status", "stepName"], json!(step));
+            json::set(&mut value, &["status", "unreached"], json!(count(MemberState::Unreached)));
+            if matches!(gates.stage, Stage::Returning | Stage::RolledBack) {
+                // They have proven what ran before.
+                json::set(&mut value, &["status", "proven"], json!(0));
+                json::set(&mut value, &["status", "returned"], json!(count(MemberState::Proven)));
+            }
+            let message = self.state.wait(name).to_string();
+            json::set(&mut value, &["status", "message"], json!(message));
+            if has_moved {
+                self.show_progress(&rollout.spec);
+            }
+        }
+        self.put(&key, value, None);
+    }
+
+    /// When a Rollout ended: as it was said before, or now.
+    fn finished_at(&self, rollout: &RolloutRecord, value: &Value) -> Option<String> {
+        if !self.state.has(Feature::FinishTimes) || !rollout.phase.is_final() {
+            return None;
+        }
+        let known = json::text(value, &["status", "finishedAt"]);
+        Some(if known.is_empty() { self.wall.rfc3339() } else { known.to_owned() })
+    }
+
+    /// What an ApplicationSet with steps shows changes with its Rollouts, although nothing of that is stored in it: who watches it has to
+    /// hear of it.
+    fn show_progress(&mut self, spec: &RolloutSpec) {
+        let set = ObjectKey { kind: Kind::ApplicationSet, name: spec.owner.clone() };
+        if spec.owner_kind != set.kind.info().name {
+            return;
+        }
+        if let Some(record) =
+            self.state.object(&set).filter(|record| matches!(Rolling::of(record), Ok(Some(_)))).cloned()
+        {
+            self.touched.insert(set.clone());
+            self.put(&set, record.value(), record.sealed.clone());
+        }
+    }
+}
+
+/// What only a Rollout with gates has to say: the names of its steps, who failed on the way, and what people decided.
+fn show_gates(value: &mut Value, gates: &GatesRecord, rollout: &RolloutRecord) {
+    if !gates.repository.is_empty() {
+        json::set(value, &["status", "repository"], json!(gates.repository));
+    }
+    if !gates.paused_by.is_empty() {
+        json::set(value, &["status", "pausedBy"], json!(gates.paused_by));
+    }
+    let names: Vec<&str> = gates.rules.iter().map(|rules| rules.name.as_str()).collect();
+    json::set(value, &["status", "stepNames"], json!(names));
+    let failed = gates.failed.keys().filter(|name| rollout.done.get(name) != Some(MemberState::Gone));
+    let failed: Vec<String> = failed.map(ToString::to_string).collect();
+    json::set(value, &["status", "failed"], json!(failed));
+    let decisions = gates.decisions.iter();
+    let decisions: Vec<Value> =
+        decisions.map(|one| json!({"decision": one.decision.as_str(), "by": one.by, "at": one.at.rfc3339()})).collect();
+    if !decisions.is_empty() {
+        json::set(value, &["status", "decisions"], json!(decisions));
+    }
+}
+
+/// Where a Rollout of one step stands.
+fn phase(rollout: &RolloutRecord) -> RolloutPhase {
+    let members = rollout.spec.steps.iter().map(|step| step.members.len()).sum::<usize>();
+    let is = |state: MemberState| rollout.done.count(state);
+    if rollout.done.len() < members {
+        return if is(MemberState::Failed) > 0 { RolloutPhase::Degraded } else { RolloutPhase::Progressing };
+    }
+    if is(MemberState::Failed) > 0 {
+        RolloutPhase::Degraded
+    } else if is(MemberState::Superseded) + is(MemberState::Gone) == members {
+        RolloutPhase::Superseded
+    } else {
+        RolloutPhase::Succeeded
+    }
+}

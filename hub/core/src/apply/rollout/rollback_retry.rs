@@ -1,0 +1,37 @@
+//! The way back of members whose sync fails: what denies it may be over in a minute, as an admission webhook that is down.
+
+use windlass_protocol::{ids::NamespacedName, time::Millis};
+
+use crate::{
+    apply::Transaction,
+    state::{AssignmentRecord, OpenMember, Stage, has_sync_failed},
+};
+
+/// Between two attempts. Each of them is as many as the Application allows.
+const AGAIN: Millis = Millis::from_secs(60);
+
+impl Transaction {
+    /// So much time has passed: who could not go back tries it again, until its deadline.
+    pub(in crate::apply) fn return_again(&mut self, name: &NamespacedName, elapsed: Millis) {
+        let Some(gates) = self.state.gates(name) else { return };
+        if gates.stage != Stage::Returning || !gates.paused_by.is_empty() {
+            return;
+        }
+        let now = self.state.meta.now;
+        let is_due = |open: &OpenMember| {
+            let attempts = |at: Millis| at.since(open.since).0 / AGAIN.0;
+            attempts(now) > attempts(Millis(now.0.saturating_sub(elapsed.0)))
+        };
+        let has_failed = |record: &AssignmentRecord| {
+            let released = record.released.as_ref().map(|bundle| bundle.digest);
+            record.operation.is_none() && record.receipt.as_ref().is_some_and(|it| has_sync_failed(it, released))
+        };
+        let open = gates.open.iter().filter(|(_, open)| is_due(open)).map(|(application, _)| application.clone());
+        let open: Vec<NamespacedName> = open.collect();
+        for application in open {
+            if let Some(record) = self.state.assignment(&application).filter(|record| has_failed(record)).cloned() {
+                self.sync_by_step(name, &application, &record.uid, record.released.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! How a person lets a Rollout go on without some of its members, or ends it where it stands.
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    message::BundleRef,
+};
+
+use super::releases::is_released;
+use crate::{
+    apply::Transaction,
+    state::{GatesRecord, MemberState, ObjectKey, QuarantineRecord, RolloutRecord, Stage},
+};
+
+impl Transaction {
+    /// Leaves out who does not move.
+    pub(in crate::apply) fn skip(&mut self, name: &NamespacedName, gates: &mut GatesRecord) {
+        let Some(rollout) = self.state.rollout(name).cloned() else { return };
+        let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
+        let waits_for_people = gates.rule(rollout.step).is_some_and(|rules| rules.max_update == Some(0));
+        let skipped: Vec<NamespacedName> = self.state.stuck(name, gates, &rollout).cloned().collect();
+        gates.open = Default::default();
+        (gates.stage, gates.failures) = (Stage::Releasing, 0);
+        gates.reason.clear();
+        if waits_for_people {
+            gates.next = step.len();
+        }
+        if let Some(rules) = gates.rules.get_mut(rollout.step) {
+            rules.blocked_by.clear();
+        }
+        // Where nobody has proven anything, there is nothing to soak.
+        let has_proof = step.iter().any(|member| rollout.done.get(&member.application) == Some(MemberState::Proven));
+        gates.is_promoted |= !has_proof && gates.next >= step.len();
+        skipped.iter().for_each(|application| self.forget_checks_of(name, application));
+        gates.stalled = None;
+        self.note_members(name, skipped.into_iter().map(|application| (application, MemberState::Skipped)).collect());
+    }
+
+    /// Who was left out waits for the next Rollout, if it has not got the change.
+    pub(in crate::apply) fn await_skipped(&mut self, rollout: &RolloutRecord) {
+        let skipped = rollout.done.iter().filter(|(_, state)| *state == MemberState::Skipped);
+        for (application, _) in skipped {
+            let Some(record) = self.state.assignment(application) else { continue };
+            if digest(&record.target) != digest(&record.released) {
+                self.await_again(application, rollout);
+            }
+        }
+    }
+
+    /// Nothing more is released: who has the change keeps it, and the others do not get it by another Rollout either.
+    pub(in crate::apply) fn abort(&mut self, name: &NamespacedName, mut gates: GatesRecord, by: &str) {
+        let Some(rollout) = self.state.rollout(name).cloned() else { return };
+        for member in rollout.spec.steps.iter().flat_map(|step| &step.members) {
+            let application = &member.application;
+            let record = self.state.assignment(application).filter(|record| record.cluster == member.cluster);
+            let Some(record) = record.filter(|record| !is_released(name, member, record)).cloned() else { continue };
+            let Some(target) = record.target.as_ref().filter(|target| target.digest == member.digest) else { continue };
+            if digest(&record.released) == Some(target.digest) {
+                continue;
+            }
+            let quarantine = QuarantineRecord {
+                uid: record.uid.clone(),
+                revision: target.revision.clone(),
+                by: format!("rollout {name}"),
+                at: self.wall,
+                is_left_out: true,
+                repeats: None,
+                is_partial: false,
+                is_uncompared: false,
+            };
+            let key = (ObjectKey::application(application), member.digest);
+            self.state.quarantined.insert_mut(key, Arc::new(quarantine));
+            self.state.candidates.remove_mut(application);
+            self.dirty_applications.insert(application.clone());
+        }
+        gates.reason = format!(
+            "{by} ended it: who has the change keeps it, the others get it with the next commit unless that reverts it{}",
+            self.state.yet_to_apply(&gates)
+        );
+        gates.paused_by.clear();
+        self.put_gates(name, gates);
+        self.leave(name, Stage::Aborted);
+    }
+}
+
+fn digest(bundle: &Option<BundleRef>) -> Option<Digest> {
+    bundle.as_ref().map(|bundle| bundle.digest)
+}

@@ -1,0 +1,102 @@
+//! Commits that come while a Rollout is on its way: one takes it back, another still has what fails.
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    message::BundleRef,
+    resource::RolloutMember,
+};
+
+use crate::{
+    apply::{Transaction, within_limit},
+    command::{Compared, Rejection},
+    gating::Failure,
+    planner::Repetition,
+    state::{AssignmentRecord, GatesRecord, ObjectKey, QuarantineRecord, RolloutRecord},
+};
+
+impl Transaction {
+    /// The commit that gives all members again what they ran before. The steps of an ApplicationSet alone know no way back.
+    pub(in crate::apply) fn reverted_by(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> Option<String> {
+        gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait && !gates.is_returning())?;
+        let changed = rollout.members().filter(|member| member.previous.is_some_and(|it| it != member.digest));
+        let mut revision = None;
+        for member in changed.filter(|member| !self.state.is_gone(member)) {
+            let record = self.state.assignment(&member.application)?;
+            revision = Some(&record.target.as_ref().filter(|_| is_reverted(member, record))?.revision);
+        }
+        revision.cloned()
+    }
+
+    /// A member has a new target: where that is an old one, its Rollout is weighed before it releases any more.
+    pub(in crate::apply) fn note_successor(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
+        if [digest(&record.last_good), digest(&record.released)].contains(&digest(&record.target)) {
+            let running = self.state.gated().filter(|(_, _, rollout)| rollout.has(application));
+            self.dirty_gates.extend(running.map(|(name, ..)| name.clone()));
+        }
+    }
+
+    /// A Rollout goes back: its change is held, and a newer one that waits is suspect until it is compared with it.
+    pub(in crate::apply) fn condemn(
+        &mut self,
+        name: &NamespacedName,
+        member: &RolloutMember,
+        record: &AssignmentRecord,
+    ) {
+        let Some(target) = record.target.as_ref().filter(|_| !is_reverted(member, record)) else { return };
+        let (owner, is_newer) = (ObjectKey::application(&member.application), target.digest != member.digest);
+        let is_decided =
+            digest(&record.released) == Some(target.digest) || self.state.quarantine(&owner, &target.digest).is_some();
+        if is_newer && is_decided {
+            return;
+        }
+        let revision = self.state.rollout(name).map(|rollout| rollout.spec.revision.clone()).unwrap_or_default();
+        let quarantine = QuarantineRecord {
+            uid: record.uid.clone(),
+            revision: target.revision.clone(),
+            by: format!("rollout {name}"),
+            at: self.wall,
+            is_left_out: false,
+            repeats: is_newer.then_some(BundleRef { digest: member.digest, revision }),
+            is_partial: is_newer,
+            is_uncompared: is_newer,
+        };
+        self.state.quarantined.insert_mut((owner, target.digest), Arc::new(quarantine));
+    }
+
+    /// The leader tells what it has found in bundles; what nobody asks any more is dropped.
+    pub(in crate::apply) fn note_compared(&mut self, compared: &[Compared]) -> Result<(), Rejection> {
+        within_limit(compared.len())?;
+        for Compared { application, candidate, repetition } in compared {
+            self.note_repetition(application, *candidate, *repetition);
+        }
+        Ok(())
+    }
+
+    fn note_repetition(&mut self, application: &NamespacedName, candidate: Digest, repetition: Repetition) {
+        let owner = ObjectKey::application(application);
+        let Some(held) = self.state.objection(&owner, &candidate).filter(|it| it.is_uncompared).cloned() else {
+            return;
+        };
+        // Without a policy, whatever is new is released.
+        if repetition == Repetition::Nothing || !self.is_governed(application) {
+            self.state.quarantined.remove_mut(&(owner, candidate));
+        } else {
+            let held = QuarantineRecord { is_partial: repetition == Repetition::Part, is_uncompared: false, ..held };
+            self.state.quarantined.insert_mut((owner, candidate), Arc::new(held));
+        }
+        self.dirty_applications.insert(application.clone());
+    }
+}
+
+/// Whether Git has again what a member would go back to, or has never left.
+fn is_reverted(member: &RolloutMember, record: &AssignmentRecord) -> bool {
+    let target = digest(&record.target);
+    let stays = target == member.previous && target == digest(&record.released);
+    target != Some(member.digest) && (target == digest(&record.last_good) || stays)
+}
+
+fn digest(bundle: &Option<BundleRef>) -> Option<Digest> {
+    bundle.as_ref().map(|bundle| bundle.digest)
+}

@@ -1,0 +1,113 @@
+//! Members that fall silent while a step soaks: what they said last is no word on how they are.
+
+use windlass_protocol::{ids::NamespacedName, resource::RolloutMember, time::Millis};
+
+use crate::{
+    apply::Transaction,
+    state::{AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, Stage},
+};
+
+/// Who is back has so long to say how it is before a soak can end.
+const WORD: Millis = Millis::from_secs(10);
+/// For so long a new leader does not know who can be reached.
+const UNKNOWN: Millis = Millis::from_secs(60);
+
+/// Of the members that have proven a change, fewer can be heard than not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::apply) struct SilenceAmong {
+    silent: usize,
+    members: usize,
+    /// For how long nobody has heard of the one that was heard of last; nothing before it counts as silent.
+    lasts: Millis,
+}
+
+impl SilenceAmong {
+    pub(in crate::apply) fn is_longer_than(&self, limit: Millis) -> bool {
+        self.lasts >= limit
+    }
+
+    pub(in crate::apply) fn words(&self) -> String {
+        let Self { silent, members, .. } = self;
+        format!("{silent} of {members} members that were healthy cannot be reached: nobody knows how they are")
+    }
+}
+
+impl Transaction {
+    pub(in crate::apply) fn silence_among(
+        &self,
+        rollout: &RolloutRecord,
+        step: &[RolloutMember],
+    ) -> Option<SilenceAmong> {
+        let stands = |member: &RolloutMember| rollout.done.get(&member.application);
+        let is_here = |member: &&RolloutMember| !self.state.is_gone(member);
+        let proven = step.iter().filter(|member| stands(member) == Some(MemberState::Proven)).filter(is_here);
+        let (mut silent, mut members, mut lasts) = (0_usize, 0_usize, Millis(u64::MAX));
+        for member in proven {
+            members += 1;
+            if self.state.is_unheard(&member.cluster) {
+                silent += 1;
+                let silence = self.state.silent(&member.cluster);
+                lasts = lasts.min(silence.map(|it| self.state.meta.wall.since(it.since)).unwrap_or_default());
+            }
+        }
+        (silent > members - silent).then_some(SilenceAmong { silent, members, lasts })
+    }
+
+    /// Another hub leads, or the group stood still: no deadline ends before the agents have found it.
+    pub(in crate::apply) fn await_everybody(&mut self, name: &NamespacedName) {
+        let open = self.state.gates(name).into_iter().flat_map(|gates| gates.open.keys().cloned());
+        self.have_patience(name, &open.collect::<Vec<_>>(), |_| UNKNOWN);
+    }
+
+    /// Leaves members that are on their way at least this much time, by the deadline of their step.
+    fn have_patience(&mut self, name: &NamespacedName, members: &[NamespacedName], least: impl Fn(Millis) -> Millis) {
+        let Some((gates, rollout)) = self.state.gates(name).zip(self.state.rollout(name)) else { return };
+        let Some(deadline) = gates.rule(rollout.step).map(|rules| rules.deadline) else { return };
+        let since = self.state.meta.now.plus(least(deadline)).since(deadline);
+        let mut gates = gates.clone();
+        for application in members {
+            if let Some(open) = gates.open.get(application).copied().filter(|open| open.since < since) {
+                gates.open.insert_mut(application.clone(), OpenMember { since, ..open });
+            }
+        }
+        self.put_gates(name, gates);
+    }
+
+    /// An agent is back: a soak that is about to end waits for its word, and the deadline for a release of which it has not heard begins.
+    pub(in crate::apply) fn hear_again(&mut self, cluster: &str) {
+        let now = self.state.meta.now;
+        let left = |gates: &GatesRecord, soak: Millis| gates.calm_since.plus(soak).since(now);
+        let mut waiting = Vec::new();
+        for (name, gates, rollout) in self.state.gated().filter(|(_, gates, _)| gates.stage == Stage::Releasing) {
+            let soak = gates.rule(rollout.step).map(|rules| rules.soak).unwrap_or_default();
+            // Thousands may come back at the same time.
+            let ends_soon = soak > Millis(0) && left(gates, soak).0 < WORD.0 / 2;
+            let is_member = || {
+                let mut own = self.state.assignments_of(cluster).map(|(application, _)| application);
+                own.any(|application| rollout.step_of(application) == Some(rollout.step))
+            };
+            if ends_soon && is_member() {
+                let calm_since = Millis(now.plus(WORD).0.saturating_sub(soak.0));
+                waiting.push((name.clone(), GatesRecord { calm_since, reason: String::new(), ..gates.clone() }));
+            }
+        }
+        waiting.into_iter().for_each(|(name, gates)| self.put_gates(&name, gates));
+        let is_news = |record: &AssignmentRecord| record.receipt.as_ref().is_none_or(|it| it.ordinal != record.ordinal);
+        let new = self.state.assignments_of(cluster).filter(|(_, record)| is_news(record));
+        let new = new.filter_map(|(application, record)| {
+            let name = record.rollout.as_ref()?;
+            self.state.gates(name)?.open.contains_key(application).then(|| (name.clone(), application.clone()))
+        });
+        for (name, application) in new.collect::<Vec<_>>() {
+            self.have_patience(&name, &[application], |deadline| deadline);
+        }
+        // Who was left out while it was away counts again, with what it said last.
+        let is_left_out = |application: &NamespacedName, record: &AssignmentRecord| {
+            let rollout = record.rollout.as_ref().and_then(|name| self.state.rollout(name));
+            rollout.is_some_and(|rollout| rollout.done.get(application) == Some(MemberState::Unreached))
+        };
+        let own = self.state.assignments_of(cluster).filter(|(application, record)| is_left_out(application, record));
+        let own: Vec<_> = own.map(|(application, record)| (application.clone(), record.clone())).collect();
+        own.iter().for_each(|(application, record)| self.progress_rollout(application, record));
+    }
+}

@@ -1,0 +1,246 @@
+//! What members of a Rollout prove: by the receipts of their agents, and by the time that they take.
+
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    message::{AssignmentReceipt, ReleaseHealth},
+    status::{HealthStatus, SyncStatus},
+    time::Millis,
+};
+
+use super::releases::runs_what_it_has;
+use crate::{
+    app_of_apps,
+    apply::Transaction,
+    command::Rejection,
+    explain,
+    state::{
+        AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, awaits_consent, complaint,
+        has_sync_failed,
+    },
+};
+
+impl Transaction {
+    /// Keeps what a member says of its health but for what was sick before, while its Rollout lasts.
+    pub(in crate::apply) fn note_release_health(
+        &mut self,
+        application: &NamespacedName,
+        record: &AssignmentRecord,
+        release: Option<&ReleaseHealth>,
+    ) {
+        let Some((name, gates)) = record.rollout.as_ref().and_then(|name| Some((name, self.state.gates(name)?))) else {
+            return;
+        };
+        if gates.is_over() || gates.excused.get(application) == release {
+            return;
+        }
+        let excused = match release {
+            Some(release) => gates.excused.insert(application.clone(), release.clone()),
+            None => gates.excused.remove(application),
+        };
+        self.put_gates(name, GatesRecord { excused, ..gates.clone() });
+    }
+
+    /// A receipt has arrived for a member that was released.
+    pub(in crate::apply) fn progress_gated(
+        &mut self,
+        name: &NamespacedName,
+        application: &NamespacedName,
+        record: &AssignmentRecord,
+        receipt: &AssignmentReceipt,
+    ) {
+        let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
+        if gates.is_over() || receipt.ordinal != record.ordinal {
+            return;
+        }
+        let (mut gates, now) = (gates.clone(), self.state.meta.now);
+        let (before, open) = (rollout.done.get(application), gates.open.get(application).copied());
+        let released = record.released.as_ref().map(|bundle| bundle.digest);
+        let is_returning = gates.is_returning();
+        let has_left =
+            matches!(before, Some(MemberState::Failed | MemberState::Superseded | MemberState::Gone)) && !is_returning;
+        if has_left && released.is_none_or(|released| !gates.frozen.contains(&released)) {
+            // It runs something else: that proves nothing of the change.
+            return;
+        }
+        let receipt = &*gates.charged(application, receipt);
+        let state = if is_fine(receipt, released) {
+            if self.fails_checks(name, application) {
+                return;
+            }
+            if open.is_some() || before != Some(MemberState::Proven) || receipt.worst_health == HealthStatus::Degraded {
+                gates.calm_since = now;
+            }
+            gates.open.remove_mut(application);
+            if !is_returning {
+                gates.failed.remove_mut(application);
+            }
+            Some(MemberState::Proven)
+        } else if !is_returning && has_sync_failed(receipt, released) && before != Some(MemberState::Failed) {
+            gates.open.remove_mut(application);
+            gates.failures += usize::from(self.counts(application, rollout));
+            gates.note_failure(application, complaint(receipt, released));
+            Some(MemberState::Failed)
+        } else if matches!(before, Some(MemberState::Failed | MemberState::Skipped | MemberState::Manual)) {
+            // Nobody waits for what a person has left out, or has yet to sync.
+            return;
+        } else {
+            // What it still runs was so before: that says nothing of what it gets.
+            let was_degraded = is_returning || gates.unwell.get(application) == Some(&HealthStatus::Degraded);
+            let is_old = was_degraded && receipt.applied != released;
+            let is_degraded = gates.is_newly_degraded(application, receipt) && !is_old;
+            let known = open.unwrap_or_else(|| OpenMember::since(now));
+            let degraded = is_degraded.then(|| known.degraded.unwrap_or(now));
+            gates.open.insert_mut(application.clone(), OpenMember { degraded, ..known });
+            None
+        };
+        self.put_gates(name, gates);
+        self.move_member(name, application, state);
+        match state {
+            // Whom a person has left out is not asked either.
+            Some(MemberState::Proven) if matches!(before, Some(MemberState::Proven | MemberState::Skipped)) => {}
+            Some(MemberState::Proven) => self.ask_checks(name, application),
+            // Another time of health is soaked anew.
+            _ => self.forget_checks_of(name, application),
+        }
+    }
+
+    /// Time has passed: members may have been unhealthy for too long, and soaks may be over. A leader's first tick tells no time.
+    pub(in crate::apply) fn pass_gates(&mut self, elapsed: Millis) {
+        let running: Vec<NamespacedName> = self.state.gated().map(|(name, ..)| name.clone()).collect();
+        for name in running {
+            if elapsed == Millis(0) {
+                self.await_everybody(&name);
+            }
+            self.end_patience(&name);
+            self.return_again(&name, elapsed);
+            self.lapse_checks(&name);
+            self.dirty_gates.insert(name);
+        }
+    }
+
+    /// The leader tells until when projects let nobody sync some members.
+    pub(in crate::apply) fn note_closures(
+        &mut self,
+        name: &NamespacedName,
+        members: &[(NamespacedName, Millis)],
+    ) -> Result<(), Rejection> {
+        let known = self.state.gates(name).filter(|gates| !gates.is_over()).cloned();
+        let mut gates =
+            known.ok_or_else(|| Rejection::Precondition(format!("rollout {name} is over or gone: plan again")))?;
+        for (application, until) in members {
+            if let Some(open) = gates.open.get(application).copied() {
+                gates.open.insert_mut(application.clone(), OpenMember { closed_until: Some(*until), ..open });
+            }
+        }
+        self.put_gates(name, gates);
+        Ok(())
+    }
+
+    fn end_patience(&mut self, name: &NamespacedName) {
+        let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
+        let Some(rules) = gates.rule(rollout.step).filter(|_| gates.paused_by.is_empty()) else { return };
+        let now = self.state.meta.now;
+        let is_late = |(application, open): &(&NamespacedName, &OpenMember)| {
+            let cluster = self.state.assignment(application).map(|record| record.cluster.as_str());
+            if cluster.is_some_and(|it| self.state.silent(it).is_some() && self.state.is_unheard(it)) {
+                // Who cannot be reached is waited for, or left out at once, as the policy says.
+                return rules.skips_unreachable;
+            }
+            if !rules.skips_unreachable && self.state.is_away(application) {
+                return false;
+            }
+            // What ran before may need a while to recover.
+            !gates.is_returning() && open.fails_at().is_some_and(|at| at <= now)
+                || open.patience_ends(rules.deadline, &self.state.meta) <= now
+        };
+        let late: Vec<NamespacedName> = gates.open.iter().filter(is_late).map(|(name, _)| name.clone()).collect();
+        if late.is_empty() {
+            return;
+        }
+        let has_witness = self.has_witness(&rollout);
+        let deadline = rules.deadline;
+        let (mut gates, mut proven) = (gates.clone(), Vec::new());
+        for application in late {
+            let is_in_time =
+                gates.open.get(&application).is_some_and(|it| it.patience_ends(deadline, &self.state.meta) > now);
+            if let Some(open) = gates.open.get(&application).filter(|_| self.awaits_others(&application)).copied() {
+                // They may take hours: that counts for no deadline.
+                let closed_until = Some(self.state.meta.wall);
+                gates.open.insert_mut(application, OpenMember { closed_until, ..open });
+                continue;
+            }
+            gates.open.remove_mut(&application);
+            let state = self.judge_late(&gates, &application);
+            if state == MemberState::Failed {
+                let is_alone = has_witness && self.is_sick_as_before(&gates, &application);
+                gates.failures += usize::from(self.counts(&application, &rollout) && !is_alone);
+                let record = self.state.assignment(&application);
+                let released = record.and_then(|record| record.released.as_ref()).map(|bundle| bundle.digest);
+                let receipt = record.and_then(|record| record.receipt.as_ref());
+                let words = receipt.map(|it| complaint(&gates.charged(&application, it), released)).unwrap_or_default();
+                let within = format!("not healthy within {}: {words}", explain::duration(deadline));
+                gates.note_failure(&application, if is_in_time { words } else { within });
+            }
+            proven.extend((state == MemberState::Proven).then(|| application.clone()));
+            self.note_members(name, vec![(application, state)]);
+        }
+        self.put_gates(name, gates);
+        proven.iter().for_each(|application| self.ask_checks(name, application));
+    }
+
+    /// Whether anybody is healthy with the change.
+    fn has_witness(&self, rollout: &RolloutRecord) -> bool {
+        rollout.members().any(|member| {
+            self.state.assignment(&member.application).is_some_and(|record| {
+                record.released.as_ref().is_some_and(|it| it.digest == member.digest) && runs_what_it_has(record)
+            })
+        })
+    }
+
+    /// Whether a member runs the change and is no worse for it: a broken cluster proves nothing, and must not undo every release.
+    fn is_sick_as_before(&self, gates: &GatesRecord, application: &NamespacedName) -> bool {
+        let Some(record) = self.state.assignment(application) else { return false };
+        let released = record.released.as_ref().map(|bundle| bundle.digest);
+        gates.is_as_before(application) && record.receipt.as_ref().is_some_and(|now| runs(now, released))
+    }
+
+    /// Whether a member waits for a person, or for other Rollouts.
+    fn awaits_others(&self, application: &NamespacedName) -> bool {
+        self.state.assignment(application).is_some_and(|record| awaits_consent(record))
+            || self.awaits_children(application)
+    }
+
+    /// Whether an Application that the hub syncs cannot be healthy yet, since what it makes waits for Rollouts.
+    fn awaits_children(&self, application: &NamespacedName) -> bool {
+        let record = self.state.assignment(application).filter(|record| record.cluster == app_of_apps::CLUSTER);
+        let is_degraded = |receipt: &AssignmentReceipt| receipt.health == HealthStatus::Degraded;
+        record.is_some_and(|record| !record.receipt.as_ref().is_some_and(is_degraded))
+            && app_of_apps::awaits_children(&self.state, application)
+    }
+
+    /// What to hold of a member that is still not healthy.
+    fn judge_late(&self, gates: &GatesRecord, application: &NamespacedName) -> MemberState {
+        let Some(record) = self.state.assignment(application) else { return MemberState::Gone };
+        if self.state.is_away(application) {
+            // It proves nothing, for or against the change.
+            return MemberState::Unreached;
+        }
+        let released = record.released.as_ref().map(|bundle| bundle.digest);
+        let receipt = record.receipt.as_ref().filter(|receipt| receipt.ordinal == record.ordinal);
+        if receipt.is_some_and(|receipt| is_fine(&gates.charged(application, receipt), released)) {
+            MemberState::Proven
+        } else {
+            MemberState::Failed
+        }
+    }
+}
+
+/// Whether a member runs what was released to it, and is healthy with it.
+fn is_fine(receipt: &AssignmentReceipt, released: Option<Digest>) -> bool {
+    runs(receipt, released) && receipt.health == HealthStatus::Healthy
+}
+
+fn runs(receipt: &AssignmentReceipt, released: Option<Digest>) -> bool {
+    // It may well be OutOfSync: beside a newer target, or where a commit removes something and nothing is pruned.
+    released.is_some() && receipt.applied == released && receipt.sync != SyncStatus::Unknown
+}

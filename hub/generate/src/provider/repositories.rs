@@ -1,0 +1,395 @@
+//! `scmProvider`: repositories of an organisation, then their branches, then the paths that filters ask for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use windlass_protocol::{percent, resource::ScmProviderGenerator};
+
+use super::{
+    Access, ProviderError,
+    call::{Call, Calls, Reads, Response},
+    filter::{ScmFilters, Subject, Verdict},
+    service::{Forge, Page, Service, escape_path, segment},
+    short,
+};
+use crate::normalize;
+
+/// Branches of all repositories together.
+const BRANCHES_MAX: usize = 100_000;
+
+/// The dialogue with one forge.
+#[derive(Debug)]
+pub(super) struct Repositories {
+    service: Service,
+    /// Listing of the repositories, and its query.
+    listing: (String, Vec<(&'static str, &'static str)>, Option<String>),
+    owner: String,
+    scope: Scope,
+    filters: ScmFilters,
+    found: Vec<Found>,
+    branches: Vec<Branch>,
+    calls: Calls<Step>,
+}
+
+/// Which repositories and branches count, and how they are cloned.
+#[derive(Clone, Copy, Debug)]
+struct Scope {
+    all_branches: bool,
+    skip_archived: bool,
+    over_https: bool,
+}
+
+/// What a response means.
+#[derive(Clone, Debug)]
+enum Step {
+    Repositories(Page),
+    /// Labels of a repository: Gitea does not list them with it.
+    Labels(usize, Page),
+    /// The default branch of a repository.
+    Branch(usize),
+    Branches(usize, Page),
+    /// Whether a path exists on a branch: as a file first, as a directory then.
+    File(usize, String),
+    Directory(usize, String),
+}
+
+#[derive(Debug)]
+struct Found {
+    organization: String,
+    name: String,
+    id: u64,
+    url: String,
+    default_branch: String,
+    labels: Vec<String>,
+}
+
+#[derive(Debug)]
+struct Branch {
+    repository: usize,
+    /// Place among the branches of its repository.
+    index: usize,
+    name: String,
+    sha: String,
+    paths: BTreeMap<String, bool>,
+    kept: bool,
+}
+
+/// A repository as any of the three describes it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct RepositoryBody {
+    id: u64,
+    name: Option<String>,
+    path: Option<String>,
+    owner: Option<Named>,
+    namespace: Option<Named>,
+    default_branch: Option<String>,
+    ssh_url: Option<String>,
+    clone_url: Option<String>,
+    html_url: Option<String>,
+    ssh_url_to_repo: Option<String>,
+    http_url_to_repo: Option<String>,
+    topics: Option<Vec<String>>,
+    tag_list: Option<Vec<String>>,
+    archived: Option<bool>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Named {
+    login: Option<String>,
+    full_path: Option<String>,
+    name: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct BranchBody {
+    name: String,
+    commit: CommitBody,
+}
+
+/// GitHub says `sha`, the others `id`.
+#[derive(Debug, Deserialize)]
+struct CommitBody {
+    #[serde(alias = "id")]
+    sha: String,
+}
+
+impl Repositories {
+    pub(super) fn new(spec: &ScmProviderGenerator, access: &Access) -> Result<Self, ProviderError> {
+        let filters = ScmFilters::new(&spec.filters)?;
+        let over_https = match spec.clone_protocol.as_str() {
+            "" | "ssh" => false,
+            "https" => true,
+            other => return Err(ProviderError::field("cloneProtocol", format!("{other:?} is neither ssh nor https"))),
+        };
+        let token = access.token.clone();
+        let flag = |value: bool| if value { "true" } else { "false" };
+        let scope = |all_branches, skip_archived| Scope { all_branches, skip_archived, over_https };
+        let (service, listing, owner, scope) = if let Some(github) = &spec.github {
+            let path = format!("orgs/{}/repos", segment("github.organization", &github.organization)?);
+            let service = Service::new(Forge::Github, &github.api, "github.api", token)?;
+            let scope = scope(github.all_branches, github.exclude_archived_repos);
+            (service, (path, Vec::new(), None), &github.organization, scope)
+        } else if let Some(gitlab) = &spec.gitlab {
+            let path = format!("groups/{}/projects", segment("gitlab.group", &gitlab.group)?);
+            let service = Service::new(Forge::Gitlab, &gitlab.api, "gitlab.api", token)?;
+            let shared = gitlab.include_shared_projects.unwrap_or(true);
+            let mut query = vec![("include_subgroups", flag(gitlab.include_subgroups)), ("with_shared", flag(shared))];
+            // `archived=true` means only those; without the word GitLab lists both.
+            query.extend((!gitlab.include_archived_repos).then_some(("archived", "false")));
+            let topic = Some(gitlab.topic.clone()).filter(|topic| !topic.is_empty());
+            (service, (path, query, topic), &gitlab.group, scope(gitlab.all_branches, false))
+        } else if let Some(gitea) = &spec.gitea {
+            let path = format!("orgs/{}/repos", segment("gitea.owner", &gitea.owner)?);
+            let service = Service::new(Forge::Gitea, &gitea.api, "gitea.api", token)?;
+            let scope = scope(gitea.all_branches, gitea.exclude_archived_repos);
+            (service, (path, Vec::new(), None), &gitea.owner, scope)
+        } else {
+            return Err(ProviderError::NoProvider);
+        };
+        let (found, branches, calls) = (Vec::new(), Vec::new(), Calls::new());
+        let mut new = Self { service, listing, owner: owner.clone(), scope, filters, found, branches, calls };
+        new.list_repositories(Page::FIRST)?;
+        Ok(new)
+    }
+
+    pub(super) fn next_call(&mut self) -> Option<Call> {
+        self.calls.next()
+    }
+
+    pub(super) fn handle(&mut self, id: usize, response: &Response) -> Result<(), ProviderError> {
+        let Some((call, step)) = self.calls.take(id) else { return Ok(()) };
+        match step {
+            Step::Repositories(page) => {
+                let bodies: Vec<RepositoryBody> = response.read(&call)?;
+                if let Some(next) = page.after(response, bodies.len())? {
+                    self.list_repositories(next)?;
+                }
+                bodies.into_iter().try_for_each(|body| self.add_repository(body, &call))
+            }
+            Step::Labels(repository, page) => {
+                let labels: Vec<Named> = response.read(&call)?;
+                let next = page.after(response, labels.len())?;
+                if let Some(found) = self.found.get_mut(repository) {
+                    found.labels.extend(labels.into_iter().filter_map(|label| label.name));
+                }
+                match next {
+                    Some(page) => self.list_labels(repository, page),
+                    None => self.look_into(repository),
+                }
+            }
+            Step::Branch(repository) => {
+                // A repository without its default branch is empty. Gitea lists only what has one: there it is an error.
+                if response.status == 404 && self.service.forge != Forge::Gitea {
+                    return Ok(());
+                }
+                let body: BranchBody = response.read(&call)?;
+                self.add_branch(repository, body)
+            }
+            Step::Branches(repository, page) => {
+                if response.status == 404 && self.service.forge == Forge::Gitlab {
+                    return Ok(());
+                }
+                let bodies: Vec<BranchBody> = response.read(&call)?;
+                if let Some(next) = page.after(response, bodies.len())? {
+                    self.list_branches(repository, next)?;
+                }
+                bodies.into_iter().try_for_each(|body| self.add_branch(repository, body))
+            }
+            Step::File(branch, path) => match response.status {
+                404 if self.service.forge == Forge::Gitlab => self.ask_directory(branch, path),
+                404 => self.learn(branch, path, false),
+                _ => response.check(&call).and_then(|()| self.learn(branch, path, true)),
+            },
+            Step::Directory(branch, path) => {
+                // Git has no empty directories: an old GitLab says `[]` where there is none.
+                let exists = response.status != 404 && !response.read::<Vec<Value>>(&call)?.is_empty();
+                self.learn(branch, path, exists)
+            }
+        }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.calls.is_done()
+    }
+
+    /// Argo CD's parameters, in the order of repositories and branches.
+    pub(super) fn parameters(mut self) -> Vec<Map<String, Value>> {
+        // Answers may have come in any order, and what moves while pages are read comes twice.
+        self.branches.sort_by_key(|branch| (branch.repository, branch.index));
+        let mut seen = BTreeSet::new();
+        let kept = self.branches.iter().filter(|branch| branch.kept && seen.insert((branch.repository, &branch.name)));
+        let parameters = kept.filter_map(|branch| {
+            let found = self.found.get(branch.repository)?;
+            let parameters = json!({
+                "organization": found.organization,
+                "repository": found.name,
+                "repository_id": found.id,
+                "url": found.url,
+                "branch": branch.name,
+                "branchNormalized": normalize(&branch.name),
+                "sha": branch.sha,
+                "short_sha": short(&branch.sha, 8),
+                "short_sha_7": short(&branch.sha, 7),
+                "labels": found.labels.join(","),
+            });
+            if let Value::Object(map) = parameters { Some(map) } else { None }
+        });
+        parameters.collect()
+    }
+
+    fn list_repositories(&mut self, page: Page) -> Result<(), ProviderError> {
+        let (path, query, topic) = &self.listing;
+        let mut query: Vec<(&str, &str)> = query.clone();
+        query.extend(topic.as_ref().map(|topic| ("topic", topic.as_str())));
+        let call = self.service.list(path, &query, page);
+        self.calls.push(call, Step::Repositories(page))
+    }
+
+    fn add_repository(&mut self, body: RepositoryBody, call: &str) -> Result<(), ProviderError> {
+        if self.scope.skip_archived && body.archived == Some(true) {
+            return Ok(());
+        }
+        // A repository that moves while pages are read comes twice.
+        if self.found.iter().any(|found| found.id == body.id) {
+            return Ok(());
+        }
+        let over_https = self.scope.over_https;
+        let found = match self.service.forge {
+            Forge::Github => Found {
+                organization: body.owner.and_then(|owner| owner.login).unwrap_or_default(),
+                name: body.name.unwrap_or_default(),
+                url: if over_https { body.clone_url } else { body.ssh_url }.unwrap_or_default(),
+                labels: body.topics.unwrap_or_default(),
+                id: body.id,
+                default_branch: body.default_branch.unwrap_or_default(),
+            },
+            Forge::Gitlab => Found {
+                organization: body.namespace.and_then(|namespace| namespace.full_path).unwrap_or_default(),
+                name: body.path.unwrap_or_default(),
+                url: if over_https { body.http_url_to_repo } else { body.ssh_url_to_repo }.unwrap_or_default(),
+                // `tag_list` until GitLab 14.5.
+                labels: body.topics.filter(|topics| !topics.is_empty()).or(body.tag_list).unwrap_or_default(),
+                id: body.id,
+                default_branch: body.default_branch.unwrap_or_default(),
+            },
+            Forge::Gitea => Found {
+                organization: self.owner.clone(),
+                name: body.name.unwrap_or_default(),
+                url: if over_https { body.html_url } else { body.ssh_url }.unwrap_or_default(),
+                labels: Vec::new(),
+                id: body.id,
+                default_branch: body.default_branch.unwrap_or_default(),
+            },
+        };
+        if found.name.is_empty() || found.organization.is_empty() {
+            let message = "a repository has no name or no owner".to_owned();
+            return Err(ProviderError::Unreadable { call: call.to_owned(), message });
+        }
+        let repository = self.found.len();
+        self.found.push(found);
+        match self.service.forge {
+            Forge::Gitea => self.list_labels(repository, Page::FIRST),
+            Forge::Github | Forge::Gitlab => self.look_into(repository),
+        }
+    }
+
+    /// Path of a repository in the API.
+    fn path(&self, repository: usize) -> String {
+        let Some(found) = self.found.get(repository) else { return String::new() };
+        match self.service.forge {
+            Forge::Gitlab => format!("projects/{}", found.id),
+            Forge::Github | Forge::Gitea => {
+                format!("repos/{}/{}", percent::encode(&found.organization), percent::encode(&found.name))
+            }
+        }
+    }
+
+    fn list_labels(&mut self, repository: usize, page: Page) -> Result<(), ProviderError> {
+        let call = self.service.list(&format!("{}/labels", self.path(repository)), &[], page);
+        self.calls.push(call, Step::Labels(repository, page))
+    }
+
+    /// Asks for the branches of a repository that the filters want.
+    fn look_into(&mut self, repository: usize) -> Result<(), ProviderError> {
+        let Some(found) = self.found.get(repository) else { return Ok(()) };
+        if !self.filters.wants_repository(&found.name, &found.labels) {
+            return Ok(());
+        }
+        if self.scope.all_branches {
+            return self.list_branches(repository, Page::FIRST);
+        }
+        // Without a default branch there is no commit.
+        if found.default_branch.is_empty() {
+            return Ok(());
+        }
+        let branch = percent::encode(&found.default_branch);
+        let mut path = format!("{}/branches/{branch}", self.path(repository));
+        if self.service.forge == Forge::Gitlab {
+            path = format!("{}/repository/branches/{branch}", self.path(repository));
+        }
+        let call = self.service.get(&path, &[], Reads::Everything);
+        self.calls.push(call, Step::Branch(repository))
+    }
+
+    fn list_branches(&mut self, repository: usize, page: Page) -> Result<(), ProviderError> {
+        let middle = if self.service.forge == Forge::Gitlab { "/repository" } else { "" };
+        let call = self.service.list(&format!("{}{middle}/branches", self.path(repository)), &[], page);
+        self.calls.push(call, Step::Branches(repository, page))
+    }
+
+    fn add_branch(&mut self, repository: usize, body: BranchBody) -> Result<(), ProviderError> {
+        let index = self.branches.len();
+        if index == BRANCHES_MAX {
+            return Err(ProviderError::Limit { name: "branches", limit: BRANCHES_MAX });
+        }
+        // Pages of one repository come one after the other, so the place in the whole list orders them, too.
+        let (name, sha, paths) = (body.name, body.commit.sha, BTreeMap::new());
+        self.branches.push(Branch { repository, index, name, sha, paths, kept: false });
+        self.judge(index)
+    }
+
+    fn learn(&mut self, branch: usize, path: String, exists: bool) -> Result<(), ProviderError> {
+        if let Some(branch) = self.branches.get_mut(branch) {
+            branch.paths.insert(path, exists);
+        }
+        self.judge(branch)
+    }
+
+    /// Applies the filters to a branch, as far as it is known.
+    fn judge(&mut self, index: usize) -> Result<(), ProviderError> {
+        let Some(branch) = self.branches.get_mut(index) else { return Ok(()) };
+        let Some(found) = self.found.get(branch.repository) else { return Ok(()) };
+        let (repository, labels) = (found.name.as_str(), found.labels.as_slice());
+        let subject = Subject { repository, labels, branch: &branch.name, paths: &branch.paths };
+        match self.filters.judge(subject) {
+            Verdict::Dropped => Ok(()),
+            Verdict::Kept => {
+                branch.kept = true;
+                Ok(())
+            }
+            Verdict::Ask(path) => self.ask_file(index, path),
+        }
+    }
+
+    fn ask_file(&mut self, branch: usize, path: String) -> Result<(), ProviderError> {
+        let Some(asked) = self.branches.get(branch) else { return Ok(()) };
+        let repository = self.path(asked.repository);
+        let place = match self.service.forge {
+            Forge::Gitlab => format!("{repository}/repository/files/{}", percent::encode(&path)),
+            Forge::Github | Forge::Gitea => format!("{repository}/contents/{}", escape_path(&path)),
+        };
+        let call = self.service.get(&place, &[("ref", &asked.name)], Reads::Status);
+        self.calls.push(call, Step::File(branch, path))
+    }
+
+    fn ask_directory(&mut self, branch: usize, path: String) -> Result<(), ProviderError> {
+        let Some(asked) = self.branches.get(branch) else { return Ok(()) };
+        let place = format!("{}/repository/tree", self.path(asked.repository));
+        let query = [("path", path.as_str()), ("ref", asked.name.as_str()), ("per_page", "1")];
+        let call = self.service.get(&place, &query, Reads::Everything);
+        self.calls.push(call, Step::Directory(branch, path))
+    }
+}

@@ -1,0 +1,24 @@
+//! The loops of the leading hub: ApplicationSet generation, rendering, planning, timers and garbage collection.
+//!
+//! Each loop runs on a signal and periodically, reads the current state, and proposes the commands that are missing. [`rendering`] is
+//! the worker pool with its cache, [`providers`] polls SCM providers and plugins, and [`previews`] limits generation on request.
+//!
+//! This crate never changes the state except by proposing a command, and never serves clients or agents.
+
+mod collect;
+mod events;
+pub mod generator_trees;
+mod owners;
+mod plan;
+pub mod polls;
+pub mod previews;
+pub mod providers;
+pub mod rendering;
+mod repair;
+mod silence;
+mod tick;
+
+pub use self::{
+    collect::collect_garbage, events::write_events, owners::collect_owned, plan::Planner, repair::repair_blobs,
+    silence::listen, tick::tick,
+};

@@ -1,0 +1,46 @@
+//! Argo CD's cluster Secrets: opened here, since only a hub can, and each only when it is new.
+
+use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, command::Write, planner::cluster_secrets};
+use windlass_hub_state::replica::CommandError;
+use windlass_protocol::resource::{CONTROL_NAMESPACE, ClusterSecret, Kind, SECRET_TYPE_LABEL};
+
+use super::Planner;
+
+impl Planner {
+    pub(super) async fn plan_cluster_secrets(&mut self) {
+        let state = self.replica.state();
+        let mut seen = std::mem::take(&mut self.cluster_secrets);
+        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+            let is_cluster = record.labels.get(SECRET_TYPE_LABEL).is_some_and(|kind| kind == "cluster");
+            let (true, Some(sealed)) = (is_cluster && !record.deleting, &record.sealed) else { continue };
+            if seen.remove(key) == Some(record.revision) {
+                self.cluster_secrets.insert(key.clone(), record.revision);
+                continue;
+            }
+            let mut secret = record.value();
+            if let Err(error) = self.sealer.join_secret(&mut secret, sealed) {
+                tracing::warn!(secret = %key, %error, "a cluster cannot be read");
+                continue;
+            }
+            let writes = match (ClusterSecret::read(&secret), self.replica.new_uid()) {
+                (Some(cluster), Ok(uid)) => cluster_secrets::plan(&state, key, record, &cluster, uid),
+                _ => Vec::new(),
+            };
+            // A successful write is followed by one more pass over the Secret, which finds nothing to do.
+            if writes.is_empty() || self.is_refused(key, record, writes).await {
+                self.cluster_secrets.insert(key.clone(), record.revision);
+            }
+        }
+    }
+
+    /// Proposes the writes for this revision of a Secret, so that they never overwrite a newer one. Returns whether they were refused.
+    /// After any other failure the next pass tries again.
+    async fn is_refused(&self, key: &ObjectKey, secret: &ObjectRecord, writes: Vec<Write>) -> bool {
+        let unchanged =
+            Precondition::Object { key: key.clone(), uid: secret.uid.clone(), revision: Some(secret.revision) };
+        let result = self.replica.propose("hub", "clusters", vec![unchanged], Command::Write { writes }).await;
+        let Err(error) = result else { return false };
+        tracing::warn!(secret = %key, %error, "failed to update the Cluster of a Secret");
+        matches!(error, CommandError::Rejected(_))
+    }
+}

@@ -1,0 +1,268 @@
+//! The references that Applications follow. Where many follow one, a new commit is compared with the last one first: only those that
+//! read something of the difference are rendered.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    sync::Arc,
+};
+
+use tokio::time::Instant;
+use windlass_hub_core::{ObjectRecord, planner::allows_unresolved_secrets};
+use windlass_hub_state::repositories::Repositories;
+use windlass_protocol::ids::NamespacedName;
+use windlass_render::Tree;
+use windlass_source::{CommitId, Origin, RefState};
+
+use super::{Planner, watch::RefKey};
+use crate::rendering::ReadPaths;
+
+/// From so many Applications of one reference on, comparing two commits is cheaper than looking at each.
+const COMPARED_MIN: usize = 50;
+
+/// What an Application looked like when it was last planned.
+#[derive(Debug)]
+pub(super) struct Seen {
+    uid: String,
+    generation: u64,
+    /// An annotation, so that the generation does not cover it.
+    allows_unresolved_secrets: bool,
+    /// What each source follows; nothing where its project or destination is in the way.
+    sources: Vec<Place>,
+    /// Hashes of the paths that were read, if that is all that it depends on. Two paths with one hash cost a rendering.
+    read: Option<Box<[u64]>>,
+}
+
+/// A reference, and where it was.
+#[derive(Debug)]
+pub(super) struct Place {
+    source: Arc<RefKey>,
+    reference: Arc<RefSeen>,
+}
+
+/// What of a [`RefState`] matters to planning.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RefSeen {
+    Commit(CommitId, Option<String>),
+    Failed(String),
+    Pending,
+}
+
+/// A reference that Applications follow.
+pub(super) struct Followed {
+    /// Where all of them were planned; `None` when they differ.
+    reference: Option<Arc<RefSeen>>,
+    /// Where many follow it: what the next commit is compared with is seen at once.
+    _tree: Option<Arc<dyn Tree>>,
+}
+
+impl Seen {
+    pub(super) fn new(record: &ObjectRecord, sources: Vec<Place>, read: Option<&[ReadPaths]>) -> Self {
+        let read = read.map(|read| {
+            let paths = read.iter().flat_map(ReadPaths::keys).map(String::as_str);
+            // `$values/a.yaml` changes as `a.yaml` of the source that is referred to.
+            let referred = paths.clone().filter(|path| path.starts_with('$'));
+            paths.chain(referred.map(|path| path.split_once('/').map_or("", |(_, inside)| inside))).map(hash).collect()
+        });
+        let allows_unresolved_secrets = allows_unresolved_secrets(record);
+        Self { uid: record.uid.clone(), generation: record.generation, allows_unresolved_secrets, sources, read }
+    }
+
+    /// Whether the Application is still the one that was planned.
+    pub(super) fn is_of(&self, record: &ObjectRecord) -> bool {
+        self.uid == record.uid
+            && self.generation == record.generation
+            && self.allows_unresolved_secrets == allows_unresolved_secrets(record)
+    }
+
+    /// Whether it was planned for this of each source.
+    pub(super) fn is_at(&self, states: &[RefState]) -> bool {
+        self.sources.iter().map(|place| (*place.reference).clone()).eq(states.iter().map(RefSeen::of))
+    }
+
+    /// The URLs of the Git repositories that it follows: nothing moves from one chart or artifact to another.
+    pub(super) fn repositories(&self) -> impl Iterator<Item = &str> {
+        self.sources
+            .iter()
+            .map(|place| &place.source.0)
+            .filter(|origin| origin.is_git())
+            .map(|origin| origin.url.as_str())
+    }
+}
+
+impl RefSeen {
+    pub(super) fn of(state: &RefState) -> Self {
+        let error = state.error.as_ref().map(ToString::to_string);
+        match (&state.commit, error) {
+            (Some(commit), error) => Self::Commit(commit.clone(), error),
+            (None, Some(error)) => Self::Failed(error),
+            (None, None) => Self::Pending,
+        }
+    }
+}
+
+/// One copy of what thousands of [`Seen`] name: comparing them is comparing addresses.
+#[derive(Default)]
+pub(super) struct Shared(BTreeMap<Arc<RefKey>, Arc<RefSeen>>);
+
+impl Shared {
+    pub(super) fn of(&mut self, source: RefKey, reference: RefSeen) -> Place {
+        let source = self.0.get_key_value(&source).map_or_else(|| Arc::new(source), |(known, _)| Arc::clone(known));
+        let known = self.0.get(&source).filter(|known| ***known == reference).cloned();
+        let reference = known.unwrap_or_else(|| Arc::new(reference));
+        self.0.insert(Arc::clone(&source), Arc::clone(&reference));
+        Place { source, reference }
+    }
+}
+
+impl Planner {
+    /// Applications whose reference is not where they were planned, and that may give something else there.
+    pub(super) async fn moved(&mut self, repositories: &Repositories) -> Vec<NamespacedName> {
+        let mut moved = Vec::new();
+        let sources: Vec<(Arc<RefKey>, Option<Arc<RefSeen>>)> =
+            self.followed.iter().map(|(source, followed)| (Arc::clone(source), followed.reference.clone())).collect();
+        for (source, planned) in sources {
+            self.watches.keep(&source);
+            let now = self.watches.state(&source).map_or(RefSeen::Pending, |state| RefSeen::of(&state));
+            if planned.as_deref() == Some(&now) {
+                continue;
+            }
+            let Place { source, reference: now } = self.shared.of((*source).clone(), now);
+            // Held from here on: it is compared, rendered from, and compared with the next one.
+            let tree = self.tree(&source, &now, repositories).await;
+            moved.extend(self.behind(&source, &now, repositories).await);
+            self.followed.insert(source, Followed { reference: Some(now), _tree: tree });
+        }
+        moved
+    }
+
+    /// Applications whose reference has moved on since they were planned: nobody knows yet what it gives them now.
+    pub(super) fn outrun(&self) -> Vec<NamespacedName> {
+        let now =
+            |source: &Arc<RefKey>| self.watches.state(source).map_or(RefSeen::Pending, |state| RefSeen::of(&state));
+        let moved = self.followed.iter().map(|(source, followed)| (source, now(source), &followed.reference));
+        let moved: BTreeMap<&Arc<RefKey>, RefSeen> = moved
+            .filter(|(_, now, planned)| planned.as_deref() != Some(now))
+            .map(|(source, now, _)| (source, now))
+            .collect();
+        let is_outrun = |place: &Place| moved.get(&place.source).is_some_and(|now| *place.reference != *now);
+        if moved.is_empty() {
+            return Vec::new();
+        }
+        self.seen.iter().filter(|(_, seen)| seen.sources.iter().any(is_outrun)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// When a reference of a repository last named another commit, and those that Applications follow and that are known as of an earlier
+    /// moment.
+    pub(super) fn older_references(&self, url: &str) -> Option<(Instant, Vec<RefKey>)> {
+        let is_of = |origin: &Origin| origin.is_git() && origin.url == url;
+        // A commit id names the same for ever, and what cannot be read says so to those that follow it.
+        let followed = self.followed.keys().filter(|key| is_of(&key.0) && CommitId::parse(&key.1).is_none());
+        let states = followed.filter_map(|key| Some((key, self.watches.state(key)?)));
+        let readable: Vec<_> = states.filter(|(_, state)| state.error.is_none()).collect();
+        let newest = readable.iter().filter_map(|(_, state)| state.changed_at).max()?;
+        let older = readable.iter().filter(|(_, state)| state.read_at.is_some_and(|read| read < newest));
+        let older: Vec<RefKey> = older.map(|(key, _)| RefKey::clone(key)).collect();
+        (!older.is_empty()).then_some((newest, older))
+    }
+
+    /// Of those that follow a reference, who has to be planned now that it is somewhere else.
+    async fn behind(
+        &mut self,
+        source: &Arc<RefKey>,
+        now: &Arc<RefSeen>,
+        repositories: &Repositories,
+    ) -> Vec<NamespacedName> {
+        let mut commits: BTreeMap<CommitId, usize> = BTreeMap::new();
+        for place in self.seen.values().flat_map(|seen| &seen.sources).filter(|place| place.source == *source) {
+            if let RefSeen::Commit(old, None) = place.reference.as_ref() {
+                match commits.get_mut(old) {
+                    Some(count) => *count += 1,
+                    None => drop(commits.insert(old.clone(), 1)),
+                }
+            }
+        }
+        let mut changes = BTreeMap::new();
+        if let RefSeen::Commit(new, None) = now.as_ref() {
+            for (old, _) in commits.into_iter().filter(|(old, count)| *count >= COMPARED_MIN && old != new) {
+                if let Some(changed) = self.changes(source, &old, new, repositories).await {
+                    changes.insert(old, changed);
+                }
+            }
+        }
+        let mut behind = Vec::new();
+        for (name, seen) in &mut self.seen {
+            for place in seen.sources.iter_mut().filter(|place| place.source == *source && place.reference != *now) {
+                let changes = match place.reference.as_ref() {
+                    RefSeen::Commit(old, None) => changes.get(old),
+                    _ => None,
+                };
+                match (changes, &seen.read) {
+                    (Some(changes), Some(read)) if !read.iter().any(|path| changes.contains(path)) => {
+                        place.reference = Arc::clone(now);
+                    }
+                    _ => behind.push(name.clone()),
+                }
+            }
+        }
+        behind
+    }
+
+    /// Hashes of the paths that differ between two commits; `None` when that cannot be told.
+    async fn changes(
+        &self,
+        source: &RefKey,
+        old: &CommitId,
+        new: &CommitId,
+        repositories: &Repositories,
+    ) -> Option<HashSet<u64>> {
+        let repository = repositories.at(&source.0);
+        match self.sources.changes(&repository, old, new).await {
+            Ok(changes) => Some(changes?.iter().map(|path| hash(path)).collect()),
+            Err(error) => {
+                tracing::debug!(%error, "two commits cannot be compared");
+                None
+            }
+        }
+    }
+
+    async fn tree(&self, source: &RefKey, at: &RefSeen, repositories: &Repositories) -> Option<Arc<dyn Tree>> {
+        let RefSeen::Commit(commit, _) = at else { return None };
+        let opened = self.sources.tree(&repositories.at(&source.0), commit).await;
+        opened.ok().map(|tree| tree as Arc<dyn Tree>)
+    }
+
+    /// Notes who follows what after a pass that planned something.
+    pub(super) async fn follow(&mut self, repositories: &Repositories) {
+        let mut followers: BTreeMap<Arc<RefKey>, (usize, Option<Arc<RefSeen>>)> = BTreeMap::new();
+        for place in self.seen.values().flat_map(|seen| &seen.sources) {
+            let source = &place.source;
+            match followers.get_mut(source) {
+                Some((count, reference)) => {
+                    *count += 1;
+                    if reference.as_ref() != Some(&place.reference) {
+                        *reference = None;
+                    }
+                }
+                None => drop(followers.insert(Arc::clone(source), (1, Some(Arc::clone(&place.reference))))),
+            }
+        }
+        let mut followed = BTreeMap::new();
+        for (source, (count, reference)) in followers {
+            let tree = match reference.as_deref().filter(|_| count >= COMPARED_MIN) {
+                Some(reference) => self.tree(&source, reference, repositories).await,
+                None => None,
+            };
+            followed.insert(source, Followed { reference, _tree: tree });
+        }
+        self.shared.0.retain(|source, _| followed.contains_key(source));
+        self.followed = followed;
+    }
+}
+
+/// Only ever compared within this process.
+fn hash(path: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    path.hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,79 @@
+//! Clusters that join while the newest commit is on its way to the others, or held: the commit that those have completed is rendered for
+//! them.
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use windlass_hub_core::{
+    Command, ObjectKey, State,
+    command::{ENVELOPE_OBJECTS_MAX, Joined},
+    notes::Note,
+    planner::{Applications, Prepared},
+    state::Newcomer,
+};
+use windlass_hub_state::repositories::Repositories;
+use windlass_protocol::{ids::NamespacedName, message::BundleRef, sources};
+
+use super::{super::events, Planner};
+use crate::rendering::Named;
+
+impl Planner {
+    /// Gives it to those that have nothing yet, among the Applications that have changed, or among all.
+    pub(super) async fn catch_up(&mut self, changed: Option<Vec<NamespacedName>>, repositories: &Repositories) {
+        let state = self.replica.state();
+        let newcomers = match &changed {
+            Some(names) => state.newcomers(names.iter()),
+            None => state.newcomers(state.assignments().map(|(name, _)| name)),
+        };
+        let is_new = |newcomer: &Newcomer| self.unrendered.get(&newcomer.application) != Some(&newcomer.revision);
+        let newcomers: Vec<Newcomer> = newcomers.into_iter().filter(is_new).take(ENVELOPE_OBJECTS_MAX).collect();
+        if newcomers.is_empty() {
+            return;
+        }
+        let applications = repositories.applications(&state);
+        let rendering = newcomers.iter().map(|newcomer| self.completed(&state, &applications, newcomer, repositories));
+        let mut rendering: FuturesUnordered<_> = rendering.collect();
+        let (mut joined, mut unrendered) = (Vec::new(), Vec::new());
+        while let Some((newcomer, rendered)) = rendering.next().await {
+            let Newcomer { application, revision, .. } = newcomer;
+            match rendered {
+                Ok((uid, bundle)) => joined.push(Joined { application: application.clone(), uid, bundle }),
+                Err(reason) => unrendered.push((application.clone(), revision.clone(), reason)),
+            }
+        }
+        drop(rendering);
+        for (application, revision, reason) in unrendered {
+            tracing::info!(%application, revision, reason, "a new Application waits for the newest commit");
+            events::tell(&self.replica, &ObjectKey::application(&application), Note::left_behind(&revision, &reason))
+                .await;
+            self.unrendered.insert(application, revision);
+        }
+        if !joined.is_empty() {
+            self.propose("join", Command::Join { joined }).await;
+        }
+    }
+
+    async fn completed<'a>(
+        &self,
+        state: &State,
+        applications: &Applications,
+        newcomer: &'a Newcomer,
+        repositories: &Repositories,
+    ) -> (&'a Newcomer, Result<(String, BundleRef), String>) {
+        let rendered = async {
+            let name = &newcomer.application;
+            let record = state.object(&ObjectKey::application(name)).ok_or("it is gone")?;
+            let Prepared::Render(render) = applications.prepare(name, record) else {
+                return Err("its spec is refused".to_owned());
+            };
+            let revisions = sources::asked(render.sources.len(), &newcomer.revision, &[]);
+            let revisions = revisions.map_err(|_| "it is of other sources")?;
+            let mut commits = Vec::new();
+            let named = Named::asked(&render, &revisions, repositories);
+            for (one, revision) in named.iter().zip(revisions) {
+                let commit = self.sources.recall(&one.repository, revision).await;
+                commits.push(commit.map_err(|error| error.to_string())?);
+            }
+            Ok((record.uid.clone(), self.bundle_at(&render, &named, commits, repositories).await?))
+        };
+        (newcomer, rendered.await)
+    }
+}

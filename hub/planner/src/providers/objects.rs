@@ -1,0 +1,92 @@
+//! Secrets and ConfigMaps that generators refer to, from the state; what was read is remembered, to notice when it changes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::Value;
+use windlass_generate::provider::{Chosen, Objects as Lookup, ProviderError};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_hub_state::sealing::Sealer;
+use windlass_protocol::{
+    ids::StateRevision,
+    json,
+    resource::{Kind, SECRET_TYPE_LABEL, SecretRef},
+};
+
+use super::Now;
+
+/// Where Secrets and ConfigMaps are.
+#[derive(Debug)]
+pub(super) struct Objects {
+    pub(super) now: Now,
+    pub(super) sealer: Arc<Sealer>,
+    pub(super) labelled_only: bool,
+}
+
+/// Objects as they were read, absent ones included.
+pub(super) type Seen = Vec<(ObjectKey, Option<StateRevision>)>;
+
+impl Objects {
+    pub(super) fn read(&self) -> Reading<'_> {
+        Reading { objects: self, state: (self.now.0)(), seen: Mutex::default() }
+    }
+
+    /// Whether one of these objects changed since.
+    pub(super) fn differ(&self, seen: &Seen) -> bool {
+        let state = (self.now.0)();
+        seen.iter().any(|(key, revision)| state.object(key).map(|record| record.revision) != *revision)
+    }
+}
+
+/// One look at the state.
+pub(super) struct Reading<'a> {
+    objects: &'a Objects,
+    state: Arc<State>,
+    seen: Mutex<Seen>,
+}
+
+impl Reading<'_> {
+    pub(super) fn seen(self) -> Seen {
+        self.seen.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn object(&self, kind: Kind, namespace: &str, name: &str) -> Result<&Arc<ObjectRecord>, ProviderError> {
+        let key = ObjectKey::new(kind, namespace, name);
+        let found = self.state.object(&key);
+        let revision = found.map(|record| record.revision);
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner).push((key, revision));
+        found.ok_or_else(|| missing(kind, namespace, name, "does not exist"))
+    }
+}
+
+impl Lookup for Reading<'_> {
+    fn secret(&self, chosen: Chosen, namespace: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError> {
+        let name = &reference.secret_name;
+        let problem = |message: &str| missing(Kind::Secret, namespace, name, message);
+        let record = self.object(Kind::Secret, namespace, name)?;
+        let must_be_labelled = self.objects.labelled_only && chosen == Chosen::ByAuthor;
+        if must_be_labelled && record.labels.get(SECRET_TYPE_LABEL).is_none_or(|kind| kind != "scm-creds") {
+            return Err(problem("may not be used: it lacks the label argocd.argoproj.io/secret-type: scm-creds"));
+        }
+        let mut secret = record.value();
+        if let Some(sealed) = &record.sealed {
+            self.objects.sealer.join_secret(&mut secret, sealed).map_err(|error| problem(&error.to_string()))?;
+        }
+        let Some(value) = json::at(&secret, &["data", &reference.key]).and_then(Value::as_str) else { return Ok(None) };
+        let text = STANDARD.decode(value).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+        text.map(Some).ok_or_else(|| problem(&format!("key {:?} is no text", reference.key)))
+    }
+
+    fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, ProviderError> {
+        let config_map = self.object(Kind::ConfigMap, namespace, name)?.value();
+        let entries = config_map.get("data").and_then(Value::as_object).into_iter().flatten();
+        Ok(entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect())
+    }
+}
+
+fn missing(kind: Kind, namespace: &str, name: &str, message: &str) -> ProviderError {
+    ProviderError::Field { field: format!("{} {namespace}/{name}", kind.info().name), message: message.to_owned() }
+}

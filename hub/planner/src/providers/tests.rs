@@ -1,0 +1,248 @@
+//! Questions to a server on this machine that answers as forges do, well and badly.
+
+mod forge;
+
+use std::{future::Future, time::Duration};
+
+use axum::{
+    body::Body,
+    response::{IntoResponse, Redirect},
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::StatusCode;
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    Command, Envelope, ObjectKey,
+    command::{Part, Write},
+};
+use windlass_protocol::{
+    ids::RequestId,
+    resource::{Kind, PluginGenerator, PullRequestGenerator},
+    time::Millis,
+};
+
+use self::forge::{Forge, PULLS};
+use super::*;
+
+/// Longer than anything here takes.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A state that tests write to.
+#[derive(Clone, Default)]
+struct Store(Arc<Mutex<(State, u128)>>);
+
+impl Store {
+    fn new() -> Self {
+        let store = Self::default();
+        let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
+        store.apply(Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "fleet.example".to_owned(), uids });
+        store
+    }
+
+    fn apply(&self, command: Command) {
+        let (state, requests) = &mut *self.0.lock().unwrap();
+        *requests += 1;
+        let envelope = Envelope {
+            request: RequestId(requests.to_be_bytes()),
+            subject: "user:test".to_owned(),
+            source: "test".to_owned(),
+            proposed_at: Millis::from_secs(2_000_000_000),
+            preconditions: Vec::new(),
+            command,
+        };
+        state.apply(&envelope).result.unwrap();
+    }
+
+    fn write(&self, kind: Kind, namespace: &str, name: &str, data: &Value) {
+        let key = ObjectKey::new(kind, namespace, name);
+        let info = kind.info();
+        let body = json!({
+            "apiVersion": "v1", "kind": info.name, "metadata": {"namespace": namespace, "name": name}, "data": data,
+        });
+        let (body, sealed) = (body.to_string(), None);
+        let exists = self.0.lock().unwrap().0.object(&key).is_some();
+        let write = if exists {
+            Write::Replace { key, part: Part::Main, body, sealed }
+        } else {
+            Write::Create { key, uid: format!("{namespace}-{name}"), body, sealed }
+        };
+        self.apply(Command::Write { writes: vec![write] });
+    }
+
+    fn secret(&self, namespace: &str, name: &str, token: &str) {
+        self.write(Kind::Secret, namespace, name, &json!({"token": STANDARD.encode(token)}));
+    }
+
+    fn providers(&self, settings: ProviderSettings) -> Providers {
+        let store = self.clone();
+        let now = Now(Box::new(move || Arc::new(store.0.lock().unwrap().0.clone())));
+        Providers::new(now, Arc::new(Sealer::new(&[7; 32]).unwrap()), settings, Addresses::default())
+    }
+}
+
+async fn soon<T>(what: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, what).await.expect("in time")
+}
+
+/// Asks once, as for a person.
+async fn ask(providers: &Providers, request: &Request) -> Result<Answer, ProviderError> {
+    soon(providers.now(request)).await
+}
+
+fn numbers(answer: &Answer) -> Vec<&str> {
+    answer.iter().map(|one| one["number"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn answers_are_kept_and_asked_again_when_a_webhook_touches_them() {
+    let forge = Forge::start().await;
+    forge.pulls(&[1, 2]);
+    let providers = Store::new().providers(ProviderSettings::default());
+    let request = forge.request(None);
+    let mut versions = BTreeMap::from([(request.key(), 0)]);
+
+    assert_eq!(providers.last(&request), (0, Err(ProviderError::Pending)));
+    soon(providers.changed()).await;
+    let (version, answer) = providers.last(&request);
+    assert_eq!(numbers(&answer.unwrap()), ["1", "2"]);
+    providers.update(&mut versions);
+    assert_eq!(versions[&request.key()], version);
+    assert_eq!(forge.count(), 1);
+
+    // One is closed: it is gone only once two answers say so.
+    forge.pulls(&[2]);
+    assert_eq!(providers.announce("acme/other", None), 0);
+    assert_eq!(providers.announce("Acme/Shop", None), 1);
+    soon(providers.changed()).await;
+    let (newer, answer) = providers.last(&request);
+    assert_eq!(numbers(&answer.unwrap()), ["2"]);
+    assert!(newer > version);
+    assert_eq!(forge.count(), 3);
+
+    // A failure is an error, not an empty list.
+    forge.set(PULLS, || StatusCode::UNAUTHORIZED.into_response());
+    providers.wake(versions.keys());
+    soon(providers.changed()).await;
+    let error = providers.last(&request).1.unwrap_err();
+    assert!(matches!(error, ProviderError::Unauthorized { .. }), "{error}");
+
+    // Nobody asks any longer.
+    providers.retain(&BTreeSet::new());
+    assert_eq!(providers.announce("acme/shop", None), 0);
+}
+
+#[tokio::test]
+async fn a_new_secret_is_tried_at_once() {
+    let forge = Forge::start().await;
+    forge.pulls(&[1]);
+    let store = Store::new();
+    let providers = store.providers(ProviderSettings::default());
+    let request = forge.request(Some("scm"));
+    assert_eq!(providers.last(&request).1, Err(ProviderError::Pending));
+    soon(providers.changed()).await;
+    let error = providers.last(&request).1.unwrap_err().to_string();
+    assert!(error.contains("Secret default/scm: does not exist"), "{error}");
+    assert_eq!(forge.count(), 0);
+    store.secret("default", "scm", "s3cret");
+    soon(providers.changed()).await;
+    assert_eq!(numbers(&providers.last(&request).1.unwrap()), ["1"]);
+    assert_eq!(forge.asked.lock().unwrap()[0].1["authorization"], "Bearer s3cret");
+}
+
+#[tokio::test]
+async fn a_failing_server_is_asked_three_times_and_a_refusing_one_once() {
+    let forge = Forge::start().await;
+    let providers = Store::new().providers(ProviderSettings::default());
+    for (status, times) in [(502, 3), (403, 1), (404, 1)] {
+        forge.asked.lock().unwrap().clear();
+        forge.set(PULLS, move || StatusCode::from_u16(status).unwrap().into_response());
+        let error = ask(&providers, &forge.request(None)).await.unwrap_err();
+        assert!(error.to_string().contains(&status.to_string()), "{error}");
+        assert_eq!(forge.count(), times, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn garbage_and_endless_answers_are_errors() {
+    let forge = Forge::start().await;
+    let providers = Store::new().providers(ProviderSettings::default());
+    forge.set(PULLS, || "<html>maintenance</html>".into_response());
+    let error = ask(&providers, &forge.request(None)).await.unwrap_err();
+    assert!(matches!(error, ProviderError::Unreadable { .. }), "{error}");
+    forge.set(PULLS, || {
+        let piece = bytes::Bytes::from(vec![b' '; 1 << 16]);
+        Body::from_stream(futures::stream::repeat_with(move || Ok::<_, std::io::Error>(piece.clone()))).into_response()
+    });
+    let error = ask(&providers, &forge.request(None)).await.unwrap_err();
+    assert!(error.to_string().contains("16777216 bytes"), "{error}");
+}
+
+#[tokio::test]
+async fn a_plugin_has_the_time_that_its_config_map_gives() {
+    let forge = Forge::start().await;
+    let store = Store::new();
+    store.secret("argocd", "argocd-secret", "strong");
+    let url = format!("http://{}", forge.address);
+    store.write(
+        Kind::ConfigMap,
+        "argocd",
+        "plugin",
+        &json!({"baseUrl": url, "token": "$token", "requestTimeout": "1"}),
+    );
+    let providers = store.providers(ProviderSettings::default());
+    let spec = json!({"configMapRef": {"name": "plugin"}});
+    let request = Request::plugin("default", "shop", &serde_json::from_value::<PluginGenerator>(spec).unwrap());
+    let place = "/api/v1/getparams.execute";
+    forge.set(place, || json!({"output": {"parameters": [{"number": "7"}]}}).to_string().into_response());
+    assert_eq!(numbers(&ask(&providers, &request).await.unwrap()), ["7"]);
+    forge.set(place, || {
+        Body::from_stream(futures::stream::pending::<Result<Vec<u8>, std::io::Error>>()).into_response()
+    });
+    let error = ask(&providers, &request).await.unwrap_err();
+    assert!(error.to_string().contains("no answer within 1 s"), "{error}");
+    let asked = forge.asked.lock().unwrap();
+    assert_eq!((asked.len(), &asked[0].1["authorization"]), (2, &"Bearer strong".parse().unwrap()));
+}
+
+#[tokio::test]
+async fn tokens_stay_with_their_server() {
+    let (forge, other) = (Forge::start().await, Forge::start().await);
+    let store = Store::new();
+    store.secret("default", "scm", "s3cret");
+    let providers = store.providers(ProviderSettings::default());
+    forge.pulls(&[1]);
+    other.pulls(&[2]);
+    let moved = forge.replies.lock().unwrap()[PULLS].clone();
+    forge.set("/moved", move || moved());
+    forge.set(PULLS, || Redirect::permanent("/moved").into_response());
+    assert_eq!(numbers(&ask(&providers, &forge.request(Some("scm"))).await.unwrap()), ["1"]);
+    let elsewhere = format!("http://{}{PULLS}", other.address);
+    forge.set(PULLS, move || Redirect::permanent(&elsewhere).into_response());
+    let error = ask(&providers, &forge.request(Some("scm"))).await.unwrap_err();
+    assert!(error.to_string().contains("unexpected status 308"), "{error}");
+    assert_eq!(other.count(), 0);
+}
+
+#[tokio::test]
+async fn administrators_say_what_may_be_asked() {
+    let forge = Forge::start().await;
+    forge.pulls(&[1]);
+    let store = Store::new();
+    store.secret("default", "scm", "s3cret");
+    let settings = |allowed: &str| ProviderSettings { allowed: vec![allowed.to_owned()], labelled_secrets_only: true };
+    let providers = store.providers(settings("https://git.acme.io"));
+    let error = ask(&providers, &forge.request(None)).await.unwrap_err().to_string();
+    assert!(error.ends_with("not allowed, must use one of the following: https://git.acme.io"), "{error}");
+    let providers = store.providers(settings(&format!("http://{}", forge.address)));
+    assert_eq!(numbers(&ask(&providers, &forge.request(None)).await.unwrap()), ["1"]);
+    let error = ask(&providers, &forge.request(Some("scm"))).await.unwrap_err().to_string();
+    assert!(error.contains("lacks the label"), "{error}");
+    // What clouds tell only their machines is no forge.
+    for address in ["169.254.169.254", "[fe80::1]", "[::ffff:169.254.169.254]", "2852039166", "0.0.0.0"] {
+        let gitea = json!({"gitea": {"owner": "a", "repo": "b", "api": format!("http://{address}")}});
+        let spec = serde_json::from_value::<PullRequestGenerator>(gitea).unwrap();
+        let providers = store.providers(ProviderSettings::default());
+        let error = ask(&providers, &Request::pull_requests("default", &spec)).await.unwrap_err().to_string();
+        assert!(error.contains("may not be asked"), "{address}: {error}");
+    }
+}

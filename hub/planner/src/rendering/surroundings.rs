@@ -1,0 +1,86 @@
+//! What an Application tells its manifests besides its source: who it is, what its cluster serves, and what is random in a chart.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use serde_json::Value;
+use windlass_hub_core::{ObjectKey, State, planner::ToRender};
+use windlass_hub_state::sealing::Sealer;
+use windlass_interpreter::Jsonnet;
+use windlass_protocol::{ids::Digest, json, message::tracking_name, resource::Kind, time::Millis};
+use windlass_render::{BuildEnvironment, Chance, Circumstances, Corrections};
+
+use crate::providers::Now;
+
+/// Certificates that a chart makes count from a day of the Application's life, and anew after this time: they would end otherwise.
+const PERIOD: Duration = Duration::from_secs(180 * 24 * 60 * 60);
+
+pub struct Surroundings {
+    pub now: Now,
+    pub sealer: Arc<Sealer>,
+}
+
+impl fmt::Debug for Surroundings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Surroundings").finish_non_exhaustive()
+    }
+}
+
+impl Surroundings {
+    pub(super) fn of(&self, application: &ToRender) -> BuildEnvironment {
+        let (name, state) = (application.application(), (self.now.0)());
+        let facts = application.cluster().and_then(|uid| facts(&state, uid)).unwrap_or_default();
+        let cluster = application.cluster().and_then(|uid| state.cluster(uid)).map(|record| record.name.clone());
+        let chance = match self.sealer.templates() {
+            Err(_) => Chance::None,
+            Ok(secret) => {
+                // Another Application that takes over what runs there has the same passwords.
+                let place = format!("charts in {} {}", cluster.unwrap_or_default(), application.namespace());
+                let Digest(seed) = Digest::keyed(&secret, place.as_bytes());
+                Chance::Kept(Circumstances { now_millis: period(&state, name), seed })
+            }
+        };
+        BuildEnvironment {
+            app_name: name.name.clone(),
+            tracking_name: tracking_name(name),
+            app_namespace: application.namespace().to_owned(),
+            project_name: application.project.clone(),
+            kustomize_build_options: application.build_options.to_string(),
+            chance,
+            jsonnet: Some(&Jsonnet::BOUNDED),
+            corrections: Corrections::at(application.state_version),
+            is_listed_source: application.has_listed_sources,
+            allows_unresolved_secrets: application.allows_unresolved_secrets,
+            ..BuildEnvironment::default()
+        }
+        .on_cluster(&facts)
+    }
+}
+
+/// What the agent of a cluster has told of it.
+fn facts(state: &State, uid: &str) -> Option<Value> {
+    let record = state.cluster(uid)?;
+    let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?;
+    json::at(&object.value(), &["status", "facts"]).cloned()
+}
+
+/// The beginning of the present period in the life of an Application.
+fn period(state: &State, application: &windlass_protocol::ids::NamespacedName) -> i64 {
+    let created = state
+        .object(&ObjectKey::application(application))
+        .and_then(|record| Millis::parse_rfc3339(json::text(&record.value(), &["metadata", "creationTimestamp"])));
+    let now = state.meta().wall;
+    let created = created.unwrap_or(now);
+    let length = u64::try_from(PERIOD.as_millis()).unwrap_or(u64::MAX);
+    let begun = now.0.saturating_sub(created.0) / length * length;
+    i64::try_from(created.0.saturating_add(begun)).unwrap_or(i64::MAX)
+}
+
+/// All of it that only charts see: what is rendered with something else may differ.
+pub(super) fn told(environment: &BuildEnvironment) -> Digest {
+    let chance = match environment.chance {
+        Chance::None => None,
+        Chance::Fresh(chance) | Chance::Kept(chance) => Some((chance.now_millis, Digest::of(&chance.seed))),
+    };
+    let text = format!("{} {} {chance:?}", environment.kube_version, environment.api_versions.join(" "));
+    Digest::of(text.as_bytes())
+}

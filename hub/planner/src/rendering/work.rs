@@ -1,0 +1,177 @@
+//! What a worker does for one Application: a look into the memo, or all of its sources rendered into one bundle.
+
+use std::sync::{Arc, atomic::AtomicBool};
+
+use serde_json::Value;
+use windlass_hub_core::{
+    app_of_apps::Shares,
+    planner::{Observed, ToRender},
+    settings,
+};
+use windlass_hub_state::blobs::Encoded;
+use windlass_protocol::{ids::Digest, manifest, message::BundleRef, resource::ApplicationSource, sources};
+use windlass_render::{BuildEnvironment, Mounted, Request, Tree as _};
+
+use super::{Opened, ReadPaths, Refusal, Renderer, Rendering, patience::Awaited, surroundings};
+
+pub(super) struct Work {
+    pub(super) renderer: Renderer,
+    pub(super) parts: Vec<Part>,
+    pub(super) revision: String,
+    pub(super) given_up: Arc<AtomicBool>,
+}
+
+/// One source, with all that it may read.
+#[derive(Clone)]
+pub(super) struct Part {
+    source: ApplicationSource,
+    environment: BuildEnvironment,
+    pub(super) tree: Mounted,
+}
+
+/// What a worker came to.
+pub(super) enum Attempt {
+    Known(Box<Rendering>),
+    New(Box<Rendered>),
+}
+
+/// Rendered, and not stored yet.
+pub(super) struct Rendered {
+    pub(super) key: Digest,
+    pub(super) told: Option<Digest>,
+    pub(super) bundle: Encoded,
+    pub(super) observed: Observed,
+    pub(super) unreadable: Arc<[Vec<String>]>,
+    pub(super) read: Arc<[ReadPaths]>,
+    /// Whether `read` is all of the trees that it depends on.
+    pub(super) depends: bool,
+}
+
+impl Work {
+    pub(super) fn run(self) -> Result<Attempt, Refusal> {
+        let (key, depends) = (self.key(), !self.parts.iter().any(Part::sees_commit));
+        if let Some(mut known) = self.known(&key) {
+            known.read = known.read.filter(|_| depends);
+            return Ok(Attempt::Known(Box::new(known)));
+        }
+        let (mut manifests, mut warnings, mut has_charts) = (Vec::new(), Vec::new(), false);
+        let (mut types, mut read, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+        for rendered in self.render()? {
+            let found = rendered.map(|rendered| {
+                manifests.extend(rendered.manifests);
+                warnings.extend(rendered.warnings);
+                has_charts |= rendered.has_charts;
+                (rendered.source_type.name(), rendered.read, rendered.unreadable)
+            });
+            let (tool, paths, files) = found.unwrap_or_default();
+            types.push(tool);
+            read.push(paths);
+            unreadable.push(files);
+        }
+        warnings.extend(settings::manifest_warnings(&manifests));
+        let encoded = self.renderer.bundles.encode(&manifests);
+        let bundle = encoded.map_err(|error| Refusal::Problems(vec![error.to_string()]))?;
+        let observed = Observed {
+            bundle: BundleRef { digest: bundle.digest, revision: self.revision.clone() },
+            source_type: sources::join(types),
+            images: manifest::images(&manifests),
+            kinds: manifests.iter().map(kind).collect(),
+            shares: Shares::of(&manifests, self.parts.first().map_or("", |part| &part.environment.app_namespace)),
+            warnings,
+        };
+        let told = if has_charts { self.told() } else { None };
+        let (read, unreadable) = (read.into(), unreadable.into());
+        Ok(Attempt::New(Box::new(Rendered { key, told, bundle, observed, unreadable, read, depends })))
+    }
+
+    fn render(&self) -> Result<Vec<Option<windlass_render::Rendered>>, Refusal> {
+        let awaited = |part: &Part| Awaited { tree: Arc::new(part.tree.clone()), given_up: Arc::clone(&self.given_up) };
+        let (trees, limits): (Vec<_>, _) = (self.parts.iter().map(awaited).collect(), &self.renderer.limits);
+        let parts = self.parts.iter().zip(&trees);
+        let requests: Vec<_> = parts
+            .map(|(Part { source, environment, .. }, tree)| Request { tree, source, environment, limits })
+            .collect();
+        windlass_render::render_all(&requests).map_err(|(index, error)| Refusal::of(index, &error))
+    }
+
+    fn known(&self, key: &Digest) -> Option<Rendering> {
+        let known = self.renderer.remembered(key)?;
+        let holds = |(part, read): (&Part, &ReadPaths)| {
+            read.iter().all(|(path, id)| part.tree.object_id(path).is_ok_and(|now| now == *id))
+        };
+        if known.told.is_some() && known.told != self.told() || !self.parts.iter().zip(known.read.iter()).all(holds) {
+            return None;
+        }
+        let digest = known.observed.bundle.digest;
+        // A bundle that was never released may have been collected since.
+        let lease = self.renderer.bundles.lease(&digest).ok()??;
+        let observed =
+            Observed { bundle: BundleRef { digest, revision: self.revision.clone() }, ..known.observed.clone() };
+        Some(Rendering {
+            observed,
+            unreadable: Arc::clone(&known.unreadable),
+            lease: Some(lease),
+            read: Some(Arc::clone(&known.read)),
+        })
+    }
+
+    /// It is the same for all sources.
+    fn told(&self) -> Option<Digest> {
+        self.parts.first().map(|part| surroundings::told(&part.environment))
+    }
+
+    /// Everything besides the trees that the output depends on, but for what only charts are told.
+    fn key(&self) -> Digest {
+        // With other names the same manifests are another bundle.
+        let mut text: Vec<u8> = self.renderer.bundles.naming().iter().flat_map(|naming| naming.0).collect();
+        for part in &self.parts {
+            text.extend(serde_json::to_vec(&part.source).unwrap_or_default());
+            let BuildEnvironment { app_name, app_namespace, project_name, kustomize_build_options, revision, .. } =
+                &part.environment;
+            let revision = part.sees_commit().then_some(revision);
+            for word in [app_name, app_namespace, project_name, kustomize_build_options].into_iter().chain(revision) {
+                text.extend_from_slice(word.as_bytes());
+                text.push(0);
+            }
+            let BuildEnvironment { tracking_name, corrections, is_listed_source, allows_unresolved_secrets, .. } =
+                &part.environment;
+            text.extend(
+                format!("{tracking_name} {corrections:?} {is_listed_source} {allows_unresolved_secrets}").bytes(),
+            );
+        }
+        Digest::of(&text)
+    }
+}
+
+impl Part {
+    /// Each source with its own commit, and the files of those that have a `ref` beside its own.
+    pub(super) fn all(application: &ToRender, opened: &[Opened], environment: &BuildEnvironment) -> Vec<Self> {
+        let sources = || application.sources.iter().zip(opened);
+        let part = |(source, own): (&ApplicationSource, &Opened)| {
+            let mut tree = Mounted::new(Arc::clone(&own.tree));
+            let mut environment = BuildEnvironment { revision: own.commit.to_string(), ..environment.clone() };
+            for (other, files) in sources().filter(|(other, _)| !other.reference.is_empty()) {
+                let root = tree.add_reference(&other.reference, Arc::clone(&files.tree));
+                environment.references.insert(other.reference.clone(), Some(root));
+            }
+            Self { source: placed(source), environment, tree }
+        };
+        sources().map(part).collect()
+    }
+
+    /// Whether the commit itself may show in the output.
+    fn sees_commit(&self) -> bool {
+        serde_json::to_string(&self.source).is_ok_and(|source| source.contains("ARGOCD_APP_REVISION"))
+    }
+}
+
+/// A chart's own directory is the root of its tree, whatever `path` says beside it.
+fn placed(source: &ApplicationSource) -> ApplicationSource {
+    let path = if source.chart.is_empty() { source.path.clone() } else { String::new() };
+    ApplicationSource { path, ..source.clone() }
+}
+
+fn kind(manifest: &Value) -> (String, String, String) {
+    let (group, _) = manifest::group_version(manifest);
+    (group.to_owned(), manifest::kind(manifest).to_owned(), manifest::namespace(manifest).to_owned())
+}

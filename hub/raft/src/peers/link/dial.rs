@@ -1,0 +1,172 @@
+//! The connection of a [`Slot`]: dialled when a call needs it, to whichever of the peer's addresses answers, and kept until it ends.
+
+use std::sync::{Arc, PoisonError};
+
+use tokio::time::{Instant, timeout, timeout_at};
+use windlass_protocol::ids::Digest;
+use windlass_transport::endpoint::{CloseCode, Connection, Peer};
+
+use super::{Link, SHUT_DOWN, Slot, chain, failed};
+use crate::{
+    LinkError,
+    peers::{
+        Shared,
+        hello::{Greeted, Hello, Reply},
+        limits,
+        notes::Way,
+        serve::{self, REFUSED},
+    },
+};
+
+/// What a call has to do next.
+enum Step {
+    Use(Connection),
+    Fail(LinkError),
+    Dial(u64),
+    Wait,
+}
+
+impl Slot {
+    /// An open connection, dialled if there is none.
+    pub(super) async fn connection(
+        self: &Arc<Self>,
+        shared: &Arc<Shared>,
+        deadline: Instant,
+    ) -> Result<Connection, LinkError> {
+        let mut changes = self.link.subscribe();
+        loop {
+            match self.step() {
+                Step::Use(connection) => return Ok(connection),
+                Step::Fail(error) => return Err(error),
+                Step::Dial(_) if shared.socket().is_none() => self.shut_down(),
+                Step::Dial(attempt) => {
+                    // Not in this call's own task: an impatient caller must not cut the attempt short for others.
+                    shared.runtime.spawn(Arc::clone(self).keep(Arc::clone(shared), attempt));
+                }
+                Step::Wait => {}
+            }
+            if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+                return Err(LinkError::Unreachable(format!("node {} is still being dialled", self.node)));
+            }
+        }
+    }
+
+    fn step(&self) -> Step {
+        let mut step = Step::Wait;
+        self.link.send_if_modified(|link| {
+            match link {
+                Link::Up { connection, .. } if connection.close_reason().is_none() => {
+                    step = Step::Use(connection.clone());
+                    return false;
+                }
+                Link::Down { since, error } if since.elapsed() < limits::RETRY_AFTER => {
+                    step = Step::Fail(error.clone());
+                    return false;
+                }
+                Link::Dialling { .. } => return false,
+                Link::Up { .. } | Link::Down { .. } | Link::Idle => {}
+            }
+            let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+            addresses.attempts += 1;
+            step = Step::Dial(addresses.attempts);
+            *link = Link::Dialling { attempt: addresses.attempts };
+            true
+        });
+        step
+    }
+
+    /// Dials once; when that succeeds, stays until the connection ends.
+    async fn keep(self: Arc<Self>, shared: Arc<Shared>, attempt: u64) {
+        let established = self.establish(&shared).await;
+        let mut ours = false;
+        let up = self.link.send_if_modified(|link| {
+            // Else the address changed meanwhile.
+            ours = matches!(link, Link::Dialling { attempt: current } if *current == attempt);
+            if ours {
+                *link = match &established {
+                    Ok((connection, Greeted { software })) => {
+                        Link::Up { attempt, connection: connection.clone(), software: software.clone() }
+                    }
+                    Err(error) => Link::Down { since: Instant::now(), error: error.clone() },
+                };
+            }
+            ours
+        });
+        let connection = match established {
+            Ok((connection, _)) if up => connection,
+            Ok((connection, _)) => return connection.close(CloseCode::DONE, "the peer has a new address"),
+            Err(error) if ours => return shared.notes.trouble(Way::Out, self.node, &error.to_string()),
+            Err(_) => return,
+        };
+        shared.notes.fine(Way::Out, self.node);
+        tracing::info!(peer = self.node, address = %connection.remote_address(), "connected to peer");
+        let end = connection.closed().await;
+        tracing::info!(peer = self.node, reason = %end, "connection to peer ended");
+        self.link.send_if_modified(|link| {
+            let current = matches!(link, Link::Up { attempt: current, .. } if *current == attempt);
+            if current {
+                *link = Link::Idle;
+            }
+            current
+        });
+    }
+
+    /// Tries the peer's addresses, each once.
+    async fn establish(&self, shared: &Arc<Shared>) -> Result<(Connection, Greeted), LinkError> {
+        let mut error = LinkError::Unreachable(format!("the address of node {} is not known here", self.node));
+        for address in self.candidates(shared) {
+            let attempt = self.attempt(shared, &address);
+            match timeout(limits::DIAL, attempt).await {
+                Ok(Ok(greeted)) => {
+                    self.addresses.lock().unwrap_or_else(PoisonError::into_inner).good = Some(address);
+                    return Ok(greeted);
+                }
+                Ok(Err(refused)) => error = refused,
+                Err(_) => {
+                    error = LinkError::Unreachable(format!("no answer from node {} at {address} (udp)", self.node));
+                }
+            }
+        }
+        Err(error)
+    }
+
+    /// Where it answered last, where Raft knows it, where the directory knows it, where it called from.
+    fn candidates(&self, shared: &Shared) -> Vec<String> {
+        let listed = (shared.directory)(self.node);
+        let addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut candidates: Vec<String> = Vec::new();
+        for address in [&addresses.good, &addresses.member, &listed, &addresses.seen].into_iter().flatten() {
+            if !address.is_empty() && !candidates.contains(address) {
+                candidates.push(address.clone());
+            }
+        }
+        candidates
+    }
+
+    async fn attempt(&self, shared: &Shared, address: &str) -> Result<(Connection, Greeted), LinkError> {
+        let tls = shared.client_tls().expecting(&self.node.to_string());
+        let dialer = shared.socket().ok_or_else(|| LinkError::Unreachable(SHUT_DOWN.to_owned()))?.dialer;
+        let connection = dialer.dial(address, &tls).await.map_err(|error| LinkError::Unreachable(chain(&error)))?;
+        let (mut send, mut receive) = connection.open_bi().await.map_err(failed)?;
+        send.send(&Hello::new(&shared.identity, &shared.software)).await.map_err(failed)?;
+        send.finish().await.map_err(failed)?;
+        let reply = receive.recv_within::<Reply>(limits::HELLO).await.map_err(failed)?;
+        let theirs = match reply {
+            Some(Reply::Welcome(theirs)) => theirs,
+            Some(Reply::Refused(reason)) => return Err(LinkError::Refused(reason)),
+            None => return Err(LinkError::Failed(format!("node {} did not say who it is", self.node))),
+        };
+        let issuer = match connection.peer() {
+            Peer::Authenticated(identity) => identity.issuer_digest,
+            Peer::Unauthenticated => None,
+        };
+        let expected = (shared.expectations)(self.node, Digest(issuer.unwrap_or_default()));
+        match theirs.check(&shared.identity, &shared.software, self.node, expected) {
+            Ok(greeted) => Ok((connection, greeted)),
+            Err(reason) => {
+                connection.close(REFUSED, serve::shortened(&reason));
+                Err(LinkError::Refused(reason))
+            }
+        }
+    }
+}

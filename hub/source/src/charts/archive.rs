@@ -1,0 +1,144 @@
+//! What is in the archive of a chart or an artifact: unpacked in memory as Helm does, never on the disk.
+
+use std::{fmt, sync::Arc};
+
+use sha2::{Digest as _, Sha256};
+use windlass_render::{ArchiveError, ArchiveLimits, Entry, MemoryTree, Tree, TreeError, unpack_chart, unpack_files};
+
+use crate::SourceConfig;
+
+/// An archive, and how it is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Archive {
+    /// Its one directory is the root.
+    Chart(ArchiveDigest),
+    /// Its files stand as they were packed.
+    Files(ArchiveDigest),
+}
+
+impl Archive {
+    pub(super) const fn digest(self) -> ArchiveDigest {
+        let (Self::Chart(digest) | Self::Files(digest)) = self;
+        digest
+    }
+}
+
+/// SHA-256 of an archive.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct ArchiveDigest([u8; 32]);
+
+impl ArchiveDigest {
+    pub(super) fn of(content: &[u8]) -> Self {
+        Self(Sha256::digest(content).into())
+    }
+
+    /// 64 hexadecimal digits, also after `sha256:`.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let text = text.strip_prefix("sha256:").unwrap_or(text);
+        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return None;
+        }
+        let mut bytes = [0; 32];
+        for (at, byte) in bytes.iter_mut().enumerate() {
+            *byte = u8::from_str_radix(text.get(at * 2..at * 2 + 2)?, 16).ok()?;
+        }
+        Some(Self(bytes))
+    }
+
+    pub(super) const fn bytes(&self) -> &[u8; 32] {
+        &self.0
+    }
+}
+
+impl fmt::Display for ArchiveDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl fmt::Debug for ArchiveDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "sha256:{self}")
+    }
+}
+
+/// The files of a chart; its own directory is the root.
+pub(crate) struct ChartTree {
+    digest: String,
+    files: MemoryTree,
+    /// As it was published: charts that depend on it take it whole.
+    pub(crate) archive: Arc<[u8]>,
+    /// What it takes in memory.
+    pub(crate) bytes: u64,
+}
+
+impl fmt::Debug for ChartTree {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChartTree").field("digest", &self.digest).finish_non_exhaustive()
+    }
+}
+
+impl ChartTree {
+    /// Unpacks an archive, or says what is wrong with it.
+    pub(super) fn unpack(archive: Arc<[u8]>, name: Archive, config: &SourceConfig) -> Result<Self, String> {
+        let mut limits = ArchiveLimits {
+            file_bytes: config.max_file_bytes,
+            entries: config.max_tree_entries,
+            ..ArchiveLimits::default()
+        };
+        let is_chart = matches!(name, Archive::Chart(_));
+        let unpack = if is_chart { unpack_chart } else { unpack_files };
+        let unpacked = unpack(&archive, &mut limits).map_err(|error| match error {
+            ArchiveError::LargeFile(file) => {
+                format!("{file} exceeds limits.source_file_bytes = {}", config.max_file_bytes)
+            }
+            ArchiveError::TooMany => {
+                format!("it has more entries than limits.tree_files = {}", config.max_tree_entries)
+            }
+            other => other.to_string(),
+        })?;
+        let mut bytes = u64::try_from(archive.len()).unwrap_or(u64::MAX);
+        let mut files = MemoryTree::default();
+        for (path, content) in unpacked {
+            // With what a map takes for each.
+            bytes = bytes.saturating_add(u64::try_from(content.len()).unwrap_or(u64::MAX)).saturating_add(256);
+            files.insert(&path, content);
+        }
+        if is_chart && files.read("Chart.yaml").ok().flatten().is_none() {
+            return Err("it holds no Chart.yaml in its top directory".to_owned());
+        }
+        Ok(Self { digest: format!("{name:?}"), files, archive, bytes })
+    }
+}
+
+impl Tree for ChartTree {
+    fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError> {
+        self.files.read(path)
+    }
+
+    fn list(&self, path: &str) -> Result<Option<Vec<Entry>>, TreeError> {
+        self.files.list(path)
+    }
+
+    /// The archive names the content of all its files.
+    fn object_id(&self, path: &str) -> Result<Option<String>, TreeError> {
+        let is_there = self.files.read(path)?.is_some() || self.files.list(path)?.is_some();
+        Ok(is_there.then(|| format!("{}/{path}", self.digest)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digests_are_read_as_indexes_write_them() {
+        let digest = ArchiveDigest::of(b"");
+        let text = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+        assert_eq!(digest.to_string(), text);
+        assert_eq!(ArchiveDigest::parse(text), Some(digest));
+        assert_eq!(ArchiveDigest::parse(&format!("sha256:{text}")), Some(digest));
+        assert_eq!(ArchiveDigest::parse("sha256:é"), None);
+        assert_eq!(ArchiveDigest::parse(&"é".repeat(32)), None);
+    }
+}

@@ -1,0 +1,121 @@
+//! OCI artifacts as sources: a tag, a range of versions or a digest names a manifest, and its one layer of files is the tree.
+//!
+//! The revision is the digest of the manifest, as in Argo CD: a tag may move, and who goes back means what it named then.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::{
+    Archive, ArchiveDigest, Known, index::Release, name, registry::Layer, source::Source, store::Key, transfer::Limit,
+};
+use crate::{
+    Chart, CommitId, SourceError,
+    git::{reference::Wanted, resolve::Resolved},
+};
+
+/// It is held in memory; manifests pack to a tenth.
+const LAYER: Limit = Limit { name: "the size of an artifact's layer", bytes: 32 << 20 };
+/// As the specification of registries has it.
+const TAG_MAX: usize = 128;
+const CHART_TYPE: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
+/// What oras, crane and flux push.
+const FILE_TYPES: [&str; 4] = [
+    "application/vnd.oci.image.layer.v1.tar+gzip",
+    "application/vnd.oci.image.layer.v1.tar",
+    "application/vnd.docker.image.rootfs.diff.tar.gzip",
+    "application/vnd.cncf.flux.content.v1.tar+gzip",
+];
+
+impl Chart {
+    pub(super) const fn is_artifact(&self) -> bool {
+        self.is_oci && self.name.is_empty()
+    }
+
+    /// What a `targetRevision` asks of it.
+    pub(crate) fn wanted(&self, text: &str) -> Result<Wanted, SourceError> {
+        let text = text.trim();
+        match Wanted::parse_version(text) {
+            version if !self.is_artifact() => version,
+            Ok(Wanted::Head) => Ok(Wanted::Name("latest".to_owned())),
+            Ok(version) => Ok(version),
+            Err(_) if is_tag(text) || pinned(text).is_some() => Ok(Wanted::Name(text.to_owned())),
+            Err(_) => Err(SourceError::Reference {
+                reference: text.chars().take(200).collect(),
+                reason: "an OCI artifact is named by a tag, a range of versions, or sha256: and 64 digits".to_owned(),
+            }),
+        }
+    }
+}
+
+impl Source<'_> {
+    /// Finds the manifest that is asked for and brings its files here.
+    pub(super) async fn find_artifact(&self, wanted: &Wanted) -> Result<Resolved, SourceError> {
+        let _permits = self.backend.permits(self.remote).await?;
+        let (began, mut registry) = (Instant::now(), self.registry(self.place.clone()));
+        let versions = if matches!(wanted, Wanted::Range { .. }) { registry.versions().await? } else { Vec::new() };
+        let unknown = || SourceError::UnknownReference {
+            repository: self.remote.label.clone(),
+            reference: wanted.text().to_owned(),
+        };
+        let tag = wanted.select_version(versions.iter().map(String::as_str)).unwrap_or_else(|| wanted.text());
+        if !is_tag(tag) && pinned(tag).is_none() {
+            return Err(unknown());
+        }
+        let (digest, layers) = registry.manifest(tag).await?.ok_or_else(unknown)?;
+        let refuse = |reason: String| self.transfer.refuse(format!("the artifact {tag} cannot be used: {reason}"));
+        if pinned(tag).is_some_and(|asked| asked != digest) {
+            return Err(refuse(format!("the registry answers with sha256:{digest}")));
+        }
+        let (archive, revision) = (content(&layers).map_err(refuse)?, format!("sha256:{digest}"));
+        let commit = CommitId::of_archive(&revision, archive);
+        if self.backend.open_chart(self.remote, &commit).await.is_none() {
+            let layer = registry.download(archive.digest(), LAYER).await?;
+            self.keep_layer(archive, layer).await.map_err(refuse)?;
+        }
+        let release = Release { version: revision.clone(), location: String::new(), digest: Some(archive.digest()) };
+        self.backend.charts().remember(name(self.remote, self.chart, &revision), Known { release, archive });
+        Ok(Resolved { commit, name: pinned(tag).is_none().then(|| tag.to_owned()), listed_at: Some(began) })
+    }
+
+    async fn keep_layer(&self, archive: Archive, layer: Vec<u8>) -> Result<(), String> {
+        let (charts, config) = (Arc::clone(self.backend.charts()), self.backend.config().clone());
+        let key = Key::new(&self.remote.label, archive);
+        let keeping = tokio::task::spawn_blocking(move || {
+            if ArchiveDigest::of(&layer) != archive.digest() {
+                return Err(format!("its layer is not sha256:{} as announced", archive.digest()));
+            }
+            charts.store.add(key, layer, &config).map(drop)
+        });
+        keeping.await.map_err(|error| error.to_string())?
+    }
+}
+
+/// The layer with the files. Others may stand beside it, such as the provenance of a chart.
+fn content(layers: &[Layer]) -> Result<Archive, String> {
+    let holds_files =
+        |layer: &&Layer| layer.media_type == CHART_TYPE || FILE_TYPES.contains(&layer.media_type.as_str());
+    match layers.iter().filter(holds_files).collect::<Vec<_>>().as_slice() {
+        [layer] => {
+            let digest = pinned(&layer.digest).ok_or("the digest of its layer is no SHA-256")?;
+            Ok(if layer.media_type == CHART_TYPE { Archive::Chart(digest) } else { Archive::Files(digest) })
+        }
+        found => Err(format!(
+            "it has {} layers of files, and needs one: push a directory, as {}",
+            found.len(),
+            FILE_TYPES[0]
+        )),
+    }
+}
+
+fn pinned(text: &str) -> Option<ArchiveDigest> {
+    ArchiveDigest::parse(text).filter(|_| text.starts_with("sha256:"))
+}
+
+/// It becomes a segment of a URL. `+` of a version is asked for as `_`.
+fn is_tag(text: &str) -> bool {
+    let is_word = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+    text.len() <= TAG_MAX
+        && text.starts_with(is_word)
+        && text.chars().all(|letter| is_word(letter) || ".-+".contains(letter))
+}

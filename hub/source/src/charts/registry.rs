@@ -1,0 +1,254 @@
+//! Charts in OCI registries: the tags of a repository are the versions, and one layer of a tag's manifest is the archive.
+//!
+//! Four requests make up the protocol. They go through the hub's own client, since no crate for it takes one: only so the guard on
+//! addresses, the limits and the rules for credentials hold.
+
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use reqwest::Url;
+use serde::Deserialize;
+
+use super::{
+    archive::ArchiveDigest,
+    transfer::{Answer, Limit, Transfer, Wish, with_header},
+};
+use crate::{Credentials, SourceError, network::http::refusal};
+
+/// Pages of tags that are read.
+const PAGES_MAX: usize = 1_000;
+/// Honest manifests and tokens have a few kilobytes; registries take manifests of up to 4 MiB.
+const MANIFEST: Limit = Limit { name: "the size of a manifest", bytes: 4 << 20 };
+const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+const DOCKER_MANIFEST_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+json";
+const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
+const CHART_TYPES: [&str; 2] = ["application/vnd.cncf.helm.chart.content.v1.tar+gzip", "application/tar+gzip"];
+
+/// One repository of a registry, for one operation.
+pub(super) struct Registry<'a> {
+    transfer: &'a Transfer<'a>,
+    credentials: Option<&'a Credentials>,
+    /// `https://registry.example.com/charts/redis`.
+    place: Url,
+    /// What the registry has asked for.
+    authorization: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Tags {
+    tags: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Manifest {
+    #[serde(default)]
+    layers: Vec<Layer>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Layer {
+    pub(super) media_type: String,
+    pub(super) digest: String,
+}
+
+#[derive(Deserialize)]
+struct Token {
+    token: Option<String>,
+    access_token: Option<String>,
+}
+
+impl<'a> Registry<'a> {
+    pub(super) fn new(transfer: &'a Transfer<'a>, credentials: Option<&'a Credentials>, place: Url) -> Self {
+        let mut place = place;
+        // Images of Docker Hub are named by another host than the one that has them.
+        if matches!(place.host_str(), Some("docker.io" | "index.docker.io")) {
+            // Only a URL without a host refuses one.
+            let _ = place.set_host(Some("registry-1.docker.io"));
+        }
+        Self { transfer, credentials, place, authorization: None }
+    }
+
+    /// Whether it answers, and takes the credentials.
+    pub(super) async fn check(&mut self) -> Result<(), SourceError> {
+        let url = self.url("/v2/")?;
+        let answer = self.get(url, HeaderMap::new(), MANIFEST).await?;
+        self.expect(&answer)
+    }
+
+    /// All versions; `+` stands as `_` in a tag.
+    pub(super) async fn versions(&mut self) -> Result<Vec<String>, SourceError> {
+        let config = self.transfer.config;
+        let mut left = config.max_listing_bytes;
+        let mut next = Some(self.url(&format!("/v2/{}/tags/list", self.name()))?);
+        let mut versions = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let Some(url) = next.take() else { return Ok(versions) };
+            let limit = Limit { name: "max_listing_bytes", bytes: left };
+            let answer = self.get(url, HeaderMap::new(), limit).await?;
+            self.expect(&answer)?;
+            left = left.saturating_sub(u64::try_from(answer.content.len()).unwrap_or(u64::MAX));
+            let page: Tags = self.read(&answer.content)?;
+            versions.extend(page.tags.into_iter().flatten().map(|tag| tag.replace('_', "+")));
+            next = following(&answer.headers).and_then(|target| answer.url.join(target).ok());
+            // Pages of another server would be asked for with this one's token.
+            if next.as_ref().is_some_and(|next| next.origin() != self.place.origin()) {
+                return Err(self.transfer.refuse("the registry continues its tags on another server"));
+            }
+        }
+        Err(self.transfer.refuse(format!("the chart has more than {PAGES_MAX} pages of tags")))
+    }
+
+    /// The archive of a version; `None` when there is no such tag.
+    pub(super) async fn archive(&mut self, version: &str) -> Result<Option<ArchiveDigest>, SourceError> {
+        let Some((_, layers)) = self.manifest(version).await? else { return Ok(None) };
+        let chart = layers.iter().find(|layer| CHART_TYPES.contains(&layer.media_type.as_str()));
+        let digest = chart.and_then(|layer| ArchiveDigest::parse(&layer.digest));
+        digest.map(Some).ok_or_else(|| self.transfer.refuse(format!("{} {version} is no Helm chart", self.name())))
+    }
+
+    /// The digest of what a tag or a digest names, as it is computed here, and its layers; `None` when there is no such thing.
+    pub(super) async fn manifest(&mut self, name: &str) -> Result<Option<(ArchiveDigest, Vec<Layer>)>, SourceError> {
+        let url = self.url(&format!("/v2/{}/manifests/{}", self.name(), name.replace('+', "_")))?;
+        let mut accepted = with_header(header::ACCEPT, MANIFEST_TYPE);
+        // Of what is not accepted a registry says that it is not there.
+        for other in [DOCKER_MANIFEST_TYPE, INDEX_TYPE] {
+            accepted.append(header::ACCEPT, HeaderValue::from_static(other));
+        }
+        let answer = self.get(url, accepted, MANIFEST).await?;
+        if answer.status == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        self.expect(&answer)?;
+        Ok(Some((ArchiveDigest::of(&answer.content), self.read::<Manifest>(&answer.content)?.layers)))
+    }
+
+    pub(super) async fn download(&mut self, digest: ArchiveDigest, limit: Limit) -> Result<Vec<u8>, SourceError> {
+        let url = self.url(&format!("/v2/{}/blobs/sha256:{digest}", self.name()))?;
+        let answer = self.get(url, HeaderMap::new(), limit).await?;
+        self.expect(&answer)?;
+        Ok(answer.content)
+    }
+
+    fn name(&self) -> &str {
+        self.place.path().trim_matches('/')
+    }
+
+    fn url(&self, path: &str) -> Result<Url, SourceError> {
+        self.place.join(path).map_err(|error| self.transfer.refuse(error.to_string()))
+    }
+
+    fn read<'c, T: Deserialize<'c>>(&self, content: &'c [u8]) -> Result<T, SourceError> {
+        serde_json::from_slice(content)
+            .map_err(|error| self.transfer.refuse(format!("the answer of the registry cannot be read: {error}")))
+    }
+
+    fn expect(&self, answer: &Answer) -> Result<(), SourceError> {
+        if answer.status.is_success() {
+            return Ok(());
+        }
+        let subject = self.credentials.map(Credentials::subject);
+        Err(refusal(self.transfer.label, subject.as_deref(), answer.status))
+    }
+
+    /// Asks, and once more with what the registry wants to see.
+    async fn get(&mut self, url: Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
+        let answer = self.ask(&url, headers.clone(), limit).await?;
+        if answer.status != StatusCode::UNAUTHORIZED || self.authorization.is_some() {
+            return Ok(answer);
+        }
+        self.authorization = self.authorize(&answer.headers).await?;
+        if self.authorization.is_none() { Ok(answer) } else { self.ask(&url, headers, limit).await }
+    }
+
+    async fn ask(&self, url: &Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
+        let origin = self.place.origin();
+        let authorization = |url: &Url| self.authorization.clone().filter(|_| url.origin() == origin);
+        self.transfer.get(Wish { url, headers, authorization: &authorization, limit }).await
+    }
+
+    /// What the registry's challenge asks for: the credentials themselves, or a token of the service that it names.
+    async fn authorize(&self, headers: &HeaderMap) -> Result<Option<String>, SourceError> {
+        let own = || self.credentials.and_then(|credentials| credentials.authorizations().into_iter().last());
+        let challenges = headers.get_all(header::WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
+        let bearer = challenges.filter_map(|challenge| strip_scheme(challenge, "bearer")).next();
+        let Some(parameters) = bearer.map(parameters) else { return Ok(own()) };
+        let value = |name: &str| parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
+        let mut realm = value("realm")
+            .and_then(|realm| Url::parse(realm).ok())
+            .ok_or_else(|| self.transfer.refuse("the registry asks for a token and does not say where there is one"))?;
+        if self.place.scheme() == "https" && realm.scheme() != "https" {
+            return Err(self.transfer.refuse("the registry sends for a token to an insecure address"));
+        }
+        let asked = [("service", value("service")), ("scope", value("scope"))];
+        realm.query_pairs_mut().extend_pairs(asked.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))));
+        let origin = realm.origin();
+        let authorization = |url: &Url| own().filter(|_| url.origin() == origin);
+        let wish = Wish { url: &realm, headers: HeaderMap::new(), authorization: &authorization, limit: MANIFEST };
+        let answer = self.transfer.get(wish).await?;
+        self.expect(&answer)?;
+        let Token { token, access_token } = self.read(&answer.content)?;
+        let token = token.or(access_token).filter(|token| !token.is_empty());
+        let token = token.ok_or_else(|| self.transfer.refuse("the service for tokens gives none"))?;
+        Ok(Some(format!("Bearer {token}")))
+    }
+}
+
+/// The rest of a challenge of this scheme.
+fn strip_scheme<'c>(challenge: &'c str, scheme: &str) -> Option<&'c str> {
+    let (name, rest) = challenge.trim_start().split_once(' ')?;
+    name.eq_ignore_ascii_case(scheme).then_some(rest)
+}
+
+/// `name="value"` with commas between them, which quoted values may hold, too.
+fn parameters(text: &str) -> Vec<(String, String)> {
+    let mut parameters = Vec::new();
+    let mut rest = text;
+    while let Some((name, after)) = rest.split_once('=') {
+        let after = after.trim_start();
+        let (value, next) = match after.strip_prefix('"') {
+            Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
+            None => after.split_once(',').unwrap_or((after, "")),
+        };
+        let name = name.trim_matches([',', ' ']).to_ascii_lowercase();
+        parameters.push((name, value.trim().to_owned()));
+        rest = next;
+    }
+    parameters
+}
+
+/// The next page, from a header such as `</v2/redis/tags/list?last=1.0.0&n=100>; rel="next"`.
+fn following(headers: &HeaderMap) -> Option<&str> {
+    let links = headers.get_all(header::LINK).iter().filter_map(|value| value.to_str().ok());
+    let mut next = links.filter_map(|link| {
+        let (target, relation) = link.trim().strip_prefix('<')?.split_once('>')?;
+        relation.replace(['"', ' '], "").contains("rel=next").then_some(target)
+    });
+    next.next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn challenges_are_taken_apart() {
+        let challenge =
+            "Bearer realm=\"https://auth.example/token\",service=\"registry\", scope=\"repository:a/b:pull,push\"";
+        let found = parameters(strip_scheme(challenge, "bearer").unwrap());
+        let pairs: Vec<(&str, &str)> = found.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let expect =
+            [("realm", "https://auth.example/token"), ("service", "registry"), ("scope", "repository:a/b:pull,push")];
+        assert_eq!(pairs, expect);
+        assert_eq!(parameters("realm=a, x=b"), [("realm".into(), "a".into()), ("x".into(), "b".into())]);
+        assert_eq!(strip_scheme("Basic realm=\"x\"", "bearer"), None);
+        assert_eq!(parameters("realm=\"open"), [("realm".into(), "open".into())]);
+    }
+
+    #[test]
+    fn the_next_page_is_found() {
+        let header = |text: &'static str| with_header(header::LINK, text);
+        let link = header("</v2/a/tags/list?last=1&n=2>; rel=\"next\"");
+        assert_eq!(following(&link), Some("/v2/a/tags/list?last=1&n=2"));
+        assert_eq!(following(&header("</v2/>; rel=\"prev\"")), None);
+        assert_eq!(following(&HeaderMap::new()), None);
+    }
+}

@@ -1,0 +1,297 @@
+//! One question to the repository of a chart: its index or its registry is asked, and the archive is fetched unless it is here.
+
+use std::{
+    collections::BTreeMap,
+    io::{Read as _, Write as _},
+    sync::Arc,
+};
+
+use flate2::{Compression, read::ZlibDecoder, write::ZlibEncoder};
+use http::{HeaderMap, StatusCode, header};
+use reqwest::Url;
+use tokio::time::Instant;
+
+use super::{
+    Index, Known,
+    archive::{Archive, ArchiveDigest},
+    index::{self, Release},
+    name,
+    registry::Registry,
+    store::Key,
+    transfer::{Answer, Limit, Transfer, Wish},
+};
+use crate::{
+    Chart, CommitId, Credentials, SourceError,
+    credentials::repository::Remote,
+    git::{backend::Backend, reference::Wanted},
+    network::http::refusal,
+};
+
+/// Archives of charts have a few hundred kilobytes, with all their dependencies some megabytes.
+const ARCHIVE: Limit = Limit { name: "the size of a chart's archive", bytes: 32 << 20 };
+
+/// One chart of a repository, for one operation.
+pub(super) struct Source<'a> {
+    pub(super) backend: &'a Backend,
+    pub(super) remote: &'a Remote,
+    pub(super) chart: &'a Chart,
+    /// The repository's URL.
+    pub(super) place: &'a Url,
+    pub(super) transfer: Transfer<'a>,
+}
+
+impl Source<'_> {
+    pub(super) fn registry(&self, place: Url) -> Registry<'_> {
+        Registry::new(&self.transfer, self.remote.credentials.as_ref(), place)
+    }
+
+    pub(super) async fn check_registry(&self) -> Result<(), SourceError> {
+        let _permits = self.backend.permits(self.remote).await?;
+        self.registry(self.place.clone()).check().await
+    }
+
+    pub(super) async fn find_in_registry(
+        &self,
+        wanted: &Wanted,
+    ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
+        let _permits = self.backend.permits(self.remote).await?;
+        let began = Instant::now();
+        let mut place = self.place.clone();
+        let path = format!("{}/{}", place.path().trim_end_matches('/'), self.chart.name.trim_matches('/'));
+        place.set_path(&path);
+        let mut registry = self.registry(place);
+        // The very version first: a tag is cheaper to look up than thousands to list.
+        let exact = match wanted {
+            Wanted::Name(version) => registry.archive(version).await?.map(|archive| (version.clone(), archive)),
+            _ => None,
+        };
+        let (version, archive) = match exact {
+            Some(found) => found,
+            None => {
+                let versions = registry.versions().await?;
+                let version = self.select(wanted, versions.iter().map(String::as_str))?.to_owned();
+                let archive = registry.archive(&version).await?;
+                (version.clone(), archive.ok_or_else(|| self.unknown(wanted))?)
+            }
+        };
+        self.bring(&mut registry, &version, archive).await?;
+        Ok((version, archive, began))
+    }
+
+    /// Has an archive of a registry here.
+    async fn bring(
+        &self,
+        registry: &mut Registry<'_>,
+        version: &str,
+        archive: ArchiveDigest,
+    ) -> Result<(), SourceError> {
+        let known = CommitId::of_chart(version, archive);
+        if self.backend.open_chart(self.remote, &known).await.is_none() {
+            let content = registry.download(archive, ARCHIVE).await?;
+            self.keep(version, content, Some(archive)).await?;
+        }
+        let release = Release { version: version.to_owned(), location: String::new(), digest: Some(archive) };
+        self.remember(release, archive);
+        Ok(())
+    }
+
+    pub(super) async fn find_in_index(
+        &self,
+        wanted: &Wanted,
+        since: Instant,
+    ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
+        let (began, releases) = self.releases(since).await?;
+        let unknown =
+            || SourceError::UnknownChart { repository: self.remote.label.clone(), chart: self.chart.name.clone() };
+        let releases = releases.ok_or_else(unknown)?;
+        let version = self.select(wanted, releases.iter().map(|release| release.version.as_str()))?;
+        let release = releases.iter().find(|release| release.version == version).ok_or_else(|| self.unknown(wanted))?;
+        let known = self.backend.charts().known(&name(self.remote, self.chart, version));
+        let known = known.filter(|known| known.release == *release).map(|known| known.archive.digest());
+        let archive = match known.or(release.digest) {
+            Some(archive)
+                if self.backend.open_chart(self.remote, &CommitId::of_chart(version, archive)).await.is_some() =>
+            {
+                archive
+            }
+            _ => self.fetch(release).await?,
+        };
+        self.remember(release.clone(), archive);
+        Ok((version.to_owned(), archive, began))
+    }
+
+    /// Fetches the archive of a release from where the index says.
+    async fn fetch(&self, release: &Release) -> Result<ArchiveDigest, SourceError> {
+        let _permits = self.backend.permits(self.remote).await?;
+        let mut place = self.place.clone();
+        // Relative to the repository, not to what is above its last part.
+        place.set_path(&format!("{}/", place.path().trim_end_matches('/')));
+        let url = place.join(&release.location);
+        let url = url.map_err(|error| self.refuse(&release.version, &format!("its URL in the index: {error}")))?;
+        if url.scheme() == "oci" {
+            return self.fetch_elsewhere(release).await;
+        }
+        let answer = self.get(&url, HeaderMap::new(), ARCHIVE).await?;
+        if !answer.status.is_success() {
+            // What stands behind `?` may be a signature that opens the file.
+            let shown = url.as_str().split('?').next().unwrap_or_default();
+            return Err(self.refuse(&release.version, &format!("{shown} answered {}", answer.status)));
+        }
+        self.keep(&release.version, answer.content, release.digest).await
+    }
+
+    /// Some indexes lead to a registry: `oci://registry.example.com/charts/redis:1.2.3`.
+    async fn fetch_elsewhere(&self, release: &Release) -> Result<ArchiveDigest, SourceError> {
+        let location = release.location.strip_prefix("oci://").unwrap_or(&release.location);
+        let (place, tag) =
+            location.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((location, &release.version));
+        let place = Url::parse(&format!("https://{place}"));
+        let place = place.map_err(|error| self.refuse(&release.version, &format!("its URL in the index: {error}")))?;
+        let credentials = self.remote.credentials.as_ref().filter(|_| self.chart.passes_credentials);
+        let mut registry = Registry::new(&self.transfer, credentials, place);
+        let archive = registry.archive(tag).await?;
+        let archive = archive.ok_or_else(|| self.refuse(&release.version, &format!("{location} does not exist")))?;
+        let content = registry.download(archive, ARCHIVE).await?;
+        self.keep(&release.version, content, Some(archive)).await
+    }
+
+    /// Unpacks what came, after a look at its digest.
+    async fn keep(
+        &self,
+        version: &str,
+        content: Vec<u8>,
+        expected: Option<ArchiveDigest>,
+    ) -> Result<ArchiveDigest, SourceError> {
+        let (charts, config) = (Arc::clone(self.backend.charts()), self.backend.config().clone());
+        let label = self.remote.label.clone();
+        let keeping = tokio::task::spawn_blocking(move || {
+            let digest = ArchiveDigest::of(&content);
+            if let Some(expected) = expected.filter(|expected| *expected != digest) {
+                return Err(format!("its digest is sha256:{digest}, and not sha256:{expected} as announced"));
+            }
+            charts.store.add(Key::new(&label, Archive::Chart(digest)), content, &config).map(|_| digest)
+        });
+        let kept = keeping.await.map_err(|error| self.refuse(version, &error.to_string()))?;
+        kept.map_err(|reason| self.refuse(version, &reason))
+    }
+
+    fn remember(&self, release: Release, archive: ArchiveDigest) {
+        self.backend.charts().remember(
+            name(self.remote, self.chart, &release.version),
+            Known { release, archive: Archive::Chart(archive) },
+        );
+    }
+
+    /// When the index was read, at `since` or later, and what it says of the chart; nothing if the chart is not in it.
+    pub(super) async fn releases(&self, since: Instant) -> Result<(Instant, Option<Arc<[Release]>>), SourceError> {
+        let index = self.backend.charts().index(self.remote);
+        let mut index = index.lock().await;
+        if index.as_ref().is_none_or(|index| index.began < since) {
+            let began = self.read_index(&mut index).await?;
+            // Whoever follows another chart of it looks at the same reading.
+            let listings = &self.backend.mirror(self.remote).listings;
+            listings.share(self.remote.fingerprint(), began, &Arc::default());
+        } else {
+            self.backend.mirror(self.remote).listings.read(self.remote.fingerprint(), since);
+        }
+        let Some(index) = index.as_mut() else { return Err(SourceError::Closed) };
+        if let Some(known) = index.charts.get(&self.chart.name) {
+            return Ok((index.began, known.clone()));
+        }
+        let (packed, name) = (Arc::clone(&index.packed), self.chart.name.clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            let mut text = Vec::new();
+            ZlibDecoder::new(&*packed).read_to_end(&mut text).map_err(|error| error.to_string())?;
+            index::releases(&text, &name)
+        });
+        let found = reading.await.map_err(|error| self.transfer.refuse(error.to_string()))?;
+        let found: Option<Arc<[Release]>> = found.map_err(|reason| self.transfer.refuse(reason))?.map(Arc::from);
+        index.charts.insert(self.chart.name.clone(), found.clone());
+        Ok((index.began, found))
+    }
+
+    /// Reads the index, unless it is still the last one; says when that began.
+    async fn read_index(&self, index: &mut Option<Index>) -> Result<Instant, SourceError> {
+        let _permits = self.backend.permits(self.remote).await?;
+        let began = Instant::now();
+        let mut url = self.place.clone();
+        url.set_path(&format!("{}/index.yaml", url.path().trim_end_matches('/')));
+        let validators = index.as_ref().map(|last| last.validators.clone()).unwrap_or_default();
+        let limit = Limit { name: "max_listing_bytes", bytes: self.backend.config().max_listing_bytes };
+        let answer = self.get(&url, validators, limit).await?;
+        if answer.status == StatusCode::NOT_MODIFIED
+            && let Some(last) = index
+        {
+            last.began = began;
+            return Ok(began);
+        }
+        if !answer.status.is_success() {
+            let subject = self.remote.credentials.as_ref().map(Credentials::subject);
+            return Err(refusal(&self.remote.label, subject.as_deref(), answer.status));
+        }
+        let mut validators = HeaderMap::new();
+        for (given, shown) in
+            [(header::ETAG, header::IF_NONE_MATCH), (header::LAST_MODIFIED, header::IF_MODIFIED_SINCE)]
+        {
+            if let Some(value) = answer.headers.get(given) {
+                validators.insert(shown, value.clone());
+            }
+        }
+        let packing = tokio::task::spawn_blocking(move || {
+            let mut packer = ZlibEncoder::new(Vec::new(), Compression::fast());
+            packer.write_all(&answer.content).and_then(|()| packer.finish())
+        });
+        let packed = packing.await.map_err(std::io::Error::other).and_then(|packed| packed);
+        let packed = packed.map_err(|error| self.transfer.refuse(error.to_string()))?.into();
+        *index = Some(Index { began, validators, packed, charts: BTreeMap::new() });
+        Ok(began)
+    }
+
+    /// Asks a web server. Credentials go to the repository's own, and to others only if that is wanted.
+    async fn get(&self, url: &Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
+        let mut forms =
+            self.remote.credentials.iter().flat_map(Credentials::authorizations).map(Some).collect::<Vec<_>>();
+        if forms.is_empty() {
+            forms.push(None);
+        }
+        let mut answers = forms.into_iter().peekable();
+        while let Some(form) = answers.next() {
+            let authorization = |url: &Url| {
+                let is_safe = url.scheme() == "https" || self.place.scheme() == "http";
+                let is_own = url.origin() == self.place.origin();
+                form.clone().filter(|_| is_own || (self.chart.passes_credentials && is_safe))
+            };
+            let wish = Wish { url, headers: headers.clone(), authorization: &authorization, limit };
+            let answer = self.transfer.get(wish).await?;
+            if answer.status != StatusCode::UNAUTHORIZED || answers.peek().is_none() {
+                return Ok(answer);
+            }
+        }
+        Err(SourceError::Closed)
+    }
+
+    fn select<'v>(
+        &self,
+        wanted: &Wanted,
+        versions: impl Iterator<Item = &'v str> + Clone,
+    ) -> Result<&'v str, SourceError> {
+        wanted.select_version(versions).ok_or_else(|| self.unknown(wanted))
+    }
+
+    fn unknown(&self, wanted: &Wanted) -> SourceError {
+        SourceError::UnknownVersion {
+            repository: self.remote.label.clone(),
+            chart: self.chart.name.clone(),
+            version: if *wanted == Wanted::Head {
+                "that is no pre-release".to_owned()
+            } else {
+                format!("{:?}", wanted.text())
+            },
+        }
+    }
+
+    fn refuse(&self, version: &str, reason: &str) -> SourceError {
+        let chart = &self.chart.name;
+        self.transfer.refuse(format!("the archive of chart {chart} {version} cannot be used: {reason}"))
+    }
+}

@@ -1,0 +1,83 @@
+//! Signs as a GitHub App: a JSON web token (RS256) that is good for ten minutes.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use base64::{
+    Engine as _,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
+use ring::{rand::SystemRandom, signature};
+use serde_json::json;
+use windlass_generate::provider::GithubApp;
+use windlass_protocol::time::Millis;
+
+/// GitHub's clock may be behind ours, as its documentation advises.
+const CLOCK_SKEW_SECONDS: u64 = 60;
+/// GitHub takes no more than 600 from the time of issue.
+const LIFE_SECONDS: u64 = 540;
+
+/// The value of `Authorization`, or what is wrong with the key.
+pub(crate) fn bearer(app: &GithubApp, now: Millis) -> Result<String, String> {
+    let key = key(&app.private_key).ok_or("githubAppPrivateKey is no RSA private key in PEM form")?;
+    let issued = (now.0 / 1000).saturating_sub(CLOCK_SKEW_SECONDS);
+    let claims = json!({"iat": issued, "exp": issued + LIFE_SECONDS, "iss": app.id});
+    let part = |value: serde_json::Value| URL_SAFE_NO_PAD.encode(value.to_string());
+    let text = format!("{}.{}", part(json!({"alg": "RS256", "typ": "JWT"})), part(claims));
+    let mut signed = vec![0; key.public().modulus_len()];
+    key.sign(&signature::RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signed)
+        .map_err(|_| "the token cannot be signed".to_owned())?;
+    Ok(format!("Bearer {text}.{}", URL_SAFE_NO_PAD.encode(signed)))
+}
+
+/// PKCS #1, as GitHub gives it out, or PKCS #8.
+fn key(pem: &str) -> Option<signature::RsaKeyPair> {
+    let body: String = pem.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
+    let der = STANDARD.decode(body).ok()?;
+    signature::RsaKeyPair::from_der(&der).or_else(|_| signature::RsaKeyPair::from_pkcs8(&der)).ok()
+}
+
+/// Returns the current time in whole seconds, for the claims of a JWT.
+pub(crate) fn now() -> Millis {
+    Millis::from_secs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
+}
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    /// Made for this test (PKCS #1).
+    const KEY: &str = "MIIEogIBAAKCAQEA3Lypy8tTfmp7jNqdq5bPb9DCV8q+jMH+XyrLwlU9TCOh17WwJDcqfkdZUSGYleC7XNEl4qvZXs/CBtfmjw0Lu26DAQuE+z\
+        CqkcSg3DWgoChQ/MWOGQeKqI3mSnkpbLo2Fttxz7kshkHepy5PqxV7+7nhqks2hiHiZJ4lyZDfXA4AAQ1U5QVrBYNoa4bIW8jb/snpy0Bo71X2\
+        U9Gm2l73ALFuFlhF4Va4Bomm+7LokmFFevosihrdMQn8O+qIhyV0T09Fq+hib0DrzdfxYSLBVku6LcnrlNUErGPBL8680wn2e9jAjLbe3DDoug\
+        CBxR+a7GP5kC5nKkC3er4qKzZ50QIDAQABAoIBAEz4yOjUtP+/F+gtD5AXHayrCinc/AdPWmlLHhRc7uwO/M+gfpSSXBH+xUmCQpf47rzV/bUG\
+        Id1q6wjB3pcBgJbSWYJSxwNknAYKn+FKHgHbLSqHpR5bP+G44ZYUm/pbEKN10EEUHE+QxphbkNJiwoIr9mIQqimpxS067IhWKV0Kqr0gFyL0L0\
+        OkQwpV6Ha6msKwn7nKvssfLDEEsh4RuJGao0cXus6/OFWOOShDL7hOG14MqVa4oXg5G5RCKjs0Bf0Bejg1qjMmFSD4Fdkg1Z91rZO8ElTk0iKQ\
+        sJpsPchKFP9Wy+un/dMvOmmKgpgw9TZ++Hqd5L6cLTrL8kNwgzUCgYEA+eeB79KBfVA7/Eu3OB2Z3yma+Ac/42+eDiJ7dE0f3DiCo95u4/TKj2\
+        +TlVoHE8pvJK4fmpQ/nOwwyvIC49YO8jnYAZdrOd9lC4AkUg6scoHzEvvHTbtqmN3F8rmUfAocJVlDi5GrZgWymBtNHIJ2RFr+FBSga2pLDzXU\
+        yLEltD8CgYEA4h8GMyIYAXhvU9qdzmgzm8wmdbWuOYz1pipy34Zhp94uZi/yaZeRjpkPmf0H99OhqApi30Lkpb0Sxe9/Asjg0I3CX36yV1JBeb\
+        nX+ZjNoWszX1GJYzIiUxRzrHwcQHFgG6hQouxqe3UJACWp5+m7y2lIENET9KRhjpsKxfokDe8CgYBSKZ5b5f7y321Jbu9nQLw1Ve2AfImx0iHK\
+        DeY+/5hpBB9XlysoQXRTomCIaxgGlrjh+2minfkoM7N7FgSDOf6h/wiYxVrYpS0IkfHfFLn3z+fGJweI9ASBC/En84HxIjXMxcNiYNtUaK0mO1\
+        un8vDFWpFMstdnWYQiFRXHgg6eawKBgCzu202H5dtM8lpoY9ljTXYVIENdwew/vYSyhLc0Pe2csf2uY25mJw9+DOKdrFqr3EDHJ5ST91mT88oP\
+        aF7GSh5HPSu6wnelqcsliexYV+xOoBu92R40FSwLMV1CIF8R6HY2gSeO8S3tOMeltFiYUq/+EMr+sQd5LsWmu4JRzZ5TAoGAMxaT1/k+YPIX8p\
+        EEcAMWjSho6+6dscl2V5w8p8AbfP1+efC/yfRvAYEnGZUWiUZ/2E07bJPIJ31Upu6uV1uGYY9R1H1QCf/xG7rZ5J5y6tW4Jhe8/NW8T5T+g0rG\
+        r04Zma06mHzpZLWhJqCG3G5OExGApvQpggPw4n5fjP/SaCM=";
+
+    #[test]
+    fn the_token_is_signed_by_the_key_and_short_lived() {
+        let pem = format!("-----BEGIN RSA PRIVATE KEY-----\n{KEY}\n-----END RSA PRIVATE KEY-----\n");
+        let app = GithubApp { id: "12".to_owned(), private_key: pem.clone() };
+        let value = bearer(&app, Millis::from_secs(1_000_000)).unwrap();
+        let (text, signed) = value.strip_prefix("Bearer ").unwrap().rsplit_once('.').unwrap();
+        let public = signature::UnparsedPublicKey::new(
+            &signature::RSA_PKCS1_2048_8192_SHA256,
+            key(&pem).unwrap().public().as_ref().to_vec(),
+        );
+        public.verify(text.as_bytes(), &URL_SAFE_NO_PAD.decode(signed).unwrap()).unwrap();
+        let claims = URL_SAFE_NO_PAD.decode(text.split_once('.').unwrap().1).unwrap();
+        let claims: Value = serde_json::from_slice(&claims).unwrap();
+        assert_eq!(claims, json!({"iat": 999_940, "exp": 1_000_480, "iss": "12"}));
+        let broken = GithubApp { private_key: "KEY".to_owned(), ..app };
+        assert!(bearer(&broken, Millis(0)).unwrap_err().contains("no RSA private key"));
+    }
+}

@@ -1,0 +1,100 @@
+//! Whether a repository answers, and takes the credentials: its references are listed, nothing is fetched and no mirror
+//! is made.
+//!
+//! Bounded in time, and by the same permits as polls, so that checking cannot crowd out delivery.
+
+use std::{
+    fs,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use super::{
+    backend::Backend,
+    fetch::{Server, describe},
+    local::LocalRepository,
+};
+use crate::{
+    Repository, SourceConfig, SourceError, Sources,
+    credentials::repository::{Place, Remote},
+    network::guard::Guard,
+};
+
+/// Someone waits for the answer: longer than an honest server needs to list its references.
+const CHECK_TIME: Duration = Duration::from_secs(20);
+
+/// The empty repository that gix wants for a listing; made at the first check.
+#[derive(Debug, Default)]
+pub(crate) struct Probe(Mutex<Option<gix::ThreadSafeRepository>>);
+
+impl Probe {
+    /// Made at the first call. Works on the disk: not for async threads.
+    fn repository(&self, config: &SourceConfig, label: &str) -> Result<gix::Repository, SourceError> {
+        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(repository) = held.as_ref() {
+            return Ok(repository.to_thread_local());
+        }
+        let path = config.data_dir.join("git-probe");
+        let made = make(&path).map_err(|reason| SourceError::Disk { repository: label.to_owned(), reason })?;
+        let repository = made.to_thread_local();
+        *held = Some(made);
+        Ok(repository)
+    }
+}
+
+fn make(path: &Path) -> Result<gix::ThreadSafeRepository, String> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.to_string()),
+        _ => {}
+    }
+    fs::create_dir_all(path).map_err(|error| error.to_string())?;
+    let options = gix::open::Options::isolated().with(gix::sec::Trust::Full);
+    gix::ThreadSafeRepository::init_opts(path, gix::create::Kind::Bare, gix::create::Options::default(), options)
+        .map_err(|error| describe(&error))
+}
+
+impl Sources {
+    /// Asks the server for its references and throws them away. A Helm repository is asked for its index, a registry whether it lets
+    /// these credentials in.
+    ///
+    /// # Errors
+    /// Why the repository cannot be used: URL, network, credentials, or no answer within 20 s.
+    pub async fn check(&self, repository: &Repository) -> Result<(), SourceError> {
+        let backend = Arc::clone(self.backend());
+        let remote = backend.admit(repository)?;
+        let label = remote.label.clone();
+        let late = || SourceError::TimedOut { repository: label.clone(), seconds: CHECK_TIME.as_secs() };
+        if let Some(chart) = &remote.chart {
+            return tokio::time::timeout(CHECK_TIME, backend.check_charts(&remote, chart)).await.map_err(|_| late())?;
+        }
+        // The guard ends the work itself; this bounds the wait for permits too.
+        tokio::time::timeout(CHECK_TIME, run(backend, remote)).await.map_err(|_| late())?
+    }
+}
+
+async fn run(backend: Arc<Backend>, remote: Remote) -> Result<(), SourceError> {
+    let permits = backend.permits(&remote).await?;
+    let config = SourceConfig { operation_timeout: CHECK_TIME, stall_window: CHECK_TIME, ..backend.config().clone() };
+    let guard = Guard::new(&remote.label, &config, backend.shutdown().clone());
+    let label = remote.label.clone();
+    let work = tokio::task::spawn_blocking(move || {
+        let outcome = list(&backend, &config, &Arc::new(remote), &guard);
+        drop(permits);
+        outcome
+    });
+    work.await.map_err(|error| SourceError::Disk {
+        repository: label,
+        reason: format!("the check ended abnormally: {error}"),
+    })?
+}
+
+fn list(backend: &Backend, config: &SourceConfig, remote: &Arc<Remote>, guard: &Guard) -> Result<(), SourceError> {
+    match &remote.place {
+        Place::Local(path) => LocalRepository::open(path, config, guard).map(drop),
+        Place::Http(_) | Place::Ssh(_) => {
+            let probe = backend.probe().repository(config, &remote.label)?;
+            Server { client: backend.client(), remote, guard }.list(&probe).map(drop)
+        }
+    }
+}

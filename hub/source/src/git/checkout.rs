@@ -1,0 +1,203 @@
+//! A commit as a working tree would show it: with the files of its submodules, and the content of those in Git LFS.
+//!
+//! Both are fetched when they are first read, so that a submodule or a film beside the manifests costs nothing and cannot stop them.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+        mpsc,
+    },
+};
+
+use tokio::runtime::Handle;
+use windlass_render::{Entry, EntryKind, Tree, TreeError};
+
+use super::{lfs::Pointer, reference::Wanted, submodule::Submodule};
+use crate::{CommitId, CommitTree, Repository, SourceError, Sources, credentials::repository::Remote};
+
+/// Submodules inside of one another.
+const DEPTH_MAX: usize = 4;
+/// Submodules of one commit; each becomes a mirror once it is read.
+const SUBMODULES_MAX: usize = 256;
+
+/// Opens commits for somebody.
+pub struct Checkouts {
+    sources: Sources,
+    runtime: Handle,
+    /// Gives the URL of a submodule the credentials that may be used.
+    repository: Box<dyn Fn(&str) -> Repository + Send + Sync>,
+    is_incomplete: AtomicBool,
+}
+
+impl std::fmt::Debug for Checkouts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Checkouts").finish_non_exhaustive()
+    }
+}
+
+impl Checkouts {
+    pub fn new(sources: Sources, repository: impl Fn(&str) -> Repository + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            sources,
+            runtime: Handle::current(),
+            repository: Box::new(repository),
+            is_incomplete: AtomicBool::new(false),
+        })
+    }
+
+    /// Reading the tree blocks, also on the network.
+    pub async fn open(
+        self: &Arc<Self>,
+        repository: &Repository,
+        commit: &CommitId,
+    ) -> Result<Arc<dyn Tree>, SourceError> {
+        if repository.chart.is_some() {
+            return self.sources.tree(repository, commit).await;
+        }
+        let remote = Arc::new(self.sources.backend().admit(repository)?);
+        let tree = self.sources.backend().tree(&remote, commit).await?;
+        Ok(Arc::new(Checkout { of: Arc::clone(self), remote, tree, depth: 0, submodules: OnceLock::new() }))
+    }
+
+    /// Whether something could not be read that may be there soon.
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete.load(Relaxed)
+    }
+
+    fn wait<T: Send + 'static>(
+        &self,
+        path: &str,
+        work: impl Future<Output = Result<T, SourceError>> + Send + 'static,
+    ) -> Result<T, TreeError> {
+        let (tell, told) = mpsc::sync_channel(1);
+        self.runtime.spawn(async move { tell.send(work.await).is_ok() });
+        told.recv().unwrap_or(Err(SourceError::Closed)).map_err(|error| {
+            self.is_incomplete.fetch_or(error.is_transient(), Relaxed);
+            unreadable(path, error.to_string())
+        })
+    }
+}
+
+type Once<T> = OnceLock<Result<T, TreeError>>;
+/// By path.
+type Submodules = BTreeMap<String, (Submodule, Once<Checkout>)>;
+
+struct Checkout {
+    of: Arc<Checkouts>,
+    remote: Arc<Remote>,
+    tree: Arc<CommitTree>,
+    depth: usize,
+    submodules: Once<Submodules>,
+}
+
+/// A path in a submodule.
+struct Inside<'a> {
+    checkout: &'a Checkout,
+    root: String,
+    rest: String,
+}
+
+impl Checkout {
+    fn submodules(&self) -> Result<&Submodules, TreeError> {
+        let read = || {
+            let all = self.tree.submodules()?;
+            if all.len() > SUBMODULES_MAX || self.depth == DEPTH_MAX {
+                let message =
+                    format!("more than {SUBMODULES_MAX} submodules, or more than {DEPTH_MAX} inside of one another");
+                return Err(unreadable(".gitmodules", message));
+            }
+            Ok(all.into_iter().map(|one| (one.path.clone(), (one, OnceLock::new()))).collect())
+        };
+        self.submodules.get_or_init(read).as_ref().map_err(Clone::clone)
+    }
+
+    fn inside(&self, path: &str) -> Result<Option<Inside<'_>>, TreeError> {
+        let Some((root, rest)) = self.tree.submodule_of(path)? else { return Ok(None) };
+        let Some((submodule, opened)) = self.submodules()?.get(&root) else { return Ok(None) };
+        let checkout = opened.get_or_init(|| self.fetch(submodule)).as_ref().map_err(Clone::clone)?;
+        Ok(Some(Inside { checkout, root, rest }))
+    }
+
+    fn fetch(&self, submodule: &Submodule) -> Result<Self, TreeError> {
+        let repository = (self.of.repository)(&submodule.url_beside(&self.remote.label));
+        let (backend, commit) = (Arc::clone(self.of.sources.backend()), submodule.commit.clone());
+        let (remote, tree) = self.of.wait(&submodule.path, async move {
+            let remote = Arc::new(backend.admit(&repository)?);
+            if !backend.has(&remote, &commit).await {
+                let wanted = Wanted::Commit(commit.clone());
+                backend.errand(&remote, format!("commit {commit}"), move |job| job.resolve(&wanted).map(drop)).await?;
+            }
+            let tree = backend.tree(&remote, &commit).await?;
+            Ok((remote, tree))
+        })?;
+        Ok(Self { of: Arc::clone(&self.of), remote, tree, depth: self.depth + 1, submodules: OnceLock::new() })
+    }
+
+    fn large_file(&self, path: &str, pointer: &Pointer) -> Result<Vec<u8>, TreeError> {
+        let (backend, remote) = (Arc::clone(self.of.sources.backend()), Arc::clone(&self.remote));
+        let (directory, limit) = (backend.mirror(&remote).large_files(), backend.config().max_file_bytes);
+        if pointer.size > limit {
+            return Err(TreeError::TooLarge { path: path.to_owned(), size: pointer.size, limit });
+        }
+        if let Some(content) = pointer.kept(&directory) {
+            return Ok(content);
+        }
+        let (what, wanted) = (format!("object {} of Git LFS", pointer.oid), pointer.clone());
+        self.of
+            .wait(path, async move { backend.errand(&remote, what, move |job| job.bring_large_file(&wanted)).await })?;
+        pointer
+            .kept(&directory)
+            .ok_or_else(|| unreadable(path, "what Git LFS gave is gone from the hub's disk".to_owned()))
+    }
+}
+
+impl Tree for Checkout {
+    fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError> {
+        let Some(content) = self.tree.read(path)? else {
+            return self.inside(path)?.map_or(Ok(None), |inside| inside.checkout.read(&inside.rest));
+        };
+        match Pointer::parse(&content).filter(|_| self.remote.access.has_lfs) {
+            Some(pointer) => Ok(Some(self.large_file(path, &pointer)?.into())),
+            None => Ok(Some(content)),
+        }
+    }
+
+    fn list(&self, path: &str) -> Result<Option<Vec<Entry>>, TreeError> {
+        let Some(mut entries) = self.tree.list(path)? else {
+            return self.inside(path)?.map_or(Ok(None), |inside| inside.checkout.list(&inside.rest));
+        };
+        for entry in entries.iter_mut().filter(|entry| entry.kind == EntryKind::Submodule) {
+            if let Some((root, _)) = self.tree.submodule_of(&joined(path, &entry.name))?
+                && self.submodules()?.contains_key(&root)
+            {
+                entry.kind = EntryKind::Directory;
+            }
+        }
+        Ok(Some(entries))
+    }
+
+    fn object_id(&self, path: &str) -> Result<Option<String>, TreeError> {
+        if let Some(id) = self.tree.object_id(path)? {
+            return Ok(Some(if self.remote.access.has_lfs { format!("{id} lfs") } else { id }));
+        }
+        let Some(Inside { checkout, root, rest }) = self.inside(path)? else { return Ok(None) };
+        Ok(checkout.object_id(&rest)?.map(|id| format!("{id} {root}/{rest}")))
+    }
+
+    fn without_links(&self, path: &str) -> Result<Option<String>, TreeError> {
+        let Some(Inside { checkout, root, rest }) = self.inside(path)? else { return self.tree.without_links(path) };
+        let is_there = checkout.object_id(&rest)?.is_some();
+        let real = joined(&root, &checkout.without_links(&rest)?.unwrap_or(rest));
+        Ok((is_there && real != path).then_some(real))
+    }
+}
+
+fn joined(above: &str, below: &str) -> String {
+    format!("{above}/{below}").trim_matches('/').to_owned()
+}
+
+fn unreadable(path: &str, message: String) -> TreeError {
+    TreeError::Io { path: path.to_owned(), message }
+}

@@ -1,0 +1,154 @@
+//! Git LFS: what a pointer stands for is downloaded when it is read, and kept beside the mirror of its repository.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self, Read as _},
+    path::Path,
+};
+
+use http::{Method, StatusCode, header};
+use reqwest::{RequestBuilder, Url};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::{fetch::Server, mirror, resolve::Job};
+use crate::{
+    Credentials, SourceError,
+    credentials::repository::Place,
+    network::{http::refusal, request::ANSWER_BYTES_MAX},
+};
+
+/// As the specification says.
+const POINTER_BYTES_MAX: usize = 1024;
+/// As for Git.
+const REDIRECTS_MAX: usize = 5;
+const MEDIA_TYPE: &str = "application/vnd.git-lfs+json";
+
+/// What a commit holds in place of a file.
+#[derive(Clone, Debug)]
+pub(crate) struct Pointer {
+    /// SHA-256 in hex.
+    pub(crate) oid: String,
+    pub(crate) size: u64,
+}
+
+/// Where a server sends to.
+#[derive(Deserialize)]
+struct Link {
+    href: String,
+    header: Option<BTreeMap<String, String>>,
+}
+
+impl Link {
+    fn with_headers(&self, request: RequestBuilder) -> RequestBuilder {
+        self.header.iter().flatten().fold(request, |request, (name, value)| request.header(name, value))
+    }
+}
+
+impl Pointer {
+    pub(crate) fn parse(content: &[u8]) -> Option<Self> {
+        let rest = content.strip_prefix(b"version https://git-lfs.github.com/spec/v1")?;
+        let text = std::str::from_utf8(rest).ok().filter(|_| content.len() < POINTER_BYTES_MAX)?;
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+        let oid =
+            field("oid sha256:").filter(|oid| oid.len() == 64 && oid.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
+        Some(Self { oid: oid.to_owned(), size: field("size ")?.parse().ok()? })
+    }
+
+    /// Its content, if that is in a directory and whole.
+    pub(crate) fn kept(&self, directory: &Path) -> Option<Vec<u8>> {
+        fs::read(directory.join(&self.oid)).ok().filter(|content| self.names(content))
+    }
+
+    fn names(&self, content: &[u8]) -> bool {
+        format!("{:x}", Sha256::digest(content)) == self.oid
+    }
+}
+
+impl Job {
+    pub(crate) fn bring_large_file(&self, pointer: &Pointer) -> Result<(), SourceError> {
+        let (server, directory) = (self.server(), self.mirror.large_files());
+        let disk = |error: io::Error| self.mirror.disk("cannot keep a file of Git LFS", &error);
+        let used: u64 = mirror::entries(&directory).filter_map(|file| Some(file.metadata().ok()?.len())).sum();
+        if used.saturating_add(pointer.size) > self.config.max_repository_bytes {
+            mirror::remove(&directory).map_err(disk)?;
+        }
+        self.guard.allow(self.allowance(0)?);
+        let content = server.download(&server.locate(pointer)?, pointer.size)?;
+        if !pointer.names(&content) {
+            return Err(server.strange(format!("what Git LFS gives for {} has another checksum", pointer.oid)));
+        }
+        fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(&pointer.oid), content)).map_err(disk)
+    }
+}
+
+impl Server<'_> {
+    /// The repository's LFS server, with each form of the credentials.
+    fn endpoints(self) -> Result<Vec<Link>, SourceError> {
+        if let Place::Ssh(address) = &self.remote.place {
+            let pipe = self.execute(address, &format!("git-lfs-authenticate {} download", address.quoted_path()))?;
+            let link = Link::deserialize(&mut serde_json::Deserializer::from_reader(pipe.take(ANSWER_BYTES_MAX)));
+            self.guard.check()?;
+            return Ok(vec![link.map_err(|_| self.strange("git-lfs-authenticate names no server"))?]);
+        }
+        let url = &self.remote.label;
+        let href = format!("{}.git/info/lfs", url.strip_suffix(".git").unwrap_or(url));
+        let Some(values) = self.credentials()?.as_ref().map(Credentials::authorizations) else {
+            return Ok(vec![Link { href, header: None }]);
+        };
+        let link = |value| Link { href: href.clone(), header: Some([("Authorization".to_owned(), value)].into()) };
+        Ok(values.into_iter().map(link).collect())
+    }
+
+    fn locate(self, Pointer { oid, size }: &Pointer) -> Result<Link, SourceError> {
+        let question =
+            json!({"operation": "download", "transfers": ["basic"], "objects": [{"oid": oid, "size": size}]});
+        for endpoint in self.endpoints()? {
+            let url = self.address(None, &format!("{}/objects/batch", endpoint.href.trim_end_matches('/')))?;
+            let request = endpoint.with_headers(self.request(Method::POST, &url)?).body(question.to_string());
+            let response =
+                self.send(request.header(header::ACCEPT, MEDIA_TYPE).header(header::CONTENT_TYPE, MEDIA_TYPE))?;
+            match response.status() {
+                StatusCode::UNAUTHORIZED => continue,
+                status if !status.is_success() => return Err(self.unreachable(format!("Git LFS answered {status}"))),
+                _ => {}
+            }
+            let answer: Value = self.json(response)?;
+            let link = answer.pointer("/objects/0/actions/download").and_then(|link| Link::deserialize(link).ok());
+            let mut link =
+                link.ok_or_else(|| self.strange(format!("Git LFS has no object {oid}: push it with `git lfs push`")))?;
+            let is_own = self.address(Some(&url), &link.href)?.origin() == url.origin();
+            if is_own && link.header.as_ref().is_none_or(BTreeMap::is_empty) {
+                link.header = endpoint.header;
+            }
+            return Ok(link);
+        }
+        Err(refusal(&self.remote.label, Some("the repository for Git LFS"), StatusCode::UNAUTHORIZED))
+    }
+
+    fn download(self, link: &Link, size: u64) -> Result<Vec<u8>, SourceError> {
+        let mut url = self.address(None, &link.href)?;
+        let origin = url.origin();
+        for _ in 0..=REDIRECTS_MAX {
+            let request = self.request(Method::GET, &url)?;
+            let response = self.send(if url.origin() == origin { link.with_headers(request) } else { request })?;
+            let target = response.headers().get(header::LOCATION).and_then(|target| target.to_str().ok());
+            match (response.status(), target) {
+                (status, _) if status.is_success() => return self.content(response, size),
+                (status, Some(target)) if status.is_redirection() => url = self.address(Some(&url), target)?,
+                (status, _) => return Err(self.unreachable(format!("Git LFS answered {status}"))),
+            }
+        }
+        Err(self.strange(format!("Git LFS redirects more than {REDIRECTS_MAX} times")))
+    }
+
+    /// Never from https to http. Messages do not show it: such URLs carry tokens.
+    fn address(self, from: Option<&Url>, target: &str) -> Result<Url, SourceError> {
+        let may_be_plain = from.is_none_or(|from| from.scheme() == "http");
+        let url = Url::options().base_url(from).parse(target).ok();
+        let url = url.filter(|url| url.scheme() == "https" || url.scheme() == "http" && may_be_plain);
+        url.ok_or_else(|| self.strange("Git LFS sends to an address that is insecure or none"))
+    }
+}

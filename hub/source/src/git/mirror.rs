@@ -1,0 +1,471 @@
+//! The bare repository of one URL on the hub's disk, in editions.
+//!
+//! ```text
+//! <data>/git/<hash of URL>/gen-1      the mirror; fetches add packs to it
+//!                          tmp-2      a new clone in the making; worthless until renamed
+//!                          lfs        files of Git LFS, by checksum
+//!                          used       touched when the mirror is opened
+//! ```
+//!
+//! A mirror that is damaged, too large or in too many packs is never repaired in place: a new edition is cloned
+//! beside it and takes over only when complete. The previous one stays readable until the next change, so a failed
+//! clone harms nothing and open trees stay whole.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use gix::{odb::store::init::Slots, sec::Trust};
+use tokio::sync::{Notify, Semaphore};
+
+use super::{
+    fetch::describe,
+    listing::Listings,
+    reference::{CommitId, ListedRef},
+    signatures::Verdicts,
+};
+use crate::{
+    CommitTree, SourceConfig, SourceError,
+    credentials::repository::{Fingerprint, Remote},
+};
+
+/// Packs that an open mirror can hold, more than `max_packs`, so that a handle opened early still finds packs that came later. Each
+/// place costs time whenever a mirror is opened or closed, and a hub has thousands of them.
+pub(crate) const PACKS_MAX: u16 = 512;
+/// Of a clone in the making, which is one pack.
+const DRAFT_PACKS_MAX: u16 = 32;
+
+/// Annotated tags that are remembered: as many as references may be followed.
+const TAGS_MAX: usize = 20_000;
+/// Of a tag with its message; the signature of a longer one is not looked for.
+const TAG_BYTES_MAX: usize = 256 << 10;
+
+/// All that is known of one URL.
+#[derive(Debug)]
+pub(crate) struct Mirror {
+    directory: PathBuf,
+    label: String,
+    max_object_bytes: u64,
+    rebuild_interval: Duration,
+    state: Mutex<State>,
+    /// One operation at a time on a mirror.
+    pub(crate) exclusive: Arc<Semaphore>,
+    /// Wakes the pollers when a reader finds damage.
+    pub(crate) damage: Arc<Notify>,
+    pub(crate) listings: Arc<Listings>,
+    pub(crate) verdicts: Arc<tokio::sync::Mutex<Verdicts>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    current: Option<Arc<Edition>>,
+    previous: Option<Arc<Edition>>,
+    last_rebuild: Option<Instant>,
+    /// Trees that someone holds, so that a thousand renders of one commit share one cache of directories.
+    trees: BTreeMap<CommitId, Weak<CommitTree>>,
+    /// Credentials that listed the repository since the hub started. One mirror serves all credentials of a URL, so
+    /// whoever reads from it must first have shown the server its own.
+    admitted: BTreeSet<Fingerprint>,
+    /// The annotated tag that a revision was last resolved through, with its commit.
+    tags: BTreeMap<String, (CommitId, Arc<[u8]>)>,
+    /// The server failed to give a commit without its history.
+    all_or_nothing: bool,
+    /// When a fetch for several followers failed: one reference that is too large must not hold up the others.
+    apart_since: Option<Instant>,
+    /// When somebody last asked for the mirror.
+    used_at: Option<Instant>,
+}
+
+/// One directory with a bare repository.
+#[derive(Debug)]
+pub(crate) struct Edition {
+    path: PathBuf,
+    number: u64,
+    repository: gix::ThreadSafeRepository,
+    damaged: AtomicBool,
+    obsolete: AtomicBool,
+    damage: Arc<Notify>,
+}
+
+impl Mirror {
+    pub(crate) fn new(config: &SourceConfig, remote: &Remote) -> Self {
+        Self {
+            directory: config.data_dir.join("git").join(remote.directory()),
+            label: remote.label.clone(),
+            max_object_bytes: config.max_object_bytes,
+            rebuild_interval: config.rebuild_interval,
+            state: Mutex::default(),
+            exclusive: Arc::new(Semaphore::new(1)),
+            damage: Arc::new(Notify::new()),
+            listings: Arc::default(),
+            verdicts: Arc::default(),
+        }
+    }
+
+    pub(crate) fn label(&self) -> &str {
+        &self.label
+    }
+
+    pub(crate) fn large_files(&self) -> PathBuf {
+        self.directory.join("lfs")
+    }
+
+    /// Remembers the tag of what was chosen for a revision, or that it has none.
+    pub(crate) fn note_tag(&self, revision: &str, chosen: &ListedRef, from: &gix::Repository) {
+        let read = |id| from.find_tag(id).ok().map(|tag| tag.detach().data).filter(|tag| tag.len() <= TAG_BYTES_MAX);
+        let tag = chosen.tag.map(|id| read(id).unwrap_or_default());
+        let tags = &mut self.state().tags;
+        tags.remove(revision);
+        if tags.len() >= TAGS_MAX {
+            tags.pop_first();
+        }
+        tags.extend(tag.map(|tag| (revision.to_owned(), (chosen.target.clone(), tag.into()))));
+    }
+
+    pub(crate) fn tag(&self, revision: &str, commit: &CommitId) -> Option<Arc<[u8]>> {
+        self.state().tags.get(revision).filter(|(target, _)| target == commit).map(|(_, tag)| Arc::clone(tag))
+    }
+
+    /// Somebody is about to use it.
+    pub(crate) fn touch(&self) {
+        self.state().used_at = Some(Instant::now());
+    }
+
+    /// Whether nobody has asked for it for so long, and nobody reads from it.
+    pub(crate) fn is_idle(&self, age: Duration) -> bool {
+        let state = self.state();
+        let is_read = state.trees.values().any(|tree| tree.strong_count() > 0);
+        !is_read && state.used_at.is_some_and(|used| used.elapsed() >= age)
+    }
+
+    /// Takes its directory out of the way; gives what is left to delete.
+    pub(crate) fn retire(&self) -> Option<PathBuf> {
+        let place = self.directory.with_extension("idle");
+        match fs::rename(&self.directory, &place) {
+            Ok(()) => Some(place),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => {
+                tracing::warn!(repository = self.label, %error, "cannot remove an idle mirror");
+                None
+            }
+        }
+    }
+
+    pub(crate) fn admit(&self, who: Fingerprint) {
+        self.state().admitted.insert(who);
+    }
+
+    pub(crate) fn dismiss(&self, who: Fingerprint) {
+        self.state().admitted.remove(&who);
+    }
+
+    pub(crate) fn admitted(&self, who: Fingerprint) -> bool {
+        self.state().admitted.contains(&who)
+    }
+
+    /// The mirror as it is, opened or made at the first call. Blocking; call under the `exclusive` permit.
+    pub(crate) fn edition(&self) -> Result<Arc<Edition>, SourceError> {
+        if let Some(current) = self.state().current.clone() {
+            return Ok(current);
+        }
+        // What lies in private repositories is nobody else's business.
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
+        made.map_err(|error| self.disk("cannot create its directory", &error))?;
+        fs::write(self.directory.join("used"), self.label.as_bytes())
+            .map_err(|error| self.disk("cannot write in its directory", &error))?;
+        let opened = self.open_newest()?;
+        let edition = match opened {
+            Some(edition) => edition,
+            None => self.start_edition()?.finish()?,
+        };
+        self.state().current = Some(Arc::clone(&edition));
+        Ok(edition)
+    }
+
+    /// The editions to read from, newest first. Does not touch the disk.
+    pub(crate) fn readable(&self) -> Vec<Arc<Edition>> {
+        let state = self.state();
+        state.current.iter().chain(&state.previous).cloned().collect()
+    }
+
+    /// The tree of a commit if someone holds it and its mirror is whole.
+    pub(crate) fn held_tree(&self, commit: &CommitId) -> Option<Arc<CommitTree>> {
+        let tree = self.state().trees.get(commit)?.upgrade()?;
+        (!tree.is_damaged()).then_some(tree)
+    }
+
+    /// Shares a tree with who asks for it next.
+    pub(crate) fn hold_tree(&self, commit: &CommitId, tree: &Arc<CommitTree>) {
+        let trees = &mut self.state().trees;
+        trees.retain(|_, tree| tree.strong_count() > 0);
+        trees.insert(commit.clone(), Arc::downgrade(tree));
+    }
+
+    /// Whether a damaged mirror may be cloned again now; counts as doing so.
+    pub(crate) fn may_rebuild(&self) -> bool {
+        let mut state = self.state();
+        let allowed = state.last_rebuild.is_none_or(|last| last.elapsed() >= self.rebuild_interval);
+        if allowed {
+            state.last_rebuild = Some(Instant::now());
+        }
+        allowed
+    }
+
+    /// Whether the server cannot give a commit without its history.
+    pub(crate) fn gives_all_or_nothing(&self) -> bool {
+        self.state().all_or_nothing
+    }
+
+    /// Holds until the hub starts again.
+    pub(crate) fn note_all_or_nothing(&self) {
+        self.state().all_or_nothing = true;
+    }
+
+    /// Whether one fetch brings what all followers lack.
+    pub(crate) fn fetches_together(&self) -> bool {
+        self.state().apart_since.is_none_or(|since| since.elapsed() >= self.rebuild_interval)
+    }
+
+    /// Each follower fetches for itself for a while.
+    pub(crate) fn fetch_apart(&self) {
+        self.state().apart_since = Some(Instant::now());
+    }
+
+    /// An empty repository that nobody sees until [`Draft::finish`].
+    pub(crate) fn start_edition(&self) -> Result<Draft<'_>, SourceError> {
+        let current = self.state().current.as_ref().map_or(0, |edition| edition.number);
+        let number = current + 1;
+        let path = self.directory.join(format!("tmp-{number}"));
+        remove(&path).map_err(|error| self.disk("cannot remove an unfinished clone", &error))?;
+        let repository = gix::ThreadSafeRepository::init_opts(
+            &path,
+            gix::create::Kind::Bare,
+            gix::create::Options::default(),
+            self.options(DRAFT_PACKS_MAX),
+        )
+        .map_err(|error| self.unusable("cannot create the mirror", &error))?;
+        Ok(Draft { mirror: self, number, path, repository })
+    }
+
+    /// Makes a finished draft the mirror.
+    pub(crate) fn replace(&self, draft: Draft<'_>) -> Result<Arc<Edition>, SourceError> {
+        let next = draft.finish()?;
+        let mut state = self.state();
+        let old = state.current.replace(Arc::clone(&next));
+        let older = std::mem::replace(&mut state.previous, old);
+        drop(state);
+        if let Some(older) = older {
+            older.obsolete.store(true, Ordering::Relaxed);
+        }
+        Ok(next)
+    }
+
+    fn open_newest(&self) -> Result<Option<Arc<Edition>>, SourceError> {
+        let mut numbers = Vec::new();
+        let entries = fs::read_dir(&self.directory).map_err(|error| self.disk("cannot read its directory", &error))?;
+        for entry in entries {
+            let entry = entry.map_err(|error| self.disk("cannot read its directory", &error))?;
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            if let Some(number) = name.strip_prefix("gen-").and_then(|number| number.parse::<u64>().ok()) {
+                numbers.push(number);
+            } else if name.starts_with("tmp-") {
+                // Left by a clone that the end of the process cut short.
+                remove(&entry.path()).map_err(|error| self.disk("cannot remove an unfinished clone", &error))?;
+            }
+        }
+        numbers.sort_unstable();
+        let mut newest = None;
+        while let Some(number) = numbers.pop() {
+            let path = self.directory.join(format!("gen-{number}"));
+            if newest.is_none() {
+                match self.open(&path, number) {
+                    Ok(edition) => {
+                        remove_leftovers(&path);
+                        newest = Some(edition);
+                        continue;
+                    }
+                    Err(error) => tracing::warn!(repository = %self.label, %error, "removing an unreadable mirror"),
+                }
+            }
+            remove(&path).map_err(|error| self.disk("cannot remove an old mirror", &error))?;
+        }
+        Ok(newest)
+    }
+
+    fn open(&self, path: &Path, number: u64) -> Result<Arc<Edition>, SourceError> {
+        let repository = gix::ThreadSafeRepository::open_opts(path, self.options(PACKS_MAX).open_path_as_is(true))
+            .map_err(|error| self.unusable("cannot open the mirror", &error))?;
+        Ok(Arc::new(Edition {
+            path: path.to_owned(),
+            number,
+            repository,
+            damaged: AtomicBool::new(false),
+            obsolete: AtomicBool::new(false),
+            damage: Arc::clone(&self.damage),
+        }))
+    }
+
+    fn options(&self, packs: u16) -> gix::open::Options {
+        gix::open::Options::isolated().with(Trust::Full).object_store_slots(Slots::Given(packs)).config_overrides([
+            format!("gitoxide.objects.allocLimit={}", self.max_object_bytes),
+            "committer.name=windlass".to_owned(),
+            "committer.email=windlass@localhost".to_owned(),
+            "core.logAllRefUpdates=false".to_owned(),
+            // Indexing a large pack must not take the cores that consensus and agents need.
+            "pack.threads=2".to_owned(),
+        ])
+    }
+
+    pub(crate) fn disk(&self, what: &str, error: &io::Error) -> SourceError {
+        SourceError::Disk { repository: self.label.clone(), reason: format!("{what}: {error}") }
+    }
+
+    fn unusable(&self, what: &str, error: &gix::Error) -> SourceError {
+        SourceError::Disk { repository: self.label.clone(), reason: format!("{what}: {}", describe(error)) }
+    }
+
+    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// An edition in the making; removed from the disk unless it is finished.
+#[derive(Debug)]
+pub(crate) struct Draft<'a> {
+    mirror: &'a Mirror,
+    number: u64,
+    path: PathBuf,
+    repository: gix::ThreadSafeRepository,
+}
+
+impl Draft<'_> {
+    pub(crate) fn repository(&self) -> gix::Repository {
+        self.repository.to_thread_local()
+    }
+
+    fn finish(self) -> Result<Arc<Edition>, SourceError> {
+        let target = self.mirror.directory.join(format!("gen-{}", self.number));
+        let disk = |error: io::Error| self.mirror.disk("cannot put the new clone in place", &error);
+        remove(&target).map_err(disk)?;
+        fs::rename(&self.path, &target).map_err(disk)?;
+        self.mirror.open(&target, self.number)
+    }
+}
+
+impl Drop for Draft<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = remove(&self.path) {
+            tracing::warn!(repository = %self.mirror.label, %error, "cannot remove an unfinished clone");
+        }
+    }
+}
+
+impl Edition {
+    pub(crate) fn repository(&self) -> gix::Repository {
+        self.repository.to_thread_local()
+    }
+
+    /// Whether the object is a commit that is here. Looks at the pack index and the object's header only.
+    pub(crate) fn contains(&self, commit: &CommitId) -> bool {
+        matches!(
+            self.repository().try_find_header(commit.object_id()),
+            Ok(Some(header)) if header.kind() == gix::objs::Kind::Commit
+        )
+    }
+
+    /// Whether its commit is here, and its tag.
+    pub(crate) fn holds(&self, listed: &ListedRef) -> bool {
+        self.contains(&listed.target) && listed.tag.is_none_or(|tag| self.repository().has_object(tag))
+    }
+
+    /// Tells that an object could not be read; the pollers clone the mirror again.
+    pub(crate) fn report_damage(&self) {
+        if !self.damaged.swap(true, Ordering::Relaxed) {
+            tracing::warn!(mirror = %self.path.display(), "an object of the mirror cannot be read");
+        }
+        self.damage.notify_waiters();
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
+    }
+
+    /// Number of packs, and bytes of all objects.
+    pub(crate) fn usage(&self) -> Usage {
+        let mut usage = Usage { packs: 0, bytes: 0 };
+        let objects = self.path.join("objects");
+        for folder in entries(&objects) {
+            for file in entries(&folder.path()) {
+                usage.bytes += file.metadata().map_or(0, |metadata| metadata.len());
+                usage.packs += usize::from(file.path().extension().is_some_and(|extension| extension == "pack"));
+            }
+        }
+        usage
+    }
+}
+
+impl Drop for Edition {
+    fn drop(&mut self) {
+        if self.obsolete.load(Ordering::Relaxed)
+            && let Err(error) = remove(&self.path)
+        {
+            tracing::warn!(mirror = %self.path.display(), %error, "cannot remove an old mirror");
+        }
+    }
+}
+
+/// What an edition takes on disk.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Usage {
+    pub(crate) packs: usize,
+    pub(crate) bytes: u64,
+}
+
+/// Removes mirrors that nobody opened for `age`. Called once at the start, before any mirror is open.
+pub(crate) fn remove_unused(config: &SourceConfig) {
+    for entry in entries(&config.data_dir.join("git")) {
+        let used = fs::metadata(entry.path().join("used")).and_then(|metadata| metadata.modified());
+        let old = used.is_ok_and(|used| used.elapsed().is_ok_and(|age| age > config.unused_mirror_age));
+        if old && let Err(error) = remove(&entry.path()) {
+            tracing::warn!(mirror = %entry.path().display(), %error, "cannot remove an unused mirror");
+        }
+    }
+}
+
+/// Files of a fetch that was killed: packs that were never given their name, and the lock of where history ends.
+fn remove_leftovers(edition: &Path) {
+    let lock = edition.join("shallow.lock");
+    if let Err(error) = fs::remove_file(&lock)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::debug!(file = %lock.display(), %error, "cannot remove a leftover of a fetch");
+    }
+    for entry in entries(&edition.join("objects/pack")) {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        let named = name.starts_with("pack-") || name == "multi-pack-index";
+        if !named && let Err(error) = fs::remove_file(entry.path()) {
+            tracing::debug!(file = %entry.path().display(), %error, "cannot remove a leftover of a fetch");
+        }
+    }
+}
+
+pub(crate) fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
+    fs::read_dir(directory).into_iter().flatten().filter_map(Result::ok)
+}
+
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}

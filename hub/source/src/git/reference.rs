@@ -1,0 +1,266 @@
+//! What a `targetRevision` means, decided on a list of references. Pure.
+//!
+//! Order, after Argo CD's `LsRemote`: nothing is `HEAD`; a full SHA is itself; a version range takes the highest tag it
+//! matches; then a reference of that full name, the branch, the tag; then an abbreviated SHA. Argo takes whichever of a
+//! branch and a tag of one name its server listed first, which is not fixed; here the branch wins, always.
+
+use std::fmt;
+
+use windlass_protocol::semver::{Constraint, Version};
+
+use crate::{
+    SourceError,
+    charts::{Archive, ArchiveDigest},
+};
+
+/// What a reference named when it was read: a full SHA-1 commit id in lower-case hex, the version of a chart, or the digest of an
+/// OCI artifact.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CommitId {
+    text: String,
+    /// Of a chart: one that is published again under its version is another one.
+    archive: Option<Archive>,
+}
+
+impl CommitId {
+    /// Accepts exactly 40 hexadecimal digits of either case.
+    pub fn parse(text: &str) -> Option<Self> {
+        let valid = text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        valid.then(|| Self { text: text.to_ascii_lowercase(), archive: None })
+    }
+
+    pub(crate) fn of_chart(version: &str, archive: ArchiveDigest) -> Self {
+        Self::of_archive(version, Archive::Chart(archive))
+    }
+
+    pub(crate) fn of_archive(revision: &str, archive: Archive) -> Self {
+        Self { text: revision.to_owned(), archive: Some(archive) }
+    }
+
+    /// The 40 digits, or the version.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) const fn archive(&self) -> Option<Archive> {
+        self.archive
+    }
+
+    pub(crate) fn object_id(&self) -> gix::ObjectId {
+        gix::ObjectId::from_hex(self.text.as_bytes()).unwrap_or_else(|_| gix::ObjectId::null(gix::hash::Kind::Sha1))
+    }
+}
+
+impl fmt::Display for CommitId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl From<gix::ObjectId> for CommitId {
+    fn from(id: gix::ObjectId) -> Self {
+        Self { text: id.to_hex().to_string(), archive: None }
+    }
+}
+
+/// A reference of a repository and the object it leads to, annotated tags peeled.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ListedRef {
+    pub(crate) name: String,
+    pub(crate) target: CommitId,
+    /// The annotated tag on the way.
+    pub(crate) tag: Option<gix::ObjectId>,
+}
+
+/// What someone asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    Head,
+    Commit(CommitId),
+    Name(String),
+    Range { text: String, allowed: Constraint },
+}
+
+/// What a list of references makes of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Selected {
+    Ref(ListedRef),
+    /// Looks like an abbreviated SHA; the object database decides.
+    Abbreviated(String),
+    Unknown,
+}
+
+impl Wanted {
+    /// Longest reference name accepted.
+    const MAX_LENGTH: usize = 1024;
+
+    pub(crate) fn parse(text: &str) -> Result<Self, SourceError> {
+        let text = text.trim();
+        let refuse = |reason: &str| SourceError::Reference {
+            reference: text.chars().take(200).collect(),
+            reason: reason.to_owned(),
+        };
+        if text.is_empty() || text == "HEAD" {
+            return Ok(Self::Head);
+        }
+        if text.len() > Self::MAX_LENGTH {
+            return Err(refuse("it is longer than 1024 bytes"));
+        }
+        if let Some(commit) = CommitId::parse(text) {
+            return Ok(Self::Commit(commit));
+        }
+        if let Some(allowed) = text.rsplit_once(AFTER_PREFIX).and_then(|(_, range)| Constraint::parse(range).ok()) {
+            return Ok(Self::Range { text: text.to_owned(), allowed });
+        }
+        // `v1.2` is a constraint as well, but it is the name of a tag before that.
+        if Version::parse(text).is_err()
+            && let Ok(allowed) = Constraint::parse(text)
+        {
+            return Ok(Self::Range { text: text.to_owned(), allowed });
+        }
+        if !is_ref_name(text) {
+            return Err(refuse("git allows no reference of that name"));
+        }
+        Ok(Self::Name(text.to_owned()))
+    }
+
+    /// What is asked for of a chart: nothing is the newest release.
+    pub(crate) fn parse_version(text: &str) -> Result<Self, SourceError> {
+        let text = text.trim();
+        if text.is_empty() || text == "HEAD" {
+            return Ok(Self::Head);
+        }
+        // `1.2` is a constraint as well, but a chart may have exactly this version.
+        if Version::parse(text).is_ok() {
+            return Ok(Self::Name(text.to_owned()));
+        }
+        match Constraint::parse(text) {
+            Ok(allowed) => Ok(Self::Range { text: text.to_owned(), allowed }),
+            Err(error) => Err(SourceError::Reference {
+                reference: text.chars().take(200).collect(),
+                reason: format!("charts have versions, such as 1.2.3 or >=1.2 <2 ({error})"),
+            }),
+        }
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::Head => "HEAD",
+            Self::Commit(commit) => commit.as_str(),
+            Self::Name(text) | Self::Range { text, .. } => text,
+        }
+    }
+
+    /// The full name that it would have as a reference that is neither a branch nor a tag, such as `refs/pull/12/head`.
+    pub(crate) fn other_name(&self) -> Option<String> {
+        let Self::Name(text) = self else { return None };
+        let name = text.strip_prefix("refs/").or_else(|| text.contains('/').then_some(text.as_str()))?;
+        (!name.starts_with("heads/") && !name.starts_with("tags/")).then(|| format!("refs/{name}"))
+    }
+
+    /// Finds it among the references of a repository.
+    pub(crate) fn select(&self, refs: &[ListedRef]) -> Selected {
+        let named = |name: &str| refs.iter().find(|listed| listed.name == name).cloned();
+        let by_name = |text: &str| {
+            named(text)
+                .filter(|_| text.starts_with("refs/"))
+                .or_else(|| named(&format!("refs/heads/{text}")))
+                .or_else(|| named(&format!("refs/tags/{text}")))
+                .or_else(|| named(&format!("refs/{text}")))
+        };
+        let found = match self {
+            Self::Head => named("HEAD"),
+            Self::Commit(_) => None,
+            Self::Name(text) => by_name(text),
+            Self::Range { text, allowed } => {
+                let (prefix, text) = text.rsplit_once(AFTER_PREFIX).unwrap_or(("", text));
+                let tags =
+                    refs.iter().filter_map(|listed| listed.name.strip_prefix("refs/tags/")?.strip_prefix(prefix));
+                highest(allowed, tags)
+                    .and_then(|tag| named(&format!("refs/tags/{prefix}{tag}")))
+                    .or_else(|| by_name(text))
+            }
+        };
+        match (found, self) {
+            (Some(listed), _) => Selected::Ref(listed),
+            (None, Self::Name(text)) if is_abbreviated(text) => Selected::Abbreviated(text.to_ascii_lowercase()),
+            (None, _) => Selected::Unknown,
+        }
+    }
+
+    /// Finds it among the versions of a chart, as Helm does: the very text first, then the highest one that fits.
+    pub(crate) fn select_version<'v>(&self, versions: impl Iterator<Item = &'v str> + Clone) -> Option<&'v str> {
+        let any = || Constraint::parse("*").ok();
+        let allowed = match self {
+            Self::Head => any()?,
+            Self::Range { allowed, .. } => allowed.clone(),
+            Self::Commit(_) | Self::Name(_) => {
+                if let Some(same) = versions.clone().find(|version| *version == self.text()) {
+                    return Some(same);
+                }
+                Constraint::parse(self.text()).ok()?
+            }
+        };
+        highest(&allowed, versions)
+    }
+
+    /// Whether a push to `pushed` (`refs/heads/main`, `refs/tags/v1`, or a short name) can move it.
+    pub(crate) fn affected_by(&self, pushed: &str) -> bool {
+        match self {
+            // Which branch HEAD is cannot be known without asking.
+            Self::Head => !pushed.starts_with("refs/tags/"),
+            Self::Commit(_) => false,
+            // What HEAD means for an artifact.
+            Self::Name(text) => same_name(text, pushed) || text == "latest" && pushed == "HEAD",
+            Self::Range { text, .. } => !pushed.starts_with("refs/heads/") || same_name(text, pushed),
+        }
+    }
+}
+
+/// Between `tagPrefix` and a range. No name of a reference holds a colon, and no range.
+const AFTER_PREFIX: &str = ": ";
+
+/// What to ask for so that a version or a range counts only among tags with a prefix; any other revision as it is.
+pub fn among_tags(prefix: &str, revision: &str) -> String {
+    let is_version = !prefix.is_empty() && !is_abbreviated(revision) && Constraint::parse(revision).is_ok();
+    if is_version { format!("{prefix}{AFTER_PREFIX}{revision}") } else { revision.to_owned() }
+}
+
+/// The tag with the highest version that is allowed; of equal versions the first.
+fn highest<'t>(allowed: &Constraint, tags: impl Iterator<Item = &'t str>) -> Option<&'t str> {
+    let mut best: Option<(Version, &str)> = None;
+    for tag in tags {
+        let Some(version) = Version::parse(tag).ok().filter(|version| allowed.allows(version)) else { continue };
+        if best.as_ref().is_none_or(|(highest, _)| version.precedence(highest).is_gt()) {
+            best = Some((version, tag));
+        }
+    }
+    best.map(|(_, tag)| tag)
+}
+
+/// Whether two names, each full or short, can mean one reference.
+fn same_name(one: &str, other: &str) -> bool {
+    let short = |name: &str| {
+        let name = name.strip_prefix("refs/").unwrap_or(name);
+        let name = name.strip_prefix("heads/").or_else(|| name.strip_prefix("tags/")).unwrap_or(name);
+        name.to_owned()
+    };
+    let both_full = one.starts_with("refs/") && other.starts_with("refs/");
+    if both_full { one == other } else { short(one) == short(other) }
+}
+
+/// 7 to 39 hexadecimal digits, as Argo CD takes them.
+fn is_abbreviated(text: &str) -> bool {
+    (7..40).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// The rules of `git check-ref-format --allow-onelevel`.
+fn is_ref_name(text: &str) -> bool {
+    let bad = |c: char| c.is_control() || " ~^:?*[\\\u{7f}".contains(c);
+    !text.chars().any(bad)
+        && !text.contains("..")
+        && !text.contains("@{")
+        && text != "@"
+        && !text.ends_with('.')
+        && text.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock"))
+}

@@ -1,0 +1,145 @@
+//! Whether a commit is signed as a project demands. A verdict is remembered under all that it depends on, so that ten thousand
+//! Applications cost one verification, and other keys or rules another.
+
+mod history;
+mod openpgp;
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use gix::ObjectId;
+use windlass_hub_core::projects::Demand;
+use windlass_protocol::ids::Digest;
+
+use self::{
+    history::{Doubt, Examiner},
+    openpgp::Signers,
+};
+use super::{backend::Backend, local::LocalRepository};
+use crate::{
+    CommitId, Repository, SourceError, Sources,
+    credentials::repository::{Place, Remote},
+    network::guard::Guard,
+};
+
+pub use self::openpgp::{GpgKey, GpgKeyError};
+
+/// Of one repository: more than it has references that are followed.
+const VERDICTS_MAX: usize = 20_000;
+
+/// The public keys that the hub knows; parsed only where no verdict is remembered.
+#[derive(Debug)]
+pub struct Keyring {
+    armored: Vec<String>,
+    digest: Digest,
+}
+
+impl Keyring {
+    pub fn new(armored: Vec<String>) -> Self {
+        Self { digest: Digest::of(armored.join("\0").as_bytes()), armored }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Question {
+    commit: ObjectId,
+    /// The annotated tag that leads to it.
+    tag: Option<Arc<[u8]>>,
+    demand: Demand,
+    keyring: Digest,
+}
+
+/// Until when something is good, or why it is not.
+#[derive(Debug, Default)]
+pub(crate) struct Verdicts(BTreeMap<Question, Result<u64, String>>);
+
+impl Verdicts {
+    fn get(&self, question: &Question, now: u64) -> Option<Result<u64, String>> {
+        self.0.get(question).filter(|verdict| !verdict.as_ref().is_ok_and(|until| *until <= now)).cloned()
+    }
+
+    fn find(&mut self, question: &Question, examiner: &Examiner<'_>) -> Result<u64, Doubt> {
+        let known = |commit| self.get(&Question { commit, tag: None, ..question.clone() }, examiner.signers.now)?.ok();
+        let tag = question.tag.as_ref().map(|tag| examiner.tag(tag, question.commit));
+        let outcome = match question.demand.is_strict {
+            true => {
+                tag.unwrap_or(Ok(u64::MAX)).and_then(|until| Ok(until.min(examiner.history(question.commit, known)?)))
+            }
+            false => tag.unwrap_or_else(|| examiner.commit(question.commit)),
+        };
+        let verdict = match &outcome {
+            Ok(until) => Ok(*until),
+            Err(Doubt::Refused(reason)) => Err(reason.clone()),
+            Err(Doubt::Missing(_) | Doubt::Failed(_)) => return outcome,
+        };
+        if self.0.len() >= VERDICTS_MAX {
+            self.0.pop_first();
+        }
+        self.0.insert(question.clone(), verdict);
+        outcome
+    }
+}
+
+impl Sources {
+    /// Verifies a commit that was opened with these credentials; `reference` is what was resolved to it.
+    pub async fn verify(
+        &self,
+        repository: &Repository,
+        reference: &str,
+        commit: &CommitId,
+        demand: Demand,
+        keyring: &Arc<Keyring>,
+    ) -> Result<(), SourceError> {
+        let backend = self.backend();
+        let remote = Arc::new(backend.admit(repository)?);
+        let tag = backend.mirror(&remote).tag(reference.trim(), commit);
+        let question = Question { commit: commit.object_id(), tag, demand, keyring: keyring.digest };
+        let mut outcome = backend.judge(&remote, question.clone(), keyring).await;
+        if let Err(Doubt::Missing(missing)) = outcome {
+            let (what, head) = (format!("the history of commit {commit}"), commit.clone());
+            backend.errand(&remote, what, move |job| job.bring_history(&head, &missing.into())).await?;
+            outcome = backend.judge(&remote, question, keyring).await;
+        }
+        outcome.map(drop).map_err(|doubt| match doubt {
+            Doubt::Refused(reason) => repository.unverified(reason),
+            Doubt::Missing(id) => SourceError::UnknownCommit { repository: remote.label.clone(), commit: id.into() },
+            Doubt::Failed(error) => error,
+        })
+    }
+}
+
+impl Backend {
+    /// Asks no server, and waits for no fetch.
+    async fn judge(
+        self: &Arc<Self>,
+        remote: &Arc<Remote>,
+        question: Question,
+        keyring: &Arc<Keyring>,
+    ) -> Result<u64, Doubt> {
+        let mirror = self.mirror(remote);
+        let mut verdicts = Arc::clone(&mirror.verdicts).lock_owned().await;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        if let Some(verdict) = verdicts.get(&question, now) {
+            return verdict.map_err(Doubt::Refused);
+        }
+        let guard = Guard::new(&remote.label, self.config(), self.shutdown().clone());
+        let (backend, remote, keyring) = (Arc::clone(self), Arc::clone(remote), Arc::clone(keyring));
+        let judging = tokio::task::spawn_blocking(move || {
+            let editions = mirror.readable();
+            let mut repositories: Vec<_> = editions.iter().map(|edition| edition.repository()).collect();
+            // Its mirror never has a history.
+            if let (Place::Local(path), true) = (&remote.place, question.demand.is_strict) {
+                let local = LocalRepository::open(path, backend.config(), &guard).map_err(Doubt::Failed)?;
+                repositories.push(local.repository().clone());
+            }
+            let keyring =
+                keyring.armored.iter().filter_map(|text| GpgKey::parse(text.as_bytes()).ok()).flatten().collect();
+            let signers = Signers { keyring, listed: &question.demand.keys, now };
+            verdicts.find(&question, &Examiner { repositories, signers, guard: &guard })
+        });
+        judging.await.unwrap_or_else(|error| Err(Doubt::Refused(format!("the verification ended abnormally: {error}"))))
+    }
+}

@@ -1,0 +1,116 @@
+//! The signatures of a tag, of a commit, and of all commits behind it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use gix::{
+    ObjectId,
+    bstr::ByteSlice as _,
+    hash::Kind::Sha1,
+    objs::{CommitRefIter, TagRefIter},
+};
+
+use super::openpgp::{Flaw, Signers};
+use crate::{SourceError, network::guard::Guard};
+
+/// A signed commit with this trailer vouches for all behind it.
+const SEAL: &str = "Argocd-gpg-seal:";
+/// Commits that one walk remembers.
+const COMMITS_MAX: usize = 1_000_000;
+
+/// Why something is not verified.
+pub(super) enum Doubt {
+    Refused(String),
+    /// The mirror is too shallow for this commit.
+    Missing(ObjectId),
+    Failed(SourceError),
+}
+
+/// Each answer is the time until which it holds.
+pub(super) struct Examiner<'a> {
+    pub(super) repositories: Vec<gix::Repository>,
+    pub(super) signers: Signers<'a>,
+    pub(super) guard: &'a Guard,
+}
+
+impl Examiner<'_> {
+    pub(super) fn tag(&self, tag: &[u8], commit: ObjectId) -> Result<u64, Doubt> {
+        let refuse = |what: &dyn std::fmt::Display| Doubt::Refused(format!("the tag of commit {commit} {what}"));
+        let (signature, signed) = TagRefIter::signature(tag).ok_or_else(|| refuse(&Flaw::Unsigned))?;
+        let signed = signed.to_bstring();
+        // Otherwise only the server says where it leads.
+        if !signed.starts_with(format!("object {commit}\ntype commit\n").as_bytes()) {
+            return Err(refuse(&"does not name that commit itself"));
+        }
+        self.signers.verify(signature.data, &signed).map_err(|flaw| refuse(&flaw))
+    }
+
+    pub(super) fn commit(&self, id: ObjectId) -> Result<u64, Doubt> {
+        self.verify(&self.read(id, 0)?).map_err(|flaw| Doubt::Refused(format!("commit {id} {flaw}")))
+    }
+
+    /// `known` tells of commits whose history was found good before.
+    pub(super) fn history(&self, head: ObjectId, known: impl Fn(ObjectId) -> Option<u64>) -> Result<u64, Doubt> {
+        let (mut open, mut seen) = (VecDeque::from([head]), BTreeSet::new());
+        let (mut until, mut sealed, mut flawed) = (u64::MAX, VecDeque::new(), BTreeMap::new());
+        while let Some(id) = open.pop_front() {
+            let commit = self.read(id, seen.len())?;
+            let before = known(id);
+            match before.map_or_else(|| self.verify(&commit), Ok) {
+                Ok(good) => until = until.min(good),
+                Err(flaw) => {
+                    flawed.insert(id, flaw);
+                    continue;
+                }
+            }
+            if before.is_some() || is_seal(&commit) {
+                sealed.push_back(id);
+            } else {
+                open.extend(parents(&commit).filter(|parent| seen.insert(*parent)));
+            }
+        }
+        // A branch that began before a seal and was merged after it leads around the seal, to what that vouches for.
+        seen.clear();
+        while let Some((first, flaw)) = flawed.first_key_value() {
+            let Some(id) = sealed.pop_front() else {
+                let place = if *first == head { String::new() } else { format!(", in the history of {head},") };
+                return Err(Doubt::Refused(format!("commit {first}{place} {flaw}")));
+            };
+            flawed.remove(&id);
+            let commit = self.read(id, seen.len())?;
+            sealed.extend(parents(&commit).filter(|parent| seen.insert(*parent)));
+        }
+        Ok(until)
+    }
+
+    fn verify(&self, commit: &[u8]) -> Result<u64, Flaw> {
+        let (signature, signed) =
+            CommitRefIter::signature(commit, Sha1).map_err(|_| Flaw::Unreadable)?.ok_or(Flaw::Unsigned)?;
+        self.signers.verify(&signature, &signed.to_bstring())
+    }
+
+    fn read(&self, id: ObjectId, count: usize) -> Result<Vec<u8>, Doubt> {
+        self.guard.check().map_err(Doubt::Failed)?;
+        if count > COMMITS_MAX {
+            return Err(Doubt::Refused(format!(
+                "more than {COMMITS_MAX} commits would have to be verified: seal the history"
+            )));
+        }
+        let mut found =
+            self.repositories.iter().filter_map(|repository| Some(repository.find_commit(id).ok()?.detach().data));
+        // A repository on the disk may have replaced one commit with another.
+        let is_it =
+            |data: &Vec<u8>| gix::objs::compute_hash(Sha1, gix::objs::Kind::Commit, data).is_ok_and(|hash| hash == id);
+        found.find(is_it).ok_or(Doubt::Missing(id))
+    }
+}
+
+fn parents(commit: &[u8]) -> impl Iterator<Item = ObjectId> {
+    CommitRefIter::from_bytes(commit, Sha1).parent_ids()
+}
+
+/// Trailers are the last paragraph of a message, unless that is its subject.
+fn is_seal(commit: &[u8]) -> bool {
+    let trailers =
+        commit.split_once_str("\n\n").and_then(|(_, message)| message.trim_ascii_end().rsplit_once_str("\n\n"));
+    trailers.is_some_and(|(_, trailers)| trailers.lines().any(|line| line.starts_with(SEAL.as_bytes())))
+}

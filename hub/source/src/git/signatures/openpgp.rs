@@ -1,0 +1,193 @@
+//! OpenPGP keys, and whether one of them has signed something. rPGP does the mathematics; which keys may sign, and until when, is here.
+
+use pgp::{
+    composed::{ArmorOptions, Deserializable as _, DetachedSignature, SignedPublicKey, SignedPublicSubKey},
+    crypto::hash::HashAlgorithm,
+    packet::{Signature, SignatureType},
+    types::{KeyDetails, Tag},
+};
+
+use crate::GPG_KEYS_CONFIG_MAP;
+
+const REVOKED: &str = "is revoked";
+
+/// A public key with its subkeys.
+#[derive(Clone, Debug)]
+pub struct GpgKey(SignedPublicKey);
+
+/// Quotes nothing: it may have been a private key.
+#[derive(Debug, thiserror::Error)]
+#[error("it holds no OpenPGP public keys; write them with `gpg --armor --export KEY`")]
+pub struct GpgKeyError;
+
+/// What is wrong with the signature of a commit or a tag.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum Flaw {
+    #[error("is not signed")]
+    Unsigned,
+    #[error("has a signature that is not one of OpenPGP")]
+    Unreadable,
+    #[error("is signed over a broken hash ({0})")]
+    Weak(HashAlgorithm),
+    #[error("is signed with key {0}, which is not in {GPG_KEYS_CONFIG_MAP} (`windlass gpg add`)")]
+    Unknown(String),
+    #[error("is signed with key {0}, which {1}")]
+    Key(String, &'static str),
+    #[error("is not what was signed")]
+    Forged,
+    #[error("has a signature that has expired")]
+    Expired,
+}
+
+impl GpgKey {
+    /// The keys of a file, binary or in any number of armored blocks.
+    ///
+    /// # Errors
+    /// It holds something else, or nothing.
+    pub fn parse(bytes: &[u8]) -> Result<Vec<Self>, GpgKeyError> {
+        let blocks: Vec<&[u8]> = match std::str::from_utf8(bytes) {
+            Ok(text) => text.match_indices("-----BEGIN ").filter_map(|(at, _)| bytes.get(at..)).collect(),
+            Err(_) => vec![bytes],
+        };
+        let mut keys = Vec::new();
+        for block in blocks {
+            for key in SignedPublicKey::from_reader_many(block).map_err(|_| GpgKeyError)?.0 {
+                keys.push(Self(key.map_err(|_| GpgKeyError)?));
+            }
+        }
+        if keys.is_empty() { Err(GpgKeyError) } else { Ok(keys) }
+    }
+
+    /// 16 digits.
+    pub fn id(&self) -> String {
+        hex(self.0.legacy_key_id())
+    }
+
+    pub fn fingerprint(&self) -> String {
+        hex(self.0.fingerprint())
+    }
+
+    pub fn algorithm(&self) -> String {
+        format!("{:?}", self.0.algorithm()).trim_end_matches("Legacy").to_lowercase()
+    }
+
+    pub fn owner(&self) -> String {
+        self.0.details.users.first().map(|user| String::from_utf8_lossy(user.id.id()).into_owned()).unwrap_or_default()
+    }
+
+    /// # Errors
+    /// It has parts that cannot be written again.
+    pub fn armored(&self) -> Result<String, GpgKeyError> {
+        self.0.to_armored_string(ArmorOptions::default()).map_err(|_| GpgKeyError)
+    }
+
+    /// Whether another export of the same key has revocations that this one lacks.
+    pub fn undoes(&self, known: &Self) -> bool {
+        let revoked = |key: &Self, subkey: Option<&SignedPublicSubKey>| key.valid_until(subkey) == Err(REVOKED);
+        let is_back = |old: &SignedPublicSubKey| {
+            let mut same = self.0.public_subkeys.iter().filter(|new| new.fingerprint() == old.fingerprint());
+            revoked(known, Some(old)) && same.any(|new| !revoked(self, Some(new)))
+        };
+        self.fingerprint() == known.fingerprint()
+            && (revoked(known, None) && !revoked(self, None) || known.0.public_subkeys.iter().any(is_back))
+    }
+
+    /// Until when it may sign, or one of its subkeys: the newest that it says of itself counts.
+    fn valid_until(&self, subkey: Option<&SignedPublicSubKey>) -> Result<u64, &'static str> {
+        const UNFIT: &str = "is not certified for signing, or has a curve that is not supported (Brainpool)";
+
+        let SignedPublicKey { primary_key: primary, details, .. } = &self.0;
+        if details.revocation_signatures.iter().any(|one| one.verify_key(primary).is_ok()) {
+            return Err(REVOKED);
+        }
+        let of_users = details.users.iter().filter_map(|user| {
+            newest(
+                user.signatures.iter().filter(|one| one.verify_certification(primary, Tag::UserId, &user.id).is_ok()),
+            )
+        });
+        let of_user = newest(of_users.filter(|one| one.typ() != Some(SignatureType::CertRevocation)));
+        let direct = newest(details.direct_signatures.iter().filter(|one| one.verify_key(primary).is_ok()));
+        let own = || of_user.into_iter().chain(direct);
+        let until = own().map(|one| expiry(primary, one)).min().ok_or(UNFIT)?;
+        let Some(SignedPublicSubKey { key, signatures }) = subkey else {
+            return if own().any(|one| one.key_flags().sign()) { Ok(until) } else { Err(UNFIT) };
+        };
+        let bindings = || signatures.iter().filter(|one| one.verify_subkey_binding(primary, key).is_ok());
+        if bindings().any(|one| one.typ() == Some(SignatureType::SubkeyRevocation)) {
+            return Err(REVOKED);
+        }
+        let binding = newest(bindings()).filter(|one| one.key_flags().sign()).ok_or(UNFIT)?;
+        // The subkey agrees: nobody adopts that of another.
+        binding.embedded_signature().ok_or(UNFIT)?.verify_primary_key_binding(key, primary).map_err(|_| UNFIT)?;
+        Ok(until.min(expiry(key, binding)))
+    }
+}
+
+/// Who may sign.
+pub(super) struct Signers<'a> {
+    pub(super) keyring: Vec<GpgKey>,
+    /// Ids and fingerprints; that of a primary key stands for its subkeys, too.
+    pub(super) listed: &'a [String],
+    /// Seconds since 1970.
+    pub(super) now: u64,
+}
+
+impl Signers<'_> {
+    /// Until when a signature of `content` is good.
+    pub(super) fn verify(&self, armored: &[u8], content: &[u8]) -> Result<u64, Flaw> {
+        let signature = DetachedSignature::from_armor_single(armored).map_err(|_| Flaw::Unreadable)?.0.signature;
+        if let Some(hash @ (HashAlgorithm::Md5 | HashAlgorithm::Sha1 | HashAlgorithm::Ripemd160)) = signature.hash_alg()
+        {
+            return Err(Flaw::Weak(hash));
+        }
+        let ids = signature.issuer_key_id().into_iter().map(hex);
+        let issuers: Vec<String> = ids.chain(signature.issuer_fingerprint().into_iter().map(hex)).collect();
+        let mut outcome = Err(Flaw::Unknown(issuers.first().ok_or(Flaw::Unreadable)?.clone()));
+        for key in &self.keyring {
+            let subkey = key.0.public_subkeys.iter().find(|subkey| is_among(subkey, &issuers));
+            if subkey.is_none() && !is_among(&key.0, &issuers) {
+                continue;
+            }
+            if !is_among(&key.0, self.listed) && !subkey.is_some_and(|subkey| is_among(subkey, self.listed)) {
+                outcome = outcome.map_err(|_| Flaw::Key(key.id(), "the project does not list"));
+                continue;
+            }
+            // Every copy of a key is asked: an old one does not outweigh a revocation.
+            let until = key.valid_until(subkey).map_err(|why| Flaw::Key(key.id(), why))?;
+            if until <= self.now {
+                return Err(Flaw::Key(key.id(), "has expired"));
+            }
+            let verified = match subkey {
+                Some(subkey) => signature.verify(&subkey.key, content),
+                None => signature.verify(&key.0.primary_key, content),
+            };
+            outcome = Ok(verified.map(|()| until).map_err(|_| Flaw::Forged)?);
+        }
+        let life = signature.signature_expiration_time().and_then(|life| life.as_secs());
+        Some(outcome?.min(end(made(&signature), life))).filter(|until| *until > self.now).ok_or(Flaw::Expired)
+    }
+}
+
+fn is_among(key: &impl KeyDetails, names: &[String]) -> bool {
+    names.contains(&hex(key.legacy_key_id())) || names.contains(&hex(key.fingerprint()))
+}
+
+fn newest<'a>(signatures: impl Iterator<Item = &'a Signature>) -> Option<&'a Signature> {
+    signatures.max_by_key(|one| made(one))
+}
+
+fn made(signature: &Signature) -> u32 {
+    signature.created().map_or(0, |at| at.as_secs())
+}
+
+fn expiry(key: &impl KeyDetails, binding: &Signature) -> u64 {
+    end(key.created_at().as_secs(), binding.key_expiration_time().and_then(|life| life.as_secs()))
+}
+
+fn end(begin: u32, life: Option<u32>) -> u64 {
+    life.map_or(u64::MAX, |life| u64::from(begin) + u64::from(life))
+}
+
+fn hex(bytes: impl AsRef<[u8]>) -> String {
+    bytes.as_ref().iter().map(|byte| format!("{byte:02X}")).collect()
+}

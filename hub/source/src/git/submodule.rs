@@ -1,0 +1,86 @@
+//! Submodules: which repositories a commit holds at which of its paths.
+
+use gix::{
+    bstr::ByteSlice,
+    config::{File, file::Metadata},
+};
+use windlass_render::{EntryKind, Tree as _, TreeError};
+
+use crate::{CommitId, CommitTree};
+
+/// One submodule of a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Submodule {
+    /// From the root of the repository.
+    pub(crate) path: String,
+    /// As `.gitmodules` has it; may start with `./` or `../`.
+    pub(crate) url: String,
+    pub(crate) commit: CommitId,
+}
+
+impl Submodule {
+    /// The URL, taken from that of the repository around it where it is relative, as git does.
+    pub(crate) fn url_beside(&self, around: &str) -> String {
+        if !self.url.starts_with("./") && !self.url.starts_with("../") {
+            return self.url.clone();
+        }
+        let (mut base, mut rest) = (around.trim_end_matches('/'), self.url.as_str());
+        loop {
+            if let Some(tail) = rest.strip_prefix("./") {
+                rest = tail;
+            } else if let Some(tail) = rest.strip_prefix("../") {
+                rest = tail;
+                // The host stays, however many steps a hostile file asks for.
+                base = match base.rsplit_once('/') {
+                    Some((head, _)) if !head.ends_with('/') => head,
+                    // `git@host:path`
+                    None => base.split_inclusive(':').next().unwrap_or(base),
+                    Some(_) => base,
+                };
+            } else {
+                return if base.ends_with(':') { format!("{base}{rest}") } else { format!("{base}/{rest}") };
+            }
+        }
+    }
+}
+
+impl CommitTree {
+    /// The submodules that `.gitmodules` names and the commit holds. Blocks on the disk.
+    pub(crate) fn submodules(&self) -> Result<Vec<Submodule>, TreeError> {
+        const FILE: &str = ".gitmodules";
+
+        let Some(content) = self.read(FILE)? else { return Ok(Vec::new()) };
+        let unreadable = |message: String| TreeError::Io { path: FILE.to_owned(), message };
+        let file = File::from_bytes_no_includes(&content, Metadata::api(), gix::config::file::init::Options::default())
+            .map_err(|error| unreadable(super::fetch::describe(&error)))?;
+        let mut submodules = Vec::new();
+        for section in file.sections_by_name("submodule").into_iter().flatten() {
+            let text = |name: &str| section.value(name).and_then(|value| Some(value.to_str().ok()?.to_owned()));
+            let (Some(path), Some(url)) = (text("path"), text("url")) else { continue };
+            let path = path.trim_matches('/').to_owned();
+            if let Some((EntryKind::Submodule, id)) = self.entry(&path)? {
+                submodules.push(Submodule { path, url, commit: CommitId::from(id) });
+            }
+        }
+        Ok(submodules)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn relative_urls_start_at_the_repository() {
+        let check = |url: &str, expect: &str| {
+            let commit = CommitId::parse(&"0".repeat(40)).unwrap();
+            let submodule = Submodule { path: "a".to_owned(), url: url.to_owned(), commit };
+            assert_eq!(submodule.url_beside("https://h/o/r.git"), expect, "{url}");
+        };
+        check("https://other/x", "https://other/x");
+        check("../s.git", "https://h/o/s.git");
+        check("./s", "https://h/o/r.git/s");
+        check("../../p/s", "https://h/p/s");
+        check("../../../../s", "https://h/s");
+    }
+}

@@ -1,0 +1,413 @@
+//! The files of one commit, read from the mirror's object database: no checkout, no lock for readers of other trees.
+//!
+//! Symbolic links are followed inside the tree only. A link to nothing reads as absent; one that is absolute or leaves
+//! the repository, or a chain of more than 40, is an error that names the path. Submodules are listed and read as
+//! absent. Names that are not UTF-8 cannot be addressed and are left out of listings.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use gix::{
+    ObjectId,
+    objs::{Find as _, tree::EntryKind as GitKind},
+    odb::Header as _,
+};
+use windlass_render::{Entry, EntryKind, Tree, TreeError};
+
+use super::{mirror::Edition, reference::CommitId};
+use crate::{SourceConfig, SourceError};
+
+/// An immutable set of files. Cheap to share; keeps its mirror edition on disk while it lives.
+pub struct CommitTree {
+    edition: Arc<Edition>,
+    root: ObjectId,
+    max_file_bytes: u64,
+    max_entries: usize,
+    handles: Mutex<Vec<gix::OdbHandle>>,
+    directories: Mutex<Directories>,
+    files: Mutex<Files>,
+    /// A path led through a symbolic link: what it gave may change without the path itself.
+    followed_links: AtomicBool,
+}
+
+impl std::fmt::Debug for CommitTree {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CommitTree").field("root", &self.root).finish_non_exhaustive()
+    }
+}
+
+/// Decoded directories, bounded by the limit on entries.
+#[derive(Default)]
+struct Directories {
+    decoded: BTreeMap<ObjectId, Arc<Directory>>,
+    entries: usize,
+}
+
+/// Small files that were read: thousands of renderings of one commit read the same bases.
+#[derive(Default)]
+struct Files {
+    read: BTreeMap<ObjectId, Arc<[u8]>>,
+    bytes: usize,
+}
+
+type Directory = BTreeMap<String, Node>;
+
+#[derive(Debug, Clone, Copy)]
+struct Node {
+    kind: EntryKind,
+    id: ObjectId,
+}
+
+/// How far a path leads.
+struct Walk {
+    /// From the root, with their names.
+    stack: Vec<(String, Node)>,
+    has_links: bool,
+    /// What is left of it inside of a submodule, last first.
+    rest: Vec<String>,
+}
+
+impl Walk {
+    fn path(&self) -> String {
+        self.stack.iter().skip(1).map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/")
+    }
+}
+
+impl CommitTree {
+    /// Reader threads beyond this make their own handle each time.
+    const MAX_HANDLES: usize = 8;
+    /// As Linux.
+    const MAX_LINKS: usize = 40;
+    /// Larger files are read each time.
+    const KEPT_FILE_BYTES: usize = 64 << 10;
+    /// Beyond this, what was read is forgotten.
+    const KEPT_BYTES: usize = 4 << 20;
+    /// As Linux' PATH_MAX.
+    const MAX_LINK_BYTES: u64 = 4096;
+
+    pub(crate) fn open(
+        edition: Arc<Edition>,
+        commit: &CommitId,
+        label: &str,
+        config: &SourceConfig,
+    ) -> Result<Self, SourceError> {
+        let damaged = |reason: String| {
+            edition.report_damage();
+            SourceError::Damaged { repository: label.to_owned(), reason }
+        };
+        let repository = edition.repository();
+        let tree = repository
+            .find_commit(commit.object_id())
+            .and_then(|commit| commit.tree_id().map(gix::Id::detach))
+            .map_err(|error| damaged(super::fetch::describe(&error)))?;
+        let tree = Self {
+            edition: Arc::clone(&edition),
+            root: tree,
+            max_file_bytes: config.max_file_bytes,
+            max_entries: config.max_tree_entries,
+            handles: Mutex::default(),
+            directories: Mutex::default(),
+            files: Mutex::default(),
+            followed_links: AtomicBool::new(false),
+        };
+        match tree.directory("", tree.root) {
+            Ok(_) => Ok(tree),
+            Err(TreeError::TooLarge { limit, .. }) => {
+                Err(SourceError::TooLarge { repository: label.to_owned(), limit: "tree_files", allowed: limit })
+            }
+            Err(TreeError::Link { message, .. }) => Err(damaged(message.to_owned())),
+            Err(TreeError::Io { message, .. }) => Err(damaged(message)),
+        }
+    }
+
+    /// The mirror that has its commit.
+    pub(crate) fn repository(&self) -> gix::Repository {
+        self.edition.repository()
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.edition.is_damaged()
+    }
+
+    /// The paths of files and directories that differ from another tree, those that are only in one of them included: whoever read
+    /// none of them from `old` reads the same here. `None` when a path of `old` was read through a symbolic link, or a
+    /// submodule differs.
+    pub(crate) fn changes_since(&self, old: &Self) -> Result<Option<BTreeSet<String>>, TreeError> {
+        let mut changed = BTreeSet::new();
+        let mut open = vec![(String::new(), Some(self.root), Some(old.root))];
+        while let Some((path, new_id, old_id)) = open.pop() {
+            if new_id == old_id {
+                continue;
+            }
+            let read = |tree: &Self, id: Option<ObjectId>| {
+                id.map_or_else(|| Ok(Arc::default()), |id| tree.directory(&path, id))
+            };
+            let (new, old) = (read(self, new_id)?, read(old, old_id)?);
+            for name in new.keys().chain(old.keys().filter(|name| !new.contains_key(*name))) {
+                let (one, other) = (new.get(name).copied(), old.get(name).copied());
+                if one.map(|node| node.id) == other.map(|node| node.id) {
+                    continue;
+                }
+                if one.iter().chain(&other).any(|node| node.kind == EntryKind::Submodule) {
+                    return Ok(None);
+                }
+                let inner = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
+                let directory = |node: Option<Node>| Some(node.filter(|node| node.kind == EntryKind::Directory)?.id);
+                if directory(one).is_some() || directory(other).is_some() {
+                    open.push((inner.clone(), directory(one), directory(other)));
+                }
+                changed.insert(inner);
+            }
+            changed.insert(path);
+        }
+        Ok((!old.followed_links.load(Relaxed)).then_some(changed))
+    }
+
+    /// Kind and object of what is at a path.
+    pub(crate) fn entry(&self, path: &str) -> Result<Option<(EntryKind, ObjectId)>, TreeError> {
+        Ok(self.resolve(path)?.map(|node| (node.kind, node.id)))
+    }
+
+    fn resolve(&self, path: &str) -> Result<Option<Node>, TreeError> {
+        Ok(self.follow(path)?.map(|(node, _)| node))
+    }
+
+    /// Follows `path` from the root; `None` if there is nothing. Gives the path of the same thing, too, if links were on the way.
+    fn follow(&self, path: &str) -> Result<Option<(Node, Option<String>)>, TreeError> {
+        let Some(walk) = self.walk(path)?.filter(|walk| walk.rest.is_empty()) else { return Ok(None) };
+        Ok(walk.stack.last().map(|(_, node)| (*node, walk.has_links.then(|| walk.path()))))
+    }
+
+    /// The submodule that a path leads to or into, and the path from there.
+    pub(crate) fn submodule_of(&self, path: &str) -> Result<Option<(String, String)>, TreeError> {
+        let walk = self
+            .walk(path)?
+            .filter(|walk| walk.stack.last().is_some_and(|(_, node)| node.kind == EntryKind::Submodule));
+        Ok(walk.map(|walk| (walk.path(), walk.rest.into_iter().rev().collect::<Vec<_>>().join("/"))))
+    }
+
+    fn walk(&self, path: &str) -> Result<Option<Walk>, TreeError> {
+        let mut todo: Vec<String> = components(path)?.into_iter().rev().collect();
+        let root = Node { kind: EntryKind::Directory, id: self.root };
+        // The directories from the root to where we are, with their names.
+        let mut stack = vec![(String::new(), root)];
+        let mut links = 0;
+        while let Some(name) = todo.pop() {
+            if name == ".." {
+                // Only links bring these; the root itself is never popped.
+                if stack.len() < 2 {
+                    return Err(link(path, "a symbolic link leaves the repository"));
+                }
+                let left = stack.pop();
+                if left.is_some_and(|(_, node)| node.kind != EntryKind::Directory) {
+                    return Ok(None);
+                }
+                continue;
+            }
+            let Some((_, here)) = stack.last() else { return Ok(None) };
+            if here.kind == EntryKind::Submodule {
+                todo.push(name);
+                break;
+            }
+            if here.kind != EntryKind::Directory {
+                return Ok(None);
+            }
+            let Some(node) = self.directory(path, here.id)?.get(&name).copied() else {
+                return Ok(None);
+            };
+            if node.kind == EntryKind::Symlink {
+                links += 1;
+                self.followed_links.store(true, Relaxed);
+                if links > Self::MAX_LINKS {
+                    return Err(link(path, "too many symbolic links, or a cycle of them"));
+                }
+                todo.extend(self.link(path, node.id)?);
+            } else {
+                stack.push((name, node));
+            }
+        }
+        Ok(Some(Walk { stack, has_links: links > 0, rest: todo }))
+    }
+
+    /// The components of a link's target, last first.
+    fn link(&self, path: &str, id: ObjectId) -> Result<Vec<String>, TreeError> {
+        let target = self.blob(path, id, Self::MAX_LINK_BYTES)?;
+        let target = std::str::from_utf8(&target).map_err(|_| io(path, "a symbolic link's target is not UTF-8"))?;
+        if target.starts_with('/') {
+            return Err(link(path, "a symbolic link leaves the repository"));
+        }
+        Ok(target.split('/').filter(|part| !part.is_empty() && *part != ".").map(str::to_owned).rev().collect())
+    }
+
+    fn directory(&self, path: &str, id: ObjectId) -> Result<Arc<Directory>, TreeError> {
+        if let Some(known) = self.directories().decoded.get(&id) {
+            return Ok(Arc::clone(known));
+        }
+        // An entry takes at least 24 bytes, with a name of usual length about 40.
+        let limit = u64::try_from(self.max_entries).unwrap_or(u64::MAX).saturating_mul(256);
+        let bytes = self.object(path, id, gix::objs::Kind::Tree, limit)?;
+        let mut directory = Directory::new();
+        for entry in gix::objs::TreeRefIter::from_bytes(&bytes, gix::hash::Kind::Sha1) {
+            let entry = entry.map_err(|_| self.damaged(path, "a directory cannot be decoded"))?;
+            let Ok(name) = std::str::from_utf8(entry.filename) else { continue };
+            if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
+                return Err(io(path, "a directory has an entry with a forbidden name"));
+            }
+            let kind = match entry.mode.kind() {
+                GitKind::Tree => EntryKind::Directory,
+                GitKind::Blob | GitKind::BlobExecutable => EntryKind::File,
+                GitKind::Link => EntryKind::Symlink,
+                GitKind::Commit => EntryKind::Submodule,
+            };
+            let node = Node { kind, id: entry.oid.to_owned() };
+            directory.insert(name.to_owned(), node);
+        }
+        let directory = Arc::new(directory);
+        let mut directories = self.directories();
+        // Two readers may decode the same directory; it counts once.
+        if directories.decoded.insert(id, Arc::clone(&directory)).is_none() {
+            directories.entries += directory.len();
+        }
+        if directories.entries > self.max_entries {
+            return Err(TreeError::TooLarge {
+                path: path.to_owned(),
+                size: u64::try_from(directories.entries).unwrap_or(u64::MAX),
+                limit: u64::try_from(self.max_entries).unwrap_or(u64::MAX),
+            });
+        }
+        Ok(directory)
+    }
+
+    fn file(&self, path: &str, id: ObjectId) -> Result<Arc<[u8]>, TreeError> {
+        let files = || self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = files().read.get(&id) {
+            return Ok(Arc::clone(known));
+        }
+        let content: Arc<[u8]> = self.blob(path, id, self.max_file_bytes)?.into();
+        if content.len() <= Self::KEPT_FILE_BYTES {
+            let mut files = files();
+            if files.bytes + content.len() > Self::KEPT_BYTES {
+                *files = Files::default();
+            }
+            if files.read.insert(id, Arc::clone(&content)).is_none() {
+                files.bytes += content.len();
+            }
+        }
+        Ok(content)
+    }
+
+    fn blob(&self, path: &str, id: ObjectId, limit: u64) -> Result<Vec<u8>, TreeError> {
+        self.object(path, id, gix::objs::Kind::Blob, limit)
+    }
+
+    /// Reads an object after its header said that it is small enough.
+    fn object(&self, path: &str, id: ObjectId, kind: gix::objs::Kind, limit: u64) -> Result<Vec<u8>, TreeError> {
+        let handle = self.handle();
+        let header = match handle.try_header(&id) {
+            Ok(Some(header)) => header,
+            Ok(None) => return Err(self.damaged(path, "an object is missing in the mirror")),
+            Err(_) => return Err(self.damaged(path, "an object of the mirror cannot be read")),
+        };
+        if header.size() > limit {
+            return Err(TreeError::TooLarge { path: path.to_owned(), size: header.size(), limit });
+        }
+        let mut buffer = Vec::new();
+        let found = match handle.try_find(&id, &mut buffer) {
+            Ok(Some(object)) => object.kind,
+            Ok(None) | Err(_) => return Err(self.damaged(path, "an object of the mirror cannot be read")),
+        };
+        self.give_back(handle);
+        if found != kind {
+            return Err(io(path, "an object is not of the kind its directory says"));
+        }
+        Ok(buffer)
+    }
+
+    fn damaged(&self, path: &str, message: &str) -> TreeError {
+        self.edition.report_damage();
+        io(path, message)
+    }
+
+    fn handle(&self) -> gix::OdbHandle {
+        let kept = self.handles.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        kept.unwrap_or_else(|| self.edition.repository().objects)
+    }
+
+    fn give_back(&self, handle: gix::OdbHandle) {
+        let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        if handles.len() < Self::MAX_HANDLES {
+            handles.push(handle);
+        }
+    }
+
+    fn directories(&self) -> std::sync::MutexGuard<'_, Directories> {
+        self.directories.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Tree for CommitTree {
+    fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError> {
+        match self.resolve(path)? {
+            Some(node) if node.kind == EntryKind::File => Ok(Some(self.file(path, node.id)?)),
+            _ => Ok(None),
+        }
+    }
+
+    fn list(&self, path: &str) -> Result<Option<Vec<Entry>>, TreeError> {
+        match self.resolve(path)? {
+            Some(node) if node.kind == EntryKind::Directory => {
+                let directory = self.directory(path, node.id)?;
+                let entries = directory.iter().map(|(name, node)| Entry { name: name.clone(), kind: node.kind });
+                Ok(Some(entries.collect()))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn object_id(&self, path: &str) -> Result<Option<String>, TreeError> {
+        let found = self.follow(path)?;
+        let object = found.filter(|(node, _)| matches!(node.kind, EntryKind::File | EntryKind::Directory));
+        // What stands beside the same content may differ from place to place.
+        Ok(object.map(|(node, real)| match real {
+            None => node.id.to_hex().to_string(),
+            Some(real) => format!("{} {real}", node.id.to_hex()),
+        }))
+    }
+
+    fn without_links(&self, path: &str) -> Result<Option<String>, TreeError> {
+        Ok(self.follow(path)?.and_then(|(_, real)| real))
+    }
+}
+
+/// Splits a path and refuses what does not name something in a tree.
+fn components(path: &str) -> Result<Vec<String>, TreeError> {
+    if path.is_empty() {
+        return Ok(Vec::new());
+    }
+    if path.contains('\0') {
+        return Err(io(path, "the path holds a NUL character"));
+    }
+    if path.starts_with('/') {
+        return Err(io(path, "the path is absolute"));
+    }
+    path.split('/')
+        .map(|part| match part {
+            "" | "." => Err(io(path, "the path has an empty component")),
+            ".." => Err(io(path, "the path leaves the repository")),
+            part => Ok(part.to_owned()),
+        })
+        .collect()
+}
+
+fn link(path: &str, message: &'static str) -> TreeError {
+    TreeError::Link { path: path.to_owned(), message }
+}
+
+fn io(path: &str, message: &str) -> TreeError {
+    TreeError::Io { path: path.to_owned(), message: message.to_owned() }
+}

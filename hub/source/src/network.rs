@@ -1,0 +1,9 @@
+//! Network access with limits on time, size and destination: HTTP and SSH clients.
+
+pub(crate) mod guard;
+pub(crate) mod http;
+pub(crate) mod outgoing;
+pub(crate) mod permits;
+pub(crate) mod request;
+pub(crate) mod ssh;
+pub(crate) mod web;

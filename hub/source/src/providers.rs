@@ -1,0 +1,213 @@
+//! Sends the requests of an [`Inquiry`]: bounded in number, size and time, and never where a set's author must not reach.
+//!
+//! Credentials stay with the origin that they are for: redirects are followed only there.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use reqwest::{
+    Url,
+    header::{self, HeaderValue},
+    redirect::Policy,
+};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout_at},
+};
+use windlass_generate::provider::{
+    Answer, Authorization, Call, Connection, HEADERS, Inquiry, Method, Objects as Lookup, ProviderError, Reads,
+    Request, Response,
+};
+use windlass_transport::servers::{self, Others};
+
+use crate::{credentials::github_app, describe, network::outgoing::Addresses};
+
+/// Requests under way for one question: forges ask for few at a time.
+const CALLS_PER_INQUIRY: usize = 4;
+/// Requests under way for all: with the bound on bodies this bounds their memory.
+const CALLS: usize = 32;
+/// Bytes of one response: 100 pull requests with the longest texts that GitHub takes have less.
+const BODY_BYTES_MAX: usize = 16 << 20;
+/// One question, with all its requests.
+const INQUIRY_TIME_MAX: Duration = Duration::from_secs(900);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// A GET that the server failed to answer is sent so often, with a pause that triples.
+const ATTEMPTS: u32 = 3;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
+const REDIRECTS_MAX: usize = 5;
+/// Clients for other roots than the system's.
+const CLIENTS_MAX: usize = 64;
+
+/// The way to all providers.
+#[derive(Debug)]
+pub struct Client {
+    allowed: Vec<String>,
+    addresses: Addresses,
+    calls: Semaphore,
+    /// By whether any certificate is accepted, and the roots that are trusted.
+    clients: Mutex<BTreeMap<(bool, Option<String>), reqwest::Client>>,
+}
+
+impl Client {
+    pub fn new(allowed: Vec<String>, addresses: Addresses) -> Self {
+        Self { allowed, addresses, calls: Semaphore::new(CALLS), clients: Mutex::default() }
+    }
+
+    /// Carries a dialogue through.
+    pub async fn inquire(&self, mut inquiry: Inquiry) -> Result<Answer, ProviderError> {
+        let connection = inquiry.connection().clone();
+        self.check(&connection.api)?;
+        let client = self.client(&connection)?;
+        let response_time = Duration::from_secs(connection.timeout_seconds);
+        let end = Instant::now() + INQUIRY_TIME_MAX;
+        let mut open = FuturesUnordered::new();
+        loop {
+            while open.len() < CALLS_PER_INQUIRY
+                && let Some(call) = inquiry.next_call()
+            {
+                let client = client.clone();
+                open.push(async move { (call.id, self.send(&client, &call, response_time).await) });
+            }
+            match timeout_at(end, open.next()).await {
+                Ok(Some((id, response))) => inquiry.handle(id, &response?)?,
+                Ok(None) => return inquiry.finish(),
+                Err(_) => {
+                    let reason = format!("not finished after {} s", INQUIRY_TIME_MAX.as_secs());
+                    return Err(ProviderError::Unreachable { call: connection.api, reason });
+                }
+            }
+        }
+    }
+
+    fn check(&self, api: &str) -> Result<(), ProviderError> {
+        if api.is_empty() || self.allowed.is_empty() || self.allowed.iter().any(|allowed| allowed == api) {
+            return Ok(());
+        }
+        let allowed = self.allowed.join(", ");
+        let message = format!("scm provider {api:?} not allowed, must use one of the following: {allowed}");
+        Err(ProviderError::Field { field: "api".to_owned(), message })
+    }
+
+    fn client(&self, connection: &Connection) -> Result<reqwest::Client, ProviderError> {
+        let key = (connection.insecure, connection.roots.clone());
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = clients.get(&key) {
+            return Ok(client.clone());
+        }
+        let error = |field: &str, message| ProviderError::Field { field: field.to_owned(), message };
+        let mut builder = reqwest::Client::builder();
+        if let Some(roots) = connection.roots.as_ref().filter(|_| !connection.insecure) {
+            let tls =
+                servers::client(roots, Others::System, None).map_err(|wrong| error("caRef", wrong.to_string()))?;
+            builder = builder.tls_backend_preconfigured(tls);
+        }
+        let client = builder
+            .user_agent("windlass-hub")
+            .connect_timeout(CONNECT_TIME_MAX)
+            .pool_max_idle_per_host(CALLS_PER_INQUIRY)
+            .redirect(Policy::none())
+            .dns_resolver(Arc::new(self.addresses.clone()))
+            .tls_danger_accept_invalid_certs(connection.insecure)
+            .build()
+            .map_err(|wrong| error("HTTP client", describe(&wrong)))?;
+        if clients.len() == CLIENTS_MAX {
+            clients.clear();
+        }
+        clients.insert(key, client.clone());
+        Ok(client)
+    }
+
+    /// Sends a request, again after failures that pass.
+    async fn send(&self, client: &reqwest::Client, call: &Call, limit: Duration) -> Result<Response, ProviderError> {
+        let url = Url::parse(&call.url).map_err(|error| unreachable(call, error.to_string()))?;
+        self.addresses.check_host(&url).map_err(|reason| unreachable(call, reason))?;
+        let _place = self.calls.acquire().await;
+        let (mut attempt, mut pause) = (1, ATTEMPT_PAUSE);
+        loop {
+            let end = Instant::now() + limit;
+            let response = timeout_at(end, exchange(client, call, url.clone())).await;
+            let passes = match &response {
+                Ok(Ok(response)) => response.status >= 500,
+                Ok(Err(_)) => true,
+                Err(_) => false,
+            };
+            if !passes || call.method == Method::Post || attempt == ATTEMPTS {
+                let too_slow = || unreachable(call, format!("no answer within {} s", limit.as_secs()));
+                return response.unwrap_or_else(|_| Err(too_slow()));
+            }
+            sleep(pause).await;
+            (attempt, pause) = (attempt + 1, pause * 3);
+        }
+    }
+}
+
+fn unreachable(call: &Call, reason: impl Into<String>) -> ProviderError {
+    ProviderError::Unreachable { call: call.name(), reason: reason.into() }
+}
+
+/// One request, through redirects of its own server.
+async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result<Response, ProviderError> {
+    for _ in 0..=REDIRECTS_MAX {
+        let mut request = match call.method {
+            Method::Get => client.get(url.clone()),
+            Method::Post => client.post(url.clone()),
+        };
+        request = request.header(header::ACCEPT, "application/json");
+        if let Some(authorization) = &call.authorization {
+            let (name, value) = match authorization {
+                Authorization::Header(name, value) => (*name, value.clone()),
+                Authorization::App(app) => (
+                    "authorization",
+                    github_app::bearer(app, github_app::now()).map_err(|reason| unreachable(call, reason))?,
+                ),
+            };
+            let value = HeaderValue::from_str(&value);
+            let mut value =
+                value.map_err(|_| unreachable(call, "the token holds characters that no header can carry"))?;
+            value.set_sensitive(true);
+            request = request.header(name, value);
+        }
+        if let Some(body) = &call.body {
+            request = request.header(header::CONTENT_TYPE, "application/json").body(body.clone());
+        }
+        let response = request.send().await.map_err(|error| unreachable(call, describe(&error)))?;
+        match redirect(&url, &response).filter(|_| call.method == Method::Get) {
+            Some(next) => url = next,
+            None => return read(call, response).await,
+        }
+    }
+    Err(unreachable(call, format!("more than {REDIRECTS_MAX} redirects")))
+}
+
+/// Where a response leads, if that is the same server.
+fn redirect(from: &Url, response: &reqwest::Response) -> Option<Url> {
+    let location = response.headers().get(header::LOCATION).filter(|_| response.status().is_redirection())?;
+    from.join(location.to_str().ok()?).ok().filter(|to| to.origin() == from.origin())
+}
+
+async fn read(call: &Call, mut response: reqwest::Response) -> Result<Response, ProviderError> {
+    let header = |name: &&str| Some(((*name).to_owned(), response.headers().get(*name)?.to_str().ok()?.to_owned()));
+    let (status, headers) = (response.status(), HEADERS.iter().filter_map(header).collect());
+    let mut body = Vec::new();
+    if call.reads == Reads::Everything || !status.is_success() {
+        while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(call, describe(&error)))? {
+            if body.len() + chunk.len() > BODY_BYTES_MAX {
+                return Err(unreachable(call, format!("the answer has more than {BODY_BYTES_MAX} bytes")));
+            }
+            body.extend_from_slice(&chunk);
+        }
+    }
+    Ok(Response { status: status.as_u16(), headers, body })
+}
+
+/// Asks once, without a hub: for previews.
+///
+/// # Errors
+/// As for a set.
+pub async fn ask_once(request: &Request, objects: &(dyn Lookup + Sync)) -> Result<Answer, ProviderError> {
+    Client::new(Vec::new(), Addresses::default()).inquire(Inquiry::new(request, objects)?).await
+}

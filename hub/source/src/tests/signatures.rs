@@ -1,0 +1,176 @@
+//! What Git and GnuPG have signed.
+
+use std::{fs, sync::Arc};
+
+use serde_json::{Value, json};
+use windlass_hub_core::projects::{Demand, IntegrityError, SourceRules};
+
+use super::{
+    fixture::{Behaviour, Server, Work, start},
+    keys::Gpg,
+};
+use crate::{GpgKey, Keyring, Repository, Sources};
+
+struct Signed {
+    work: Work,
+    gpg: Gpg,
+    server: Server,
+    repository: Repository,
+    sources: Sources,
+    is_strict: bool,
+    _dir: tempfile::TempDir,
+}
+
+impl Signed {
+    async fn new(is_strict: bool) -> Self {
+        let (work, gpg, (_dir, sources)) = (Work::new(), Gpg::new().unwrap(), start());
+        work.git(&["config", "gpg.program", &gpg.program().unwrap()]);
+        let server = Server::start(work.dir.path()).await;
+        Self { work, gpg, repository: server.repository(), server, sources, is_strict, _dir }
+    }
+
+    fn commit(&self, key: &str, message: &str) {
+        self.work.git(&["commit", "--allow-empty", &format!("-S{key}"), "-m", message]);
+    }
+
+    fn configure(&self, line: &str) {
+        fs::write(self.gpg.home.path().join("gpg.conf"), line).unwrap();
+    }
+
+    async fn expect(&self, revision: &str, listed: &str, words: &str) {
+        let keyring = Arc::new(Keyring::new(vec!["junk".to_owned(), self.gpg.run("--armor --export").unwrap()]));
+        let commit = self.sources.resolve(&self.repository, revision).await.unwrap();
+        let demand = Demand { is_strict: self.is_strict, keys: vec![listed.to_owned()] };
+        let verdict = self.sources.verify(&self.repository, revision, &commit, demand, &keyring).await;
+        let verdict = verdict.map_or_else(|error| error.to_string(), |()| "good".to_owned());
+        assert!(verdict.contains(words), "{revision}: {words}: {verdict}");
+    }
+}
+
+#[tokio::test]
+async fn a_commit_needs_a_listed_key_that_is_in_force() {
+    let it = Signed::new(false).await;
+    for algorithm in ["ed25519", "rsa2048", "nistp256"] {
+        let key = it.gpg.key(algorithm, &format!("{algorithm} sign 1y")).unwrap();
+        it.commit(&key, "change");
+        it.expect("main", &key[24..], "good").await;
+    }
+    let ann = it.gpg.key("ann", "ed25519 cert never").unwrap();
+    it.expect("main", &ann, "the project does not list").await;
+    it.gpg.run(&format!("--quick-add-key {ann} rsa2048 sign")).unwrap();
+    it.configure("digest-algo SHA1");
+    it.commit(&ann, "weak");
+    it.expect("main", &ann, "broken hash").await;
+    it.configure("");
+    it.commit(&ann, "by a subkey");
+    it.expect("main", &ann, "good").await;
+
+    it.work.write("changed", it.work.git(&["cat-file", "commit", "HEAD"]).replace("a subkey", "another"));
+    it.work.git(&["branch", "changed", it.work.git(&["hash-object", "-wt", "commit", "changed"]).trim()]);
+    it.expect("changed", &ann, "is not what was signed").await;
+
+    let export = |it: &Signed| {
+        GpgKey::parse(it.gpg.run(&format!("--armor --export {ann}")).unwrap().as_bytes()).unwrap().remove(0)
+    };
+    let before = export(&it);
+    let file = it.gpg.home.path().join("input");
+    fs::write(&file, "key 1\nrevkey\ny\n0\n\ny\nsave\n").unwrap();
+    it.gpg.run(&format!("--command-file {} --edit-key {ann}", file.display())).unwrap();
+    it.expect("main", &ann, "is revoked").await;
+    assert!(before.undoes(&export(&it)) && !export(&it).undoes(&before));
+
+    it.configure("faked-system-time 20200101T000000!");
+    let (old, bob) = (it.gpg.key("old", "ed25519 sign 1y").unwrap(), it.gpg.key("bob", "ed25519 sign never").unwrap());
+    it.commit(&old, "long ago");
+    it.expect("main", &old, "which has expired").await;
+    it.configure("faked-system-time 20200102T000000!\ndefault-sig-expire 1d");
+    it.commit(&bob, "for a day");
+    it.expect("main", &bob, "signature that has expired").await;
+    let revocation = fs::read_to_string(it.gpg.home.path().join(format!("openpgp-revocs.d/{bob}.rev"))).unwrap();
+    fs::write(&file, revocation.replace(":-----", "-----")).unwrap();
+    it.gpg.run(&format!("--import {}", file.display())).unwrap();
+    it.expect("main", &bob, "is revoked").await;
+    assert!(GpgKey::parse(it.gpg.run(&format!("--armor --export-secret-keys {bob}")).unwrap().as_bytes()).is_err());
+    it.gpg.run(&format!("--yes --delete-secret-and-public-key {bob}")).unwrap();
+    it.expect("main", &bob, "is not in argocd-gpg-keys-cm").await;
+}
+
+#[tokio::test]
+async fn an_annotated_tag_speaks_for_itself() {
+    let mut it = Signed::new(false).await;
+    let (ann, unsigned) = (it.gpg.key("ann", "ed25519").unwrap(), it.work.head());
+    it.work.git(&["tag", "-u", &ann, "-m", "signed", "v1.0.0"]);
+    it.commit(&ann, "signed");
+    it.work.git(&["tag", "light"]);
+    it.work.git(&["tag", "-am", "plain", "plain"]);
+    for repository in [it.server.repository(), it.work.local()] {
+        (it.repository, it.is_strict) = (repository, false);
+        for (revision, words) in [
+            (unsigned.as_str(), "is not signed"),
+            ("v1.0.0", "good"),
+            ("1.x", "good"),
+            ("light", "good"),
+            ("plain", "the tag of"),
+        ] {
+            it.expect(revision, &ann, words).await;
+        }
+        it.is_strict = true;
+        it.expect("v1.0.0", &ann, "is not signed").await;
+    }
+}
+
+#[tokio::test]
+async fn strict_goes_back_to_the_seals() {
+    for behaviour in [Some(Behaviour::Serve), Some(Behaviour::Without(&["multi_ack_detailed"])), None] {
+        let mut it = Signed::new(true).await;
+        match behaviour {
+            Some(behaviour) => it.server.behave(behaviour),
+            None => it.repository = it.work.local(),
+        }
+        let [ann, bob] = ["ann", "bob"].map(|name| it.gpg.key(name, "ed25519").unwrap());
+        let unsigned = it.work.head();
+        it.commit(&ann, "Argocd-gpg-seal: only a subject");
+        it.expect("main", &ann, &format!("commit {unsigned}, in the history")).await;
+        it.commit(&bob, "seal\n\nArgocd-gpg-seal: by a stranger");
+        it.commit(&ann, "more");
+        it.expect("main", &ann, "does not list").await;
+        it.commit(&ann, "seal\n\nArgocd-gpg-seal: reviewed");
+        it.work.git(&["checkout", "-qb", "early", unsigned.as_str()]);
+        it.commit(&ann, "beside the seal");
+        it.work.git(&["checkout", "-q", "main"]);
+        it.work.git(&["merge", &format!("-S{ann}"), "-m", "merge", "early"]);
+        it.expect("main", &ann, "good").await;
+        let between = it.work.commit_all();
+        it.commit(&ann, "on top");
+        it.expect("main", &ann, &format!("commit {between}, in the history")).await;
+    }
+}
+
+#[test]
+fn one_policy_holds_for_a_repository_and_an_unclear_one_refuses() {
+    const KEY: &str = "4aee18f83afdeb23";
+    let policy = |mode: &str, key: &str, urls: &[&str]| json!({"repos": urls.iter().map(|url| json!({"url": url})).collect::<Value>(), "gpg": {"mode": mode, "keys": [key]}});
+    let project = |policies: &[Value]| json!({"spec": {"sourceIntegrity": {"git": {"policies": policies}}}});
+    let strictness =
+        |project: &Value, url: &str| SourceRules::of(project).demand(url).map(|found| found.map(|it| it.is_strict));
+    let mut three = project(&[
+        policy("head", KEY, &["!https://h/core", "https://h/*"]),
+        policy("strict", KEY, &["https://h/core"]),
+        policy("none", KEY, &["*/free"]),
+    ]);
+    for (url, expect) in [
+        ("https://h/a/b", Ok(Some(false))),
+        ("https://H/%63ore.git/", Ok(Some(true))),
+        ("https://i/free", Ok(None)),
+        ("https://i/a", Ok(None)),
+        ("https://h/free", Err(IntegrityError::Several(2))),
+        ("https://h/a/../core", Err(IntegrityError::Detour)),
+    ] {
+        assert_eq!(strictness(&three, url), expect, "{url}");
+    }
+    for wrong in [policy("Head", KEY, &["*"]), policy("head", "3AFDEB23", &["*"]), policy("head", KEY, &["[a"])] {
+        assert!(strictness(&project(&[wrong]), "https://h/a").is_err());
+    }
+    three["spec"]["signatureKeys"] = json!([{"keyID": KEY}]);
+    assert_eq!(strictness(&three, "https://i/a"), Err(IntegrityError::Both));
+}

@@ -1,0 +1,335 @@
+//! Webhooks of GitHub, GitLab and Gitea: who may send them, and which repositories they speak of. Pure functions; the HTTP
+//! route that feeds them lives in the API. A webhook only makes a poll immediate: nothing it says is believed further.
+
+use http::HeaderMap;
+use ring::hmac;
+use serde::{Deserialize, Serialize};
+use windlass_protocol::percent;
+
+/// GitHub sends at most 25 MiB.
+pub const MAX_BODY_BYTES: usize = 25 << 20;
+
+/// Why a webhook is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum WebhookError {
+    /// No secret is configured: everyone could make the hub poll.
+    #[error("no webhook secret is configured")]
+    NoSecret,
+    #[error("header {0} is missing or is no signature")]
+    MalformedSignature(&'static str),
+    #[error("the signature does not belong to this body and secret")]
+    WrongSignature,
+    #[error("the body has more than {limit} bytes")]
+    TooLarge { limit: usize },
+    /// From the right sender, and of no concern: to be answered with 200, since GitLab disables a hook that gets 4xx.
+    #[error("event {0:?} is ignored; only pushes and pull requests count")]
+    Event(String),
+    #[error("the event cannot be read: {0}")]
+    Body(String),
+}
+
+/// What an event asks for. Hubs pass it on to their leader: append only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Event {
+    /// The webhook was just created; answer 200.
+    Ping,
+    /// Something was pushed.
+    Push(PushHint),
+    /// Something about the pull requests of a repository changed.
+    PullRequest(PullRequestHint),
+}
+
+/// A push: pass each URL and the reference to [`Sources::refresh`](super::Sources::refresh).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PushHint {
+    /// Every spelling of the repository's URL in the event, at most four.
+    pub urls: Vec<String>,
+    /// Full name, such as `refs/heads/main`; empty where it may be any.
+    pub reference: String,
+}
+
+/// A pull request, opened, changed or closed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullRequestHint {
+    /// `owner/name`.
+    pub repository: String,
+    /// GitLab's id of the project.
+    pub project: Option<u64>,
+}
+
+/// Checks who sent a delivery, and reads it. Gitea calls itself GitHub as well, so GitHub comes last.
+pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event, WebhookError> {
+    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    if secret.is_empty() {
+        return Err(WebhookError::NoSecret);
+    }
+    if body.len() > MAX_BODY_BYTES {
+        return Err(WebhookError::TooLarge { limit: MAX_BODY_BYTES });
+    }
+    if let Some(event) = header("X-Gitlab-Event") {
+        verify_token(secret, header("X-Gitlab-Token"))?;
+        return match event {
+            "Push Hook" | "Tag Push Hook" => parse_push(body),
+            "Merge Request Hook" => parse_merge_request(body),
+            "System Hook" => parse_system_hook(body),
+            other => Err(unknown(other)),
+        };
+    }
+    let event = if let Some(event) = header("X-Gitea-Event") {
+        verify_signature(secret, "X-Gitea-Signature", header("X-Gitea-Signature"), body)?;
+        event
+    } else {
+        let signature =
+            header("X-Hub-Signature-256").map(|value| value.trim().strip_prefix("sha256=").unwrap_or_default());
+        verify_signature(secret, "X-Hub-Signature-256", signature, body)?;
+        header("X-GitHub-Event").unwrap_or_default()
+    };
+    // A form is signed as it was sent.
+    let payload =
+        body.strip_prefix(b"payload=").map(|form| percent::decode(&String::from_utf8_lossy(form).replace('+', " ")));
+    let body = payload.as_ref().map_or(body, String::as_bytes);
+    match event {
+        "ping" => Ok(Event::Ping),
+        "push" => parse_push(body),
+        // Gitea names labels, reviews and pushes apart: `pull_request_sync`.
+        event if event.starts_with("pull_request") => parse_pull_request(body),
+        other => Err(unknown(other)),
+    }
+}
+
+fn unknown(event: &str) -> WebhookError {
+    WebhookError::Event(event.chars().take(64).collect())
+}
+
+/// Checks an HMAC-SHA-256 over the whole body, in constant time.
+fn verify_signature(secret: &[u8], name: &'static str, digits: Option<&str>, body: &[u8]) -> Result<(), WebhookError> {
+    let tag = digits.and_then(decode_hex).ok_or(WebhookError::MalformedSignature(name))?;
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+    hmac::verify(&key, body, &tag).map_err(|_| WebhookError::WrongSignature)
+}
+
+/// GitLab sends the secret itself. Comparing tags of both takes the same time for every wrong one.
+fn verify_token(secret: &[u8], token: Option<&str>) -> Result<(), WebhookError> {
+    let token = token.ok_or(WebhookError::MalformedSignature("X-Gitlab-Token"))?;
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+    hmac::verify(&key, token.as_bytes(), hmac::sign(&key, secret).as_ref()).map_err(|_| WebhookError::WrongSignature)
+}
+
+#[derive(Deserialize)]
+struct PushBody {
+    #[serde(rename = "ref")]
+    reference: String,
+    /// GitHub and Gitea.
+    #[serde(default)]
+    repository: RepositoryBody,
+    #[serde(default)]
+    project: ProjectBody,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RepositoryBody {
+    full_name: Option<String>,
+    clone_url: Option<String>,
+    html_url: Option<String>,
+    ssh_url: Option<String>,
+    git_url: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ProjectBody {
+    id: Option<u64>,
+    path_with_namespace: Option<String>,
+    git_http_url: Option<String>,
+    git_ssh_url: Option<String>,
+    web_url: Option<String>,
+}
+
+fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, WebhookError> {
+    serde_json::from_slice(body).map_err(|error| WebhookError::Body(error.to_string()))
+}
+
+fn parse_push(body: &[u8]) -> Result<Event, WebhookError> {
+    let PushBody { reference, repository, project } = read(body)?;
+    if reference.is_empty() || reference.len() > 1024 {
+        return Err(WebhookError::Body("ref is empty or longer than 1024 bytes".to_owned()));
+    }
+    push(repository, project, reference)
+}
+
+fn push(repository: RepositoryBody, project: ProjectBody, reference: String) -> Result<Event, WebhookError> {
+    let github = [repository.clone_url, repository.html_url, repository.ssh_url, repository.git_url];
+    let gitlab = [project.git_http_url, project.git_ssh_url, project.web_url];
+    let urls: Vec<String> =
+        github.into_iter().chain(gitlab).flatten().filter(|url| !url.is_empty() && url.len() <= 4096).take(4).collect();
+    if urls.is_empty() {
+        return Err(WebhookError::Body("the repository has no URL".to_owned()));
+    }
+    Ok(Event::Push(PushHint { urls, reference }))
+}
+
+#[derive(Deserialize)]
+struct PullRequestBody {
+    repository: RepositoryBody,
+}
+
+fn parse_pull_request(body: &[u8]) -> Result<Event, WebhookError> {
+    pull_request(read::<PullRequestBody>(body)?.repository.full_name, None)
+}
+
+#[derive(Deserialize)]
+struct MergeRequestBody {
+    project: ProjectBody,
+}
+
+fn parse_merge_request(body: &[u8]) -> Result<Event, WebhookError> {
+    let project = read::<MergeRequestBody>(body)?.project;
+    pull_request(project.path_with_namespace, project.id)
+}
+
+#[derive(Deserialize)]
+struct SystemHookBody {
+    object_kind: Option<String>,
+    event_name: Option<String>,
+    project: Option<ProjectBody>,
+}
+
+/// Hooks of a whole GitLab share one header, and name their event in the body.
+fn parse_system_hook(body: &[u8]) -> Result<Event, WebhookError> {
+    let SystemHookBody { object_kind, event_name, project } = read(body)?;
+    match object_kind.or(event_name).unwrap_or_default().as_str() {
+        "push" | "tag_push" => parse_push(body),
+        "repository_update" => push(RepositoryBody::default(), project.unwrap_or_default(), String::new()),
+        "merge_request" => parse_merge_request(body),
+        other => Err(unknown(other)),
+    }
+}
+
+fn pull_request(repository: Option<String>, project: Option<u64>) -> Result<Event, WebhookError> {
+    let repository = repository.filter(|name| !name.is_empty() && name.len() <= 1024);
+    let repository = repository.ok_or_else(|| WebhookError::Body("the repository has no name".to_owned()))?;
+    Ok(Event::PullRequest(PullRequestHint { repository, project }))
+}
+
+fn decode_hex(text: &str) -> Option<[u8; 32]> {
+    let digits = text.trim().as_bytes();
+    if digits.len() != 64 {
+        return None;
+    }
+    let value = |digit: u8| char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok());
+    let mut out = [0; 32];
+    for (byte, pair) in out.iter_mut().zip(digits.chunks_exact(2)) {
+        let [high, low] = pair else { return None };
+        *byte = value(*high)? * 16 + value(*low)?;
+    }
+    Some(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::normalize_url;
+
+    const SECRET: &[u8] = b"It's a Secret to Everybody";
+
+    fn deliver(headers: &[(&'static str, &str)], body: &[u8]) -> Result<Event, WebhookError> {
+        let entry = |(name, value): &(&'static str, &str)| {
+            (http::HeaderName::from_bytes(name.as_bytes()).unwrap(), value.parse().unwrap())
+        };
+        receive(SECRET, &headers.iter().map(entry).collect(), body)
+    }
+
+    fn signature(body: &[u8]) -> String {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET), body);
+        windlass_protocol::hex::encode(tag.as_ref())
+    }
+
+    fn github(event: &str, body: &[u8]) -> Result<Event, WebhookError> {
+        let signature = format!("sha256={}", signature(body));
+        deliver(&[("X-Hub-Signature-256", &signature), ("X-GitHub-Event", event)], body)
+    }
+
+    /// The example of GitHub's documentation ("Validating webhook deliveries").
+    #[test]
+    fn the_signature_of_the_documentation_verifies() {
+        let body = b"Hello, World!";
+        let good = "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
+        let check = |signature: &str, body: &[u8]| {
+            deliver(&[("X-Hub-Signature-256", signature), ("X-GitHub-Event", "ping")], body)
+        };
+        assert_eq!(check(good, body), Ok(Event::Ping));
+        assert_eq!(check(good, b"Hello, World?"), Err(WebhookError::WrongSignature));
+        for malformed in ["", "sha1=75", "sha256=75", &good[7..]] {
+            assert_eq!(check(malformed, body), Err(WebhookError::MalformedSignature("X-Hub-Signature-256")));
+        }
+        assert_eq!(deliver(&[], body), Err(WebhookError::MalformedSignature("X-Hub-Signature-256")));
+        assert_eq!(receive(b"", &HeaderMap::new(), body), Err(WebhookError::NoSecret));
+    }
+
+    #[test]
+    fn a_push_names_repository_and_reference() {
+        let body = br#"{"ref":"refs/heads/main","after":"6113728f27ae82c7b1a177c8d03f9e96e0adf246","extra":[1],
+            "repository":{"id":1,"clone_url":"https://github.com/Codertocat/Hello-World.git",
+            "html_url":"https://github.com/Codertocat/Hello-World","ssh_url":"git@github.com:Codertocat/Hello-World.git"}}"#;
+        let of_gitlab =
+            br#"{"object_kind":"push","ref":"refs/heads/main","after":"6113728f27ae82c7b1a177c8d03f9e96e0adf246",
+            "project":{"id":1,"web_url":"https://github.com/Codertocat/Hello-World",
+            "git_ssh_url":"git@github.com:Codertocat/Hello-World.git",
+            "git_http_url":"https://github.com/Codertocat/Hello-World.git"},"repository":{"name":"Hello-World"}}"#;
+        let gitlab = [("X-Gitlab-Event", "Push Hook"), ("X-Gitlab-Token", "It's a Secret to Everybody")];
+        for event in [github("push", body), deliver(&gitlab, of_gitlab)] {
+            let Ok(Event::Push(hint)) = event else { panic!("a push, not {event:?}") };
+            assert_eq!(hint.reference, "refs/heads/main");
+            let names: Vec<String> = hint.urls.iter().map(|url| normalize_url(url)).collect();
+            assert_eq!(names, vec!["github.com/Codertocat/Hello-World"; 3]);
+        }
+    }
+
+    #[test]
+    fn forms_and_system_hooks_are_read() {
+        let pushed = |reference: &str| {
+            Ok(Event::Push(PushHint { urls: vec!["https://git/a".to_owned()], reference: reference.to_owned() }))
+        };
+        let json = r#"{"ref": "refs/tags/1+2", "repository": {"clone_url": "https://git/a"}}"#;
+        let form = format!("payload={}", percent::encode(json).replace("%20", "+"));
+        assert_eq!(github("push", form.as_bytes()), pushed("refs/tags/1+2"));
+        let system = |fields: &str| {
+            let body =
+                format!(r#"{{{fields}, "project": {{"web_url": "https://git/a", "path_with_namespace": "a"}}}}"#);
+            deliver(
+                &[("X-Gitlab-Event", "System Hook"), ("X-Gitlab-Token", "It's a Secret to Everybody")],
+                body.as_bytes(),
+            )
+        };
+        assert_eq!(system(r#""event_name": "tag_push", "ref": "refs/tags/1""#), pushed("refs/tags/1"));
+        assert_eq!(system(r#""event_name": "repository_update""#), pushed(""));
+        assert!(matches!(system(r#""object_kind": "merge_request""#), Ok(Event::PullRequest(_))));
+        assert_eq!(system(r#""event_name": "user_create""#), Err(unknown("user_create")));
+    }
+
+    #[test]
+    fn what_is_not_handled_or_broken_is_refused() {
+        assert_eq!(github("issues", b"{}"), Err(WebhookError::Event("issues".to_owned())));
+        for broken in [&b"{"[..], b"[]", br#"{"ref":"x","repository":{}}"#, br#"{"ref":1,"repository":{}}"#] {
+            assert!(matches!(github("push", broken), Err(WebhookError::Body(_))));
+            assert!(matches!(github("pull_request", broken), Err(WebhookError::Body(_))));
+        }
+    }
+
+    #[test]
+    fn pull_requests_of_all_three_name_their_repository() {
+        let hint = |project| Ok(Event::PullRequest(PullRequestHint { repository: "acme/shop".to_owned(), project }));
+        let body = br#"{"action":"opened","number":2,"pull_request":{},"repository":{"full_name":"acme/shop","id":1}}"#;
+        assert_eq!(github("pull_request", body), hint(None));
+        let gitea = [("X-Gitea-Event", "pull_request_label"), ("X-GitHub-Event", "pull_request")];
+        let signed = signature(body);
+        assert_eq!(deliver(&[gitea[0], gitea[1], ("X-Gitea-Signature", &signed)], body), hint(None));
+        assert_eq!(deliver(&gitea, body), Err(WebhookError::MalformedSignature("X-Gitea-Signature")));
+        let body = br#"{"object_kind":"merge_request","project":{"id":7,"path_with_namespace":"acme/shop"}}"#;
+        let event = ("X-Gitlab-Event", "Merge Request Hook");
+        assert_eq!(deliver(&[event, ("X-Gitlab-Token", "It's a Secret to Everybody")], body), hint(Some(7)));
+        assert_eq!(deliver(&[event, ("X-Gitlab-Token", "a guess")], body), Err(WebhookError::WrongSignature));
+        assert_eq!(deliver(&[event], body), Err(WebhookError::MalformedSignature("X-Gitlab-Token")));
+    }
+}

@@ -1,0 +1,203 @@
+//! A whole hub: a set that asks a forge, a webhook, and a forge that refuses; sets that look into Git when they are told to.
+
+use std::time::Duration;
+
+use axum::response::IntoResponse;
+use http::StatusCode;
+use ring::hmac;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use windlass_hub_core::{
+    Command, ObjectKey, State,
+    command::{Part, Write},
+};
+use windlass_protocol::resource::Kind;
+use windlass_source::{CommitId, Repository};
+
+use self::{
+    forge::{Forge, PULLS},
+    work::Work,
+};
+use crate::{
+    config::{Config, Flags},
+    init::init,
+    node::Node,
+};
+
+#[allow(dead_code, reason = "shared with the tests of another crate")]
+#[path = "../../planner/src/providers/tests/forge.rs"]
+mod forge;
+#[path = "../../source/src/tests/work.rs"]
+mod work;
+
+/// Bounds a wait that would otherwise hang when a test fails.
+async fn soon<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
+}
+
+const SECRET: &str = "hush";
+
+struct Hub {
+    node: Node,
+    _folder: TempDir,
+}
+
+impl Hub {
+    async fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let secret = folder.path().join("webhook");
+        std::fs::write(&secret, SECRET).unwrap();
+        let any = Some("127.0.0.1:0".parse().unwrap());
+        let flags = Flags {
+            data: Some(folder.path().join("hub")),
+            listen_agents: any,
+            listen_api: any,
+            listen_peers: any,
+            webhook_secret_file: Some(secret),
+            ..Flags::default()
+        };
+        let mut config = Config::load(&flags).unwrap();
+        // Only signals may wake the planner here, and make it look into repositories.
+        (config.plan_period, config.git_poll) = (Duration::from_secs(3_600), Duration::from_secs(3_600));
+        init(&config).await.unwrap();
+        Self { node: Node::start(&config).await.unwrap(), _folder: folder }
+    }
+
+    async fn create(&self, kind: Kind, body: Value) {
+        let key = ObjectKey::new(kind, "argocd", body["metadata"]["name"].as_str().unwrap());
+        let write =
+            Write::Create { key, uid: self.node.replica.new_uid().unwrap(), body: body.to_string(), sealed: None };
+        let command = Command::Write { writes: vec![write] };
+        self.node.replica.propose("user:test", "test", Vec::new(), command).await.unwrap();
+    }
+
+    async fn wait(&self, condition: impl Fn(&State) -> bool) {
+        let mut revision = self.node.replica.live().revision();
+        soon(async {
+            while !condition(&self.node.replica.state()) {
+                revision.changed().await.unwrap();
+            }
+        })
+        .await;
+    }
+
+    /// Waits for exactly these Applications.
+    async fn wait_for(&self, names: &[&str]) {
+        self.wait(|state| applications(state) == names).await;
+    }
+
+    /// As GitHub delivers an event.
+    async fn deliver(&self) -> StatusCode {
+        let body = json!({"action": "opened", "repository": {"full_name": "acme/shop"}}).to_string();
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), body.as_bytes());
+        let digits: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let root = reqwest::Certificate::from_pem(self.node.roots.as_bytes()).unwrap();
+        let client = reqwest::Client::builder().tls_certs_only([root]).build().unwrap();
+        let request = client
+            .post(format!("https://{}/api/webhook", self.node.api_address))
+            .header("X-GitHub-Event", "pull_request")
+            .header("X-Hub-Signature-256", format!("sha256={digits}"))
+            .body(body);
+        request.send().await.unwrap().status()
+    }
+}
+
+fn applications(state: &State) -> Vec<String> {
+    state.objects(Kind::Application, None).map(|(key, _)| key.name.name.clone()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn previews_follow_pull_requests_and_outlive_a_forge_that_refuses() {
+    let forge = Forge::start().await;
+    forge.pulls(&[1, 2]);
+    let hub = Hub::start().await;
+    let github = json!({"owner": "acme", "repo": "shop", "api": format!("http://{}", forge.address)});
+    // The second child of a matrix asks with what the first one says.
+    let list = json!({"list": {"elements": [{"repository": "shop"}]}});
+    let mut templated = github.clone();
+    templated["repo"] = json!("{{repository}}");
+    let pulls = json!({"pullRequest": {"github": templated, "requeueAfterSeconds": 3600}});
+    let set = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "previews", "namespace": "argocd"},
+        "spec": {
+            "generators": [{"matrix": {"generators": [list, pulls]}}],
+            "template": {
+                "metadata": {"name": "{{repository}}-{{number}}"},
+                "spec": {
+                    "project": "default",
+                    "source": {"repoURL": "https://git.invalid/shop.git", "path": ".", "targetRevision": "{{head_sha}}"},
+                    "destination": {"name": "none", "namespace": "preview-{{number}}"},
+                },
+            },
+        },
+    });
+    hub.create(Kind::ApplicationSet, set).await;
+    hub.wait_for(&["shop-1", "shop-2"]).await;
+
+    forge.pulls(&[1, 2, 3]);
+    assert_eq!(hub.deliver().await, StatusCode::OK);
+    hub.wait_for(&["shop-1", "shop-2", "shop-3"]).await;
+
+    forge.set(PULLS, || IntoResponse::into_response(StatusCode::UNAUTHORIZED));
+    assert_eq!(hub.deliver().await, StatusCode::OK);
+    let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "previews");
+    hub.wait(|state| state.object(&key).is_some_and(|set| set.body.contains("the credentials are refused (401)")))
+        .await;
+    assert_eq!(applications(&hub.node.replica.state()), ["shop-1", "shop-2", "shop-3"]);
+    hub.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delivery_that_no_leader_takes_is_refused_for_now() {
+    let hub = Hub::start().await;
+    let mut status = hub.node.replica.raft().status();
+    soon(status.wait_for(|status| status.leader.is_some())).await.unwrap();
+    assert_eq!(hub.deliver().await, StatusCode::OK);
+    hub.node.replica.raft().shutdown().await;
+    assert_eq!(hub.deliver().await, StatusCode::SERVICE_UNAVAILABLE);
+}
+
+/// An Application for each directory of `apps`.
+fn directories(name: &str, url: &str, seconds: u64) -> Value {
+    let git = json!({
+        "repoURL": url, "revision": "main", "directories": [{"path": "apps/*"}], "requeueAfterSeconds": seconds,
+    });
+    json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": name, "namespace": "argocd"},
+        "spec": {
+            "generators": [{"git": git}],
+            "template": {
+                "metadata": {"name": format!("{name}-{{{{path.basename}}}}")},
+                "spec": {
+                    "project": "default", "source": {"repoURL": url, "path": "{{path}}", "targetRevision": "main"},
+                    "destination": {"name": "none", "namespace": "default"},
+                },
+            },
+        },
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sets_look_into_git_as_often_as_they_say_and_when_they_are_asked_to() {
+    let (hub, often, rarely) = (Hub::start().await, Work::new(), Work::new());
+    for (name, work, seconds) in [("often", &often, 1), ("rarely", &rarely, 3_600)] {
+        work.commit("apps/a/x.yaml", "");
+        hub.create(Kind::ApplicationSet, directories(name, &work.local().url, seconds)).await;
+    }
+    hub.wait_for(&["often-a", "rarely-a"]).await;
+
+    rarely.commit("apps/b/x.yaml", "");
+    often.commit("apps/b/x.yaml", "");
+    hub.wait_for(&["often-a", "often-b", "rarely-a"]).await;
+
+    const REFRESH: &str = "argocd.argoproj.io/application-set-refresh";
+    let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "rarely");
+    let mut set = hub.node.replica.state().object(&key).unwrap().value();
+    set["metadata"]["annotations"] = json!({REFRESH: "true"});
+    let write = Write::Replace { key: key.clone(), part: Part::Main, body: set.to_string(), sealed: None };
+    let command = Command::Write { writes: vec![write] };
+    hub.node.replica.propose("user:test", "test", Vec::new(), command).await.unwrap();
+    hub.wait_for(&["often-a", "often-b", "rarely-a", "rarely-b"]).await;
+    hub.wait(|state| state.object(&key).is_some_and(|set| !set.body.contains(REFRESH))).await;
+    hub.node.stop().await;
+}

@@ -1,0 +1,94 @@
+//! Bundles on one node, and on several that reach each other in memory.
+
+mod hubs;
+mod several;
+
+use serde_json::json;
+use windlass_store::blobs::BlobOptions;
+
+use super::*;
+
+pub(super) fn bundles(folder: &std::path::Path) -> Bundles {
+    let blobs = BlobStore::open(folder, BlobOptions::default()).unwrap();
+    let limits = BundleLimits { resources: 3, manifest_bytes: 10_000, bundle_bytes: 20_000 };
+    Bundles::new(blobs, Arc::new(Sealer::new(&[1; 32]).unwrap()), limits)
+}
+
+#[tokio::test]
+async fn secrets_are_sealed_on_disk_and_come_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let bundles = bundles(folder.path());
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "data": {"k": "aHVudGVyMg=="}});
+    let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}});
+    let manifests = vec![secret, config];
+    let (digest, _lease) = bundles.put(&manifests).unwrap();
+    assert_eq!(bundles.manifests(&digest).await.unwrap(), manifests);
+    for file in std::fs::read_dir(folder.path()).unwrap() {
+        let content = std::fs::read(file.unwrap().path()).unwrap();
+        assert!(!content.windows(12).any(|part| part == b"aHVudGVyMg=="), "the secret is readable on disk");
+    }
+    assert_eq!(bundles.put(&manifests).unwrap().0, digest, "the same content has the same address");
+}
+
+#[tokio::test]
+async fn blobs_follow_the_operator_key_under_their_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let object = |kind: &str, name: &str| json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}});
+    let manifests = vec![object("Secret", "a"), object("ConfigMap", "c")];
+    let old = bundles(folder.path());
+    let forgotten = old.put(&[object("Secret", "a"), object("Secret", "b")]).unwrap().0;
+    let digest = old.put(&manifests).unwrap().0;
+    let (old_key, state) = (old.sealer.key_id().unwrap(), State::default());
+    let holds_old = || {
+        let files = std::fs::read_dir(folder.path()).unwrap();
+        let files = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
+        files.filter(|content| content.windows(8).any(|part| part == old_key.0)).count()
+    };
+    // The bytes of the other Secret stay beside those of the one that both have.
+    let keep = old.lease(&digest).unwrap().unwrap();
+    assert!(old.collect(&state).unwrap().blobs_removed > 0);
+    assert!(holds_old() > 0);
+
+    let keys = format!("{}\n{}", "01".repeat(32), "02".repeat(32));
+    old.sealer.reload(&keys).unwrap();
+    let new_key = old.sealer.key_id().unwrap();
+    assert_ne!(new_key, old_key);
+    old.reseal(new_key).unwrap();
+    assert_eq!(holds_old(), 0, "something is still sealed with the old key");
+    assert_eq!(old.manifests(&digest).await.unwrap(), manifests);
+    assert!(old.manifests(&forgotten).await.is_err(), "a collection is not undone");
+    drop((keep, old));
+
+    let blobs = BlobStore::open(folder.path(), BlobOptions::default()).unwrap();
+    let limits = BundleLimits { resources: 3, manifest_bytes: 10_000, bundle_bytes: 20_000 };
+    let new = Bundles::new(blobs, Arc::new(Sealer::new(&[2; 32]).unwrap()), limits);
+    assert_eq!(new.manifests(&digest).await.unwrap(), manifests, "the new key is enough");
+}
+
+#[test]
+fn limits_name_the_manifest() {
+    let folder = tempfile::tempdir().unwrap();
+    let bundles = bundles(folder.path());
+    let large = json!({"kind": "ConfigMap", "metadata": {"name": "big"}, "data": {"x": "y".repeat(20_000)}});
+    let error = bundles.put(&[large]).unwrap_err().to_string();
+    assert!(error.contains("ConfigMap big") && error.contains("limits.manifest_bytes"), "{error}");
+    assert!(bundles.put(&vec![json!({}); 4]).unwrap_err().to_string().contains("limits.bundle_resources"));
+}
+
+#[tokio::test]
+async fn a_worker_is_kept_while_the_queue_for_the_disk_is_full() {
+    let folder = tempfile::tempdir().unwrap();
+    let bundles = bundles(folder.path());
+    let bundle =
+        bundles.encode(&[json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}})]).unwrap();
+    let room = &bundles.shared.write_room;
+    let full = room.try_acquire_many(u32::try_from(write::QUEUED_BYTES_MAX).unwrap()).unwrap();
+    let workers = Semaphore::new(1);
+    let mut saving = Box::pin(bundles.save_releasing(bundle, workers.try_acquire().unwrap()));
+    assert!(futures::FutureExt::now_or_never(&mut saving).is_none());
+    assert_eq!(workers.available_permits(), 0);
+    drop(full);
+    let _lease = saving.await.unwrap();
+    assert_eq!((workers.available_permits(), room.available_permits()), (1, write::QUEUED_BYTES_MAX));
+}

@@ -1,0 +1,30 @@
+//! The replicated state as one hub process reads and changes it, with the data that the state refers to.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`live`], [`events`] | The newest applied state, and recent changes for watches |
+//! | [`replica`], [`peer_requests`], [`membership`] | Proposing commands, requests to other hubs, and leadership |
+//! | [`blobs`] | Rendered manifests by digest, replicated to a majority |
+//! | [`sealing`], [`trust`] | Encryption at rest; the root certificate and this hub's keys |
+//! | [`repositories`] | Repository credentials and signature rules, read from the state |
+//! | [`calendar`] | Schedules and time zones for sync windows |
+//!
+//! This crate never decides what a command means (`windlass-hub-core` does), never serves clients or agents, and never plans.
+
+pub mod blobs;
+pub mod calendar;
+pub mod events;
+pub mod live;
+pub mod membership;
+#[cfg(test)]
+#[path = "../../raft/src/peers/tests/fixture.rs"]
+#[allow(dead_code, reason = "shared with the tests of another crate")]
+mod peer_fixture;
+pub mod peer_requests;
+pub mod replica;
+pub mod repositories;
+pub mod sealing;
+#[cfg(test)]
+#[path = "../../store/src/testing.rs"]
+mod testing;
+pub mod trust;

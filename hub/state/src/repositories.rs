@@ -1,0 +1,289 @@
+//! Credentials of repositories, and how their servers are asked, from Secrets in Argo CD's shape: label `argocd.argoproj.io/secret-type` = `repository` (one
+//! URL) or `repo-creds` (everything below a URL).
+
+mod fields;
+mod reach;
+mod reader;
+mod scope;
+mod trusted;
+
+use std::sync::Arc;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::Value;
+use windlass_generate::provider::GithubApp;
+use windlass_hub_core::{State, projects::SourceRules};
+use windlass_protocol::{
+    ids::Digest,
+    json,
+    resource::{ApplicationSource, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+};
+use windlass_source::{Access, Chart, Credentials, Installation, Origin, Repository, Scope, TlsOptions};
+
+use self::{reach::Reach, trusted::Trusted};
+use crate::sealing::Sealer;
+
+pub use self::fields::RepositoryFields;
+pub use self::reader::Reader;
+
+/// What is known of all registered repositories. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Repositories {
+    exact: Arc<[Arc<Entry>]>,
+    templates: Arc<[Arc<Entry>]>,
+    trusted: Arc<Trusted>,
+    /// Changes with every object that it was read from.
+    pub version: Digest,
+}
+
+/// A Secret of a repository, or of everything below a URL.
+#[derive(Clone, Debug)]
+struct Entry {
+    /// Empty for a common one.
+    project: String,
+    reach: Reach,
+    credentials: Option<Credentials>,
+    access: Access,
+    /// How its charts are fetched; nothing for Git.
+    charts: Option<Chart>,
+    url: String,
+    /// What charts may call it.
+    name: String,
+}
+
+impl Repositories {
+    #[must_use]
+    pub fn new(state: &State, sealer: &Sealer) -> Self {
+        let (mut exact, mut templates, mut revisions) = (Vec::<Arc<Entry>>::new(), Vec::new(), Vec::new());
+        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+            let kind = record.labels.get(SECRET_TYPE_LABEL).map(String::as_str);
+            let (Some(kind @ ("repository" | "repo-creds")), Some(sealed)) = (kind, &record.sealed) else { continue };
+            let mut secret = record.value();
+            if let Err(error) = sealer.join_secret(&mut secret, sealed) {
+                tracing::warn!(secret = %key, %error, "credentials cannot be opened");
+                continue;
+            }
+            let list = if kind == "repository" { &mut exact } else { &mut templates };
+            revisions.push(record.revision.0);
+            list.extend(Entry::of(&secret).map(Arc::new));
+        }
+        templates.sort_by_key(|entry| std::cmp::Reverse(entry.reach.depth()));
+        let trusted = Arc::new(Trusted::new(state, &mut revisions));
+        let version = Digest::of(format!("{revisions:?}").as_bytes());
+        Self { exact: exact.into(), templates: templates.into(), trusted, version }
+    }
+
+    /// A Git repository with the credentials that a project has for it.
+    #[must_use]
+    pub fn repository(&self, url: &str, rules: &SourceRules) -> Repository {
+        self.for_project(Origin { url: url.to_owned(), ..Origin::default() }, rules)
+    }
+
+    /// The same for what an Application's source names.
+    #[must_use]
+    pub fn source(&self, source: &ApplicationSource, rules: &SourceRules) -> Repository {
+        self.for_project(Origin::of(source), rules)
+    }
+
+    #[must_use]
+    pub fn for_project(&self, origin: Origin, rules: &SourceRules) -> Repository {
+        self.at(&Origin { scope: self.scope(&origin.url, rules), ..origin })
+    }
+
+    #[must_use]
+    pub fn at(&self, origin: &Origin) -> Repository {
+        let known = self.within(&origin.url, &origin.scope);
+        let repository = if origin.is_git() { known.git(&origin.url) } else { known.chart(origin) };
+        repository.within(origin.scope.clone())
+    }
+
+    /// The URL that a chart's dependency means: `@name` and `alias:name` stand for a repository that is registered.
+    #[must_use]
+    pub fn url<'u>(&'u self, written: &'u str, project: &str) -> Option<&'u str> {
+        let Some(name) = written.strip_prefix('@').or_else(|| written.strip_prefix("alias:")) else {
+            return Some(written);
+        };
+        let of = |project: &str| {
+            self.exact.iter().find(|entry| entry.charts.is_some() && entry.name == name && entry.project == project)
+        };
+        of(project).or_else(|| of("")).map(|entry| entry.url.as_str())
+    }
+
+    /// A repository as somebody describes it; whatever is left out is as it is registered.
+    #[must_use]
+    pub fn as_said(&self, url: &str, said: &RepositoryFields, state: &State) -> Repository {
+        let project = said.text("project").trim().to_owned();
+        // A tenant does not choose the way that common credentials take.
+        let chooses_way = said.fields.keys().any(|field| !matches!(field.as_str(), "project" | "type" | "enableOCI"));
+        let is_unlisted = !project.is_empty() && (chooses_way || !SourceRules::named(state, &project).may_read(url));
+        let scope = Scope { project, is_unlisted };
+        self.within(url, &scope).described(url, said).within(scope)
+    }
+
+    fn described(&self, url: &str, said: &RepositoryFields) -> Repository {
+        let field = |key: &str| if key == "url" { url.to_owned() } else { said.text(key) };
+        let is_chart = |entry: &Arc<Entry>| entry.charts.is_some();
+        let registered =
+            Reach::of_charts(url).and_then(|wanted| self.exact.iter().find(|entry| entry.reach.is(&wanted)));
+        let mut repository = match charts(&field) {
+            Some(said) => {
+                let known = self.with_credentials(Repository::new(url), Reach::of_charts(url));
+                known.with_chart(said)
+            }
+            None if said.text("type").is_empty() && registered.is_some_and(is_chart) => {
+                self.chart(&Origin { url: url.to_owned(), ..Origin::default() })
+            }
+            None => self.git(url),
+        };
+        let access = access(&field);
+        if said.has_credentials {
+            repository.credentials = credentials(&field);
+            take_keys(&mut repository.access, &access);
+        }
+        take_options(&mut repository.access, &access);
+        repository
+    }
+
+    fn git(&self, url: &str) -> Repository {
+        self.with_credentials(Repository::new(url), Reach::parse(url))
+    }
+
+    fn chart(&self, origin: &Origin) -> Repository {
+        let Origin { url, chart: name, passes_credentials, .. } = origin;
+        let wanted = Reach::of_charts(url);
+        let known = wanted.as_ref().and_then(|wanted| {
+            let exact = self.exact.iter().find(|entry| entry.charts.is_some() && entry.reach.is(wanted));
+            exact.or_else(|| self.templates.iter().find(|entry| entry.charts.is_some() && entry.reach.holds(wanted)))
+        });
+        let mut chart = known.and_then(|entry| entry.charts.clone()).unwrap_or_default();
+        chart.name.clone_from(name);
+        chart.passes_credentials |= passes_credentials;
+        self.with_credentials(Repository::new(url).with_chart(chart), wanted)
+    }
+
+    fn with_credentials(&self, mut repository: Repository, wanted: Option<Reach>) -> Repository {
+        let Some(wanted) = wanted else { return repository };
+        let exact = || self.exact.iter().filter(|entry| entry.reach.is(&wanted));
+        let templates = || self.templates.iter().filter(|entry| entry.reach.holds(&wanted));
+        let login = exact().chain(templates()).find(|entry| entry.has_credentials());
+        if let Some(entry) = login {
+            take_keys(&mut repository.access, &entry.access);
+        }
+        // A certificate may only open the door to a server that still wants a password.
+        if repository.access.installation.is_none() {
+            repository.credentials = exact().chain(templates()).find_map(|entry| entry.credentials.clone());
+        }
+        let own = exact().find(|entry| entry.has_credentials()).or_else(|| exact().next());
+        for entry in login.or_else(|| templates().next()).into_iter().chain(own) {
+            take_options(&mut repository.access, &entry.access);
+        }
+        repository.access.roots = self.trusted.roots.get(wanted.host()).cloned().unwrap_or_default();
+        if wanted.is_ssh() {
+            repository.access.known_hosts = Arc::clone(&self.trusted.known_hosts);
+        }
+        repository
+    }
+}
+
+impl Entry {
+    fn has_credentials(&self) -> bool {
+        let Access { tls, ssh_key, installation, .. } = &self.access;
+        self.credentials.is_some() || tls.certificate.is_some() || !ssh_key.is_empty() || installation.is_some()
+    }
+
+    fn of(secret: &Value) -> Option<Self> {
+        let field = |key: &str| text(secret, key);
+        let url = field("url");
+        let charts = charts(&field);
+        let reach = if charts.is_some() { Reach::of_charts(&url) } else { Reach::parse(&url) };
+        Some(Self {
+            project: field("project"),
+            reach: reach?,
+            credentials: credentials(&field),
+            access: access(&field),
+            charts,
+            name: field("name"),
+            url,
+        })
+    }
+}
+
+/// How charts are fetched, from the fields of a Secret or of a question about a repository.
+fn charts(field: &dyn Fn(&str) -> String) -> Option<Chart> {
+    let is = |key: &str| is_true(&field(key));
+    let (kind, is_oci) = (field("type"), is("enableOCI") || field("url").starts_with("oci://"));
+    if !matches!(kind.as_str(), "helm" | "oci") && !is_oci {
+        return None;
+    }
+    let tls = access(field).tls;
+    Some(Chart {
+        name: String::new(),
+        is_oci: is_oci || kind == "oci",
+        is_plain: is("insecureOCIForceHttp"),
+        passes_credentials: is("passCredentials"),
+        tls,
+    })
+}
+
+/// The same for the way to the server, and for keys.
+fn access(field: &dyn Fn(&str) -> String) -> Access {
+    let is = |key: &str| is_true(&field(key));
+    let given = |key: &str| Some(field(key)).filter(|text| !text.is_empty());
+    let installation = given("githubAppPrivateKey").map(|private_key| Installation {
+        app: GithubApp { id: field("githubAppID"), private_key },
+        id: given("githubAppInstallationID").filter(|id| id != "0").unwrap_or_default(),
+        api: given("githubAppEnterpriseBaseUrl").unwrap_or_else(|| "https://api.github.com".to_owned()),
+    });
+    Access {
+        tls: TlsOptions {
+            certificate: given("tlsClientCertData").zip(given("tlsClientCertKey")),
+            is_unverified: is("insecure") || is("insecureIgnoreHostKey"),
+        },
+        proxy: field("proxy"),
+        no_proxy: field("noProxy"),
+        ssh_key: field("sshPrivateKey").into(),
+        installation: installation.map(Arc::new),
+        has_lfs: is("enableLfs"),
+        ..Access::default()
+    }
+}
+
+fn take_keys(access: &mut Access, from: &Access) {
+    access.tls.certificate.clone_from(&from.tls.certificate);
+    access.ssh_key.clone_from(&from.ssh_key);
+    access.installation.clone_from(&from.installation);
+}
+
+/// Those that `from` sets.
+fn take_options(access: &mut Access, from: &Access) {
+    access.tls.is_unverified |= from.tls.is_unverified;
+    access.has_lfs |= from.has_lfs;
+    if !from.proxy.is_empty() {
+        access.proxy.clone_from(&from.proxy);
+        access.no_proxy.clone_from(&from.no_proxy);
+    }
+}
+
+/// What goes into `Authorization`.
+fn credentials(field: &dyn Fn(&str) -> String) -> Option<Credentials> {
+    let bearer = field("bearerToken");
+    if !bearer.is_empty() {
+        return Some(Credentials::Token(bearer));
+    }
+    let (username, password) = (field("username"), field("password"));
+    match (username.is_empty(), password.is_empty()) {
+        (_, true) => None,
+        (true, false) => Some(Credentials::Token(password)),
+        (false, false) => Some(Credentials::Basic { username, password }),
+    }
+}
+
+fn text(secret: &Value, key: &str) -> String {
+    let decoded = STANDARD.decode(json::text(secret, &["data", key])).unwrap_or_default();
+    String::from_utf8(decoded).unwrap_or_default().trim().to_owned()
+}
+
+/// As Go reads it.
+fn is_true(text: &str) -> bool {
+    matches!(text, "1" | "t" | "T" | "true" | "True" | "TRUE")
+}

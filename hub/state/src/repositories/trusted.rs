@@ -1,0 +1,36 @@
+//! Whom the hub believes, from Argo CD's three ConfigMaps: ssh servers, authorities of https servers, signers of commits.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use windlass_hub_core::{ObjectKey, State};
+use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
+use windlass_source::{GPG_KEYS_CONFIG_MAP, KNOWN_HOSTS_CONFIG_MAP, KNOWN_HOSTS_KEY, Keyring, TLS_CERTS_CONFIG_MAP};
+
+#[derive(Debug)]
+pub(super) struct Trusted {
+    pub(super) known_hosts: Arc<str>,
+    /// By host.
+    pub(super) roots: BTreeMap<String, Arc<str>>,
+    pub(super) keyring: Arc<Keyring>,
+}
+
+impl Trusted {
+    /// Notes the revision of each object that is read.
+    pub(super) fn new(state: &State, revisions: &mut Vec<u64>) -> Self {
+        let mut data = |name: &str| -> BTreeMap<String, String> {
+            let record = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, name));
+            revisions.push(record.map_or(0, |record| record.revision.0));
+            record
+                .and_then(|record| serde_json::from_value(record.value().get_mut("data")?.take()).ok())
+                .unwrap_or_default()
+        };
+        Self {
+            known_hosts: data(KNOWN_HOSTS_CONFIG_MAP).remove(KNOWN_HOSTS_KEY).unwrap_or_default().into(),
+            roots: data(TLS_CERTS_CONFIG_MAP)
+                .into_iter()
+                .map(|(host, pem)| (host.to_lowercase(), pem.into()))
+                .collect(),
+            keyring: Arc::new(Keyring::new(data(GPG_KEYS_CONFIG_MAP).into_values().collect())),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The operator key file of a running hub.
+//!
+//! Invariant: a key is reported as being in the file only if the last attempt to read the file found it there. Keys that have left the
+//! file stay in memory, so the hub keeps working and can be saved until it stops.
+
+use std::{
+    fmt, fs, io,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    sync::{Arc, PoisonError},
+};
+
+use windlass_hub_core::state::KeyId;
+
+use super::{SealError, Sealer};
+
+/// The reason why a hub could not start again with its operator key file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyFileProblem {
+    /// The file is missing, empty, unreadable or malformed. Only the affected hub knows the cause.
+    Unusable { cause: Option<String>, key: KeyId },
+    /// The file lacks the key that encrypts new data.
+    LacksCurrentKey(KeyId),
+    /// The file lacks the previous key, which the hub's disk still needs.
+    LacksDiskKey(KeyId),
+}
+
+impl KeyFileProblem {
+    /// Returns the problem of a file that contains the keys `held`, for a hub whose disk is encrypted with `disk`.
+    pub fn find(held: &[KeyId], current: KeyId, disk: Option<KeyId>) -> Option<Self> {
+        if held.is_empty() {
+            Some(Self::Unusable { cause: None, key: current })
+        } else if held.contains(&current) {
+            disk.filter(|disk| !held.contains(disk)).map(Self::LacksDiskKey)
+        } else {
+            Some(Self::LacksCurrentKey(current))
+        }
+    }
+}
+
+impl fmt::Display for KeyFileProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the operator key file (operator_key_file) ")?;
+        let key = match self {
+            Self::Unusable { cause, key } => {
+                f.write_str(cause.as_deref().unwrap_or("is missing, empty or unreadable"))?;
+                key
+            }
+            Self::LacksCurrentKey(key) => {
+                write!(f, "lacks the key {key}, which encrypts all data")?;
+                key
+            }
+            Self::LacksDiskKey(key) => {
+                return write!(
+                    f,
+                    "lacks the previous key {key}, which the hub's disk still needs. Do not stop the hub until it has \
+                     re-encrypted its disk (`windlass hub operator-key` shows when), or put that key back"
+                );
+            }
+        };
+        write!(
+            f,
+            ". Do not stop the hub: it could not start again. Put the key {key} back from a copy or from another hub (mode 600). \
+             Without a copy, add a new key (`openssl rand -hex 32`) to the file of every hub, run `windlass hub \
+             rotate-operator-key`, and take a new backup"
+        )
+    }
+}
+
+impl Sealer {
+    /// Reads the key file again. If it cannot be used, no key is in the file until a later call succeeds.
+    pub fn refresh(&self, path: &Path) {
+        let loaded = read(path).and_then(|text| match self.reload(&text) {
+            Ok(()) => Ok(()),
+            Err(error) => Err(format!("is malformed: {error}")),
+        });
+        if let Err(cause) = loaded {
+            let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+            *keys = Arc::new(keys.without_file(cause));
+        }
+    }
+
+    /// Returns the problem of this hub's file as it was last read. See [`KeyFileProblem::find`] for the arguments.
+    pub fn file_problem(&self, current: KeyId, disk: Option<KeyId>) -> Option<KeyFileProblem> {
+        let keys = self.keys();
+        match keys.file_error() {
+            Some(cause) => Some(KeyFileProblem::Unusable { cause: Some(cause.to_owned()), key: current }),
+            None => KeyFileProblem::find(&keys.in_file(), current, disk),
+        }
+    }
+
+    /// Fails if the current key is only in memory: the next start would lose it, and with it everything that it encrypted.
+    pub fn require_in_file(&self) -> Result<(), SealError> {
+        self.file_problem(self.key_id()?, None).map_or(Ok(()), |problem| Err(SealError::KeyFile(problem)))
+    }
+}
+
+/// Returns the text of the file, or the reason why a starting hub would refuse it.
+fn read(path: &Path) -> Result<String, String> {
+    let unreadable = |error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => "is missing".to_owned(),
+        _ => format!("cannot be read: {error}"),
+    };
+    let text = fs::read_to_string(path).map_err(unreadable)?;
+    if text.trim().is_empty() {
+        return Err("is empty".to_owned());
+    }
+    if fs::metadata(path).map_err(unreadable)?.permissions().mode() & 0o077 != 0 {
+        return Err("can be read by other users (run chmod 600 on it)".to_owned());
+    }
+    Ok(text)
+}

@@ -1,0 +1,150 @@
+//! The operator keys of one file, and what derives from each.
+
+use std::sync::Arc;
+
+use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, apply::HELD_KEYS_MAX, state::KeyId};
+use windlass_protocol::{ids::Digest, resource::Kind};
+
+use super::{FORMAT, OPERATOR_KEY_BYTES, SealError};
+
+/// One operator key.
+pub(super) struct OperatorKey {
+    pub(super) id: KeyId,
+    pub(super) cipher: LessSafeKey,
+    /// Keys of backups derive from it.
+    pub(super) backups: [u8; 32],
+    /// What a group goes by that began with this key.
+    pub(super) derived: Derived,
+}
+
+/// What stays the same when the operator key changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Derived {
+    /// Names of sealed blobs.
+    pub(super) naming: [u8; 32],
+    /// Random values of templates.
+    pub(super) templates: [u8; 32],
+}
+
+impl OperatorKey {
+    pub(super) fn new(key: &[u8; OPERATOR_KEY_BYTES]) -> Result<Self, SealError> {
+        let id = blake3::derive_key("windlass.io 2026 id of an operator key", key);
+        let (id, _) = id.split_first_chunk().ok_or(SealError::Crypto)?;
+        let sealing = blake3::derive_key("windlass.io 2026 sealing of secrets at rest", key);
+        let cipher = UnboundKey::new(&CHACHA20_POLY1305, &sealing).map_err(|_| SealError::Crypto)?;
+        let derived = Derived {
+            naming: blake3::derive_key("windlass.io 2026 names of sealed blobs", key),
+            templates: blake3::derive_key("windlass.io 2026 random values of templates", key),
+        };
+        let backups = blake3::derive_key("windlass.io 2026 encryption of backups", key);
+        Ok(Self { id: KeyId(*id), cipher: LessSafeKey::new(cipher), backups, derived })
+    }
+}
+
+impl Derived {
+    pub(super) fn to_bytes(self) -> [u8; 64] {
+        let mut bytes = [0; 64];
+        bytes.iter_mut().zip(self.naming.iter().chain(&self.templates)).for_each(|(to, from)| *to = *from);
+        bytes
+    }
+
+    pub(super) fn of(bytes: &[u8]) -> Result<Self, SealError> {
+        let (naming, templates) = bytes.split_first_chunk().ok_or(SealError::Damaged)?;
+        Ok(Self { naming: *naming, templates: templates.try_into().map_err(|_| SealError::Damaged)? })
+    }
+}
+
+/// The keys that a hub can open things with: those of its file, the newest last, and before them what the file once held.
+#[derive(Clone)]
+pub(super) struct Keys {
+    keys: Vec<Arc<OperatorKey>>,
+    in_file: usize,
+    /// Why the file could not be used when it was last read.
+    file_error: Option<String>,
+}
+
+impl Keys {
+    /// From the text of a file: one key a line.
+    pub(super) fn parse(text: &str) -> Result<Self, SealError> {
+        let mut keys: Vec<Arc<OperatorKey>> = Vec::new();
+        for (number, line) in (1..).zip(text.lines()) {
+            if line.trim().is_empty() {
+                continue;
+            }
+            let Ok(Digest(key)) = line.trim().parse() else {
+                return Err(SealError::File(format!("line {number}: expected 64 hexadecimal digits")));
+            };
+            let key = OperatorKey::new(&key)?;
+            if keys.iter().any(|known| known.id == key.id) {
+                return Err(SealError::File(format!("line {number}: the key {} stands there twice", key.id)));
+            }
+            keys.push(Arc::new(key));
+        }
+        if keys.is_empty() || keys.len() > HELD_KEYS_MAX {
+            let count = keys.len();
+            return Err(SealError::File(format!("it holds {count} keys; expected one to {HELD_KEYS_MAX}")));
+        }
+        Ok(Self { in_file: keys.len(), keys, file_error: None })
+    }
+
+    pub(super) fn one(key: OperatorKey) -> Self {
+        Self { keys: vec![Arc::new(key)], in_file: 1, file_error: None }
+    }
+
+    /// Returns the same keys for a file that cannot be used: they are now only in memory.
+    pub(super) fn without_file(&self, cause: String) -> Self {
+        Self { keys: self.keys.clone(), in_file: 0, file_error: Some(cause) }
+    }
+
+    pub(super) fn file_error(&self) -> Option<&str> {
+        self.file_error.as_deref()
+    }
+
+    /// Keeps what `before` knew: it may still be needed until the next start.
+    pub(super) fn after(mut self, before: &Self) -> Self {
+        let gone = before.keys.iter().filter(|key| !self.keys.iter().any(|known| known.id == key.id));
+        self.keys = gone.chain(&self.keys).cloned().collect();
+        self
+    }
+
+    pub(super) fn newest(&self) -> Result<&Arc<OperatorKey>, SealError> {
+        self.keys.last().ok_or(SealError::Crypto)
+    }
+
+    pub(super) fn get(&self, id: KeyId) -> Result<&Arc<OperatorKey>, SealError> {
+        self.keys.iter().find(|key| key.id == id).ok_or_else(|| self.lacks(id.to_string()))
+    }
+
+    pub(super) fn named(&self, id: &str) -> Result<&Arc<OperatorKey>, SealError> {
+        self.keys.iter().find(|key| key.id.to_string() == id).ok_or_else(|| self.lacks(id.to_owned()))
+    }
+
+    fn lacks(&self, found: String) -> SealError {
+        SealError::WrongKey { found, ours: if self.in_file == 0 { "none".to_owned() } else { names(&self.in_file()) } }
+    }
+
+    /// Those that the file holds, the newest last.
+    pub(super) fn in_file(&self) -> Vec<KeyId> {
+        self.keys.iter().skip(self.keys.len().saturating_sub(self.in_file)).map(|key| key.id).collect()
+    }
+}
+
+/// Keys as people are told them.
+pub fn names(keys: &[KeyId]) -> String {
+    keys.iter().map(KeyId::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The operator key that something was sealed with; `None` for what is not sealed.
+pub fn sealed_with(sealed: &[u8]) -> Option<KeyId> {
+    let rest = sealed.strip_prefix(&[FORMAT])?;
+    rest.first_chunk().copied().map(KeyId)
+}
+
+/// The Secrets that are sealed with another key.
+pub fn outdated(state: &State, key: KeyId) -> impl Iterator<Item = (&ObjectKey, &ObjectRecord, &[u8])> {
+    state.objects(Kind::Secret, None).filter_map(move |(name, record)| {
+        let sealed = record.sealed.as_deref().filter(|sealed| sealed_with(sealed) != Some(key))?;
+        Some((name, &**record, sealed))
+    })
+}
