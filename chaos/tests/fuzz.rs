@@ -10,11 +10,7 @@
     reason = "these are tests, functions beside them too"
 )]
 
-#[path = "fuzz/bytes.rs"]
 mod bytes;
-#[path = "fuzz/charts.rs"]
 mod charts;
-#[path = "fuzz/seeds.rs"]
 mod seeds;
-#[path = "fuzz/texts.rs"]
 mod texts;

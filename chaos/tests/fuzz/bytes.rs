@@ -15,7 +15,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use crate::seeds::{self, Random};
+use super::seeds::{self, Random};
 
 #[test]
 fn messages_are_read_whole_or_refused() {

@@ -6,7 +6,7 @@ use flate2::{Compression, write::GzEncoder};
 use windlass_render::{Chance, ChartAt, HelmOptions, HelmValues, Limits, MemoryTree, helm_template};
 use windlass_template::go::Circumstances;
 
-use crate::{
+use super::{
     seeds::{self, Random},
     texts,
 };

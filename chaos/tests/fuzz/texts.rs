@@ -8,7 +8,7 @@ use windlass_protocol::{
 use windlass_render::{BuildEnvironment, KustomizeFlags, Limits, MemoryTree, Request, kustomize_build, render};
 use windlass_template::{GoTemplate, go::Circumstances};
 
-use crate::seeds::{self, Random};
+use super::seeds::{self, Random};
 
 const DEPLOYMENT: &str = include_str!("../../../hub/render/benches/shop/base/deployment.yaml");
 const KUSTOMIZATION: &str = include_str!("../../../hub/render/benches/shop/production/kustomization.yaml");

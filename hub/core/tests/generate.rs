@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-#[path = "generate/limits.rs"]
 mod limits;
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -3,9 +3,6 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-#[path = "support/clock.rs"]
-mod clock;
-
 use std::{
     collections::BTreeMap,
     fmt::Write as _,
@@ -15,6 +12,8 @@ use std::{
 
 use windlass_lint::{Finding, Limits, apply_fixes, lint, rules};
 use windlass_render::MemoryTree;
+
+use crate::clock;
 
 type Files = BTreeMap<String, String>;
 

@@ -3,15 +3,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "support/clock.rs"]
-mod clock;
-#[path = "../../../tests/harness/skip.rs"]
-mod skip;
-
 use std::{fs, path::Path};
 
 use windlass_lint::{Limits, Report, lint};
 use windlass_render::MemoryTree;
+
+use crate::{clock, skip};
 
 fn read(root: &Path, directory: &Path, files: &mut Vec<(String, Vec<u8>)>) {
     for entry in fs::read_dir(directory).unwrap() {

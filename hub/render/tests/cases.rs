@@ -7,20 +7,19 @@
 //! If `WINDLASS_KUSTOMIZE` points to the binary, every case is also checked against it, and `WINDLASS_CASES=write`
 //! records its output in cases that have neither file. Cases with charts also need `WINDLASS_HELM`.
 
-mod archive;
-mod linked;
-#[path = "../../../tests/harness/skip.rs"]
-mod skip;
-
 use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use archive::{Files, parse};
-use linked::Linked;
 use windlass_render::{KustomizeFlags, KustomizeHelm, Limits, MemoryTree, kustomize_build};
+
+use crate::{
+    archive::{Files, parse},
+    linked::Linked,
+    skip,
+};
 
 /// The paths of the real `kustomize` and `helm` binaries, if available.
 struct Peers {

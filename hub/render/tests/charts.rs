@@ -10,11 +10,7 @@ use std::{
 use serde_json::Value;
 use windlass_protocol::yaml;
 
-#[path = "../../../tests/harness/skip.rs"]
-mod skip;
-mod template;
-
-use template::render;
+use crate::{skip, template::render};
 
 /// How closely a result matches Helm's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

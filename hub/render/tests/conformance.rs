@@ -6,10 +6,6 @@
 //! `conformance-known.txt` lists the cases that are known to fail, with reasons. The test fails if that list is out of
 //! date. The showcase is compared with the binary in `WINDLASS_KUSTOMIZE`. Without it, the overlays only have to build.
 
-mod linked;
-#[path = "../../../tests/harness/skip.rs"]
-mod skip;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -17,9 +13,10 @@ use std::{
     process::Command,
 };
 
-use linked::Linked;
 use serde_json::Value;
 use windlass_render::{KustomizeFlags, Limits, LoadRestrictions, MemoryTree, Reorder, kustomize_build};
+
+use crate::{linked::Linked, skip};
 
 const KNOWN: &str = include_str!("conformance-known.txt");
 

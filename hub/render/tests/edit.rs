@@ -3,14 +3,13 @@
 //! Both sides modify the same overlay and must produce the same output. The test is skipped unless `WINDLASS_KUSTOMIZE`
 //! points to the binary.
 
-#[path = "../../../tests/harness/skip.rs"]
-mod skip;
-
 use std::{fs, path::Path, process::Command};
 
 use serde_json::{Value, json};
 use windlass_protocol::yaml;
 use windlass_render::{BuildEnvironment, Limits, MemoryTree, Request, render};
+
+use crate::skip;
 
 const FILES: [(&str, &str); 5] = [
     (

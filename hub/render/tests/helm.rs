@@ -5,14 +5,9 @@
 //! `WINDLASS_HELM` points to the binary, every case is also checked against it, and `WINDLASS_CASES=write` records its
 //! output in cases that have neither file.
 
-mod archive;
-#[path = "../../../tests/harness/skip.rs"]
-mod skip;
-mod template;
-
 use std::{fs, path::Path, process::Command};
 
-use archive::parse;
+use crate::{archive::parse, skip, template};
 
 #[test]
 fn small_charts_render_as_helm_renders_them() {

@@ -1,8 +1,6 @@
 //! Tests the rendering of Application sources through the public API.
 
-#[path = "render/corrections.rs"]
 mod corrections;
-#[path = "render/secrets.rs"]
 mod secrets;
 
 use std::sync::Arc;

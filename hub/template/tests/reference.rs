@@ -8,21 +8,16 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-#[path = "reference/certificates.rs"]
 mod certificates;
-#[path = "reference/program.rs"]
 mod program;
-#[path = "reference/random.rs"]
 mod random;
-#[path = "../../../tests/harness/skip.rs"]
-mod skip;
 
 use std::{fs, path::Path};
 
 use serde_json::Value;
 use windlass_template::{GoTemplate, Limits, TemplateErrorKind, go::Circumstances};
 
-use crate::program::Program;
+use self::program::Program;
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases");
 

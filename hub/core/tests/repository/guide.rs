@@ -9,7 +9,8 @@ use windlass_protocol::{
     yaml,
 };
 
-use crate::{folder::Folder, skip};
+use super::folder::Folder;
+use crate::skip;
 
 fn showcase() -> Option<Folder> {
     skip::shared("showcase").map(Folder)

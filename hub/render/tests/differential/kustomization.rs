@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::{
+use super::{
     patches::{self, identity},
     random::Random,
     resources::{labels, name, resource, string, text},

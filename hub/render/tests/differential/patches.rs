@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::{
+use super::{
     random::Random,
     resources::{container, labels, name, scalar, string},
     text::{RAW, document, raw},

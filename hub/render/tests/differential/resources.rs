@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{random::Random, text::raw};
+use super::{random::Random, text::raw};
 
 pub(crate) const NAMES: [&str; 7] = ["web", "db", "api", "cache", "a", "web-db", "default"];
 

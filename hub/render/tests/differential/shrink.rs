@@ -1,6 +1,6 @@
 //! Shrinks a failing case by removing files and lines while the same difference remains.
 
-use crate::{Bench, Difference, kustomization::Files};
+use super::{Bench, Difference, kustomization::Files};
 
 /// Returns the smallest variant of `files` found that still shows `difference`.
 pub(crate) fn smallest(bench: &Bench, mut files: Files, difference: &Difference) -> Files {

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::random::Random;
+use super::random::Random;
 
 /// The prefix that marks a string as raw YAML source, which is printed unchanged.
 pub(crate) const RAW: char = '\u{1}';

@@ -4,7 +4,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::random::Random;
+use crate::differential::random::Random;
 
 pub(super) const NAME: &str = "shop";
 pub(super) const PROJECT: &str = "retail";

@@ -21,7 +21,7 @@ use super::{
     applications::{API_VERSIONS, Application, BUILD_OPTIONS, PROJECT},
     protobuf,
 };
-use crate::{skip, write};
+use crate::{differential::write, skip};
 
 const LOOPBACK: &str = "127.0.0.1";
 /// The timeout for a server to start, and for each response.

@@ -5,8 +5,6 @@
 
 mod folder;
 mod guide;
-#[path = "../../../../tests/harness/skip.rs"]
-mod skip;
 
 use std::path::Path;
 

@@ -3,7 +3,7 @@
 //!
 //! `WINDLASS_KUSTOMIZE` points to the binary. Without it, nothing is compared. `WINDLASS_RENDER_CASES` is the number of
 //! cases and `WINDLASS_RENDER_SEED` the first seed, so a long run is `WINDLASS_RENDER_CASES=100000 cargo test -p
-//! windlass-render --test differential -- --nocapture`. A differing case is shrunk while it differs in the same way,
+//! windlass-render --test it differential -- --nocapture`. A differing case is shrunk while it differs in the same way,
 //! and is saved in the directory that the failure message names.
 
 #![expect(clippy::indexing_slicing, reason = "a generator that indexes wrongly fails its own test")]
@@ -14,8 +14,6 @@ mod patches;
 mod random;
 mod resources;
 mod shrink;
-#[path = "../../../../tests/harness/skip.rs"]
-mod skip;
 mod text;
 
 use std::{
@@ -27,6 +25,7 @@ use std::{
 use windlass_render::{KustomizeFlags, Limits, MemoryTree, kustomize_build};
 
 use self::kustomization::{Files, TARGET};
+use crate::skip;
 
 /// The default number of cases to compare.
 const CASES: u64 = 150;

@@ -1,0 +1,8 @@
+//! Integration tests of the template engine, linked into one test binary.
+
+mod engine;
+mod hostile;
+mod reference;
+mod render;
+#[path = "../../../tests/harness/skip.rs"]
+mod skip;
