@@ -103,11 +103,9 @@ pub(crate) enum Command {
     #[command(subcommand, visible_alias = "repos")]
     Repo(command::repo::Repo),
     /// Manage the SSH host keys and TLS certificates of repository servers
-    #[cfg(feature = "demo")]
     #[command(subcommand)]
     Cert(command::cert::Cert),
     /// Manage the GPG public keys that verify commit signatures
-    #[cfg(feature = "demo")]
     #[command(subcommand)]
     Gpg(command::gpg::Gpg),
     /// Manage credentials that apply to all repositories with a URL prefix

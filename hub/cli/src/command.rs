@@ -6,12 +6,10 @@ pub(crate) mod app;
 pub(crate) mod apply;
 pub(crate) mod appset;
 pub(crate) mod audit;
-#[cfg(feature = "demo")]
 pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod context;
-#[cfg(feature = "demo")]
 pub(crate) mod gpg;
 pub(crate) mod helm;
 pub(crate) mod hub;
@@ -27,7 +25,6 @@ pub(crate) mod version;
 mod list;
 mod repository;
 mod tokens;
-#[cfg(feature = "demo")]
 mod trusted;
 
 use anyhow::Result;
@@ -59,9 +56,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Account(command) => account::run(&client().await?, command, output).await,
         Command::Repo(command) => repo::run(&client().await?, command, output).await,
         Command::Repocreds(command) => repocreds::run(&client().await?, command, output).await,
-        #[cfg(feature = "demo")]
         Command::Cert(command) => cert::run(&client().await?, command, output).await,
-        #[cfg(feature = "demo")]
         Command::Gpg(command) => gpg::run(&client().await?, command, output).await,
         Command::App(command) => app::run(&client().await?, command, output).await,
         Command::Appset(appset::Appset::Generate(options))

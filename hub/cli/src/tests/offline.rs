@@ -176,7 +176,6 @@ async fn decision_resources_of_other_kinds_are_read_from_the_clusters_file() {
     assert!(ended.code == 1 && ended.error.contains("fleetpolicies") && ended.error.contains("argocd"), "{ended:?}");
 }
 
-#[cfg(feature = "demo")]
 #[tokio::test]
 async fn plugins_and_scm_providers_are_queried_locally() {
     windlass_transport::install_crypto_provider();

@@ -228,7 +228,6 @@ type Found = Result<(Arc<dyn Tree>, String), String>;
 struct Repositories {
     /// The directory to read if a repository cannot be fetched (`--repo`).
     directory: Option<PathBuf>,
-    #[cfg(feature = "demo")]
     fetcher: fetch::Fetcher,
     found: Mutex<BTreeMap<(String, String), Found>>,
     notes: Mutex<Vec<String>>,
@@ -236,13 +235,7 @@ struct Repositories {
 
 impl Repositories {
     fn new(directory: Option<PathBuf>) -> Self {
-        Self {
-            directory,
-            #[cfg(feature = "demo")]
-            fetcher: fetch::Fetcher::default(),
-            found: Mutex::default(),
-            notes: Mutex::default(),
-        }
+        Self { directory, fetcher: fetch::Fetcher::default(), found: Mutex::default(), notes: Mutex::default() }
     }
 
     fn take_notes(&self) -> Vec<String> {
@@ -283,19 +276,11 @@ impl Repositories {
         Ok((Arc::new(disk), start))
     }
 
-    #[cfg(feature = "demo")]
     fn fetch(&self, repo_url: &str, revision: &str) -> Result<Arc<dyn Tree>, String> {
         self.fetcher.fetch(repo_url, revision)
     }
-
-    #[cfg(not(feature = "demo"))]
-    #[allow(clippy::unused_self, reason = "a full build fetches")]
-    fn fetch(&self, _: &str, _: &str) -> Result<Arc<dyn Tree>, String> {
-        Err("this build of windlass does not fetch repositories".to_owned())
-    }
 }
 
-#[cfg(feature = "demo")]
 mod fetch {
     //! Fetches repositories with the hub's Git code into a temporary directory that is removed when the command ends.
 

@@ -15,17 +15,9 @@ use windlass_protocol::{json, resource::SecretRef};
 const TOKEN: &str = "WINDLASS_PROVIDER_TOKEN";
 
 /// Runs one query against an SCM provider or plugin. Must be called on a thread that may block.
-#[cfg(feature = "demo")]
 pub(super) fn ask(objects: &[Value], request: &Request) -> Result<Answer, ProviderError> {
     let given = Given(objects);
     tokio::runtime::Handle::current().block_on(windlass_source::providers::ask_once(request, &given))
-}
-
-/// Validates the query and then fails, because this build has no HTTP client for providers.
-#[cfg(not(feature = "demo"))]
-pub(super) fn ask(objects: &[Value], request: &Request) -> Result<Answer, ProviderError> {
-    windlass_generate::provider::Inquiry::new(request, &Given(objects))?;
-    Err(ProviderError::NoNetwork)
 }
 
 /// The objects of the `--clusters` file, in which providers look up Secrets and ConfigMaps.
