@@ -104,7 +104,7 @@ async fn a_handshake_timeout_names_udp_and_a_firewall() {
     for seconds in [1, 5] {
         let dialer = Dialer::bind_to(loopback(), Tuning::pinging_after(Duration::from_secs(seconds))).unwrap();
         let error = dialer.dial(&address, &world.enrolled()).await.unwrap_err();
-        assert!(matches!(error, crate::endpoint::DialError::NoResponse { .. }), "{error}");
+        assert!(matches!(error, DialError::NoResponse { .. }), "{error}");
         let message = error.to_string();
         assert!(message.contains(&address) && message.contains("UDP") && message.contains("firewall"), "{message}");
     }

@@ -3,7 +3,7 @@
 //! Such an ApplicationSet is valid and reports success, so a misspelt label would otherwise go unnoticed.
 
 use serde_json::Value;
-use windlass_hub_core::generate::ClusterView;
+use windlass_generate::ClusterView;
 use windlass_protocol::{
     json,
     resource::{IN_CLUSTER_NAME, Kind, LabelSelector, SECRET_TYPE_LABEL},
