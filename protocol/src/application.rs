@@ -1,4 +1,4 @@
-//! What an Application says of itself, read from its JSON.
+//! Helpers that read an Application's project, annotations and operation state from its JSON.
 
 use serde_json::Value;
 
@@ -9,37 +9,39 @@ use crate::{
     status::{HOOK_AWAITED, HOOK_STUCK},
 };
 
-/// Where a spec names no project.
+/// The project of an Application whose spec names none.
 pub const DEFAULT_PROJECT: &str = "default";
 
-/// The project that a name stands for.
+/// Returns `name`, or [`DEFAULT_PROJECT`] if it is empty.
 #[must_use]
 pub const fn project_or_default(name: &str) -> &str {
     if name.is_empty() { DEFAULT_PROJECT } else { name }
 }
 
-/// The project of an Application.
+/// Returns the name of an Application's project.
 #[must_use]
 pub fn project(application: &Value) -> &str {
     project_or_default(json::text(application, &["spec", "project"]))
 }
 
-/// Whether it is left alone: nobody compares or syncs it. A boolean as Go reads it; anything else is false.
+/// Returns whether the `skip-reconcile` annotation disables comparing and syncing the Application. It accepts Go's
+/// spellings of `true`.
 #[must_use]
 pub fn is_skipped(application: &Value) -> bool {
     let text = json::text(application, &["metadata", "annotations", SKIP_RECONCILE_ANNOTATION]);
     matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
 }
 
-/// Whether an operation is asked for or under way.
+/// Returns whether a sync operation is requested or in progress.
 #[must_use]
 pub fn is_operating(application: &Value) -> bool {
     let state = ApplicationStatus::of(application).operation_state();
     application.get("operation").is_some_and(Value::is_object) || state.is_in_progress()
 }
 
-/// Whether the operation under way lets another one follow it: the agent began it by itself, or it has nothing left but a hook that can
-/// never run. The agent waits for hooks that do run. A dry run interrupts nobody, and would wait until all is over.
+/// Returns whether a new sync may replace the running operation: that is automated, or is only waiting for a hook that
+/// can never start. The agent still waits for hooks that are running. A dry run never replaces an automated sync,
+/// because it would have to wait for it to finish.
 #[must_use]
 pub fn gives_way(application: &Value, is_dry_run: bool) -> bool {
     let state = ApplicationStatus::of(application).operation_state();

@@ -1,16 +1,20 @@
-//! Everything that crosses between separately deployed Windlass binaries, sans-io: identities, resource types, messages, framing
-//! and the session state machines.
+//! The types and protocols that separately deployed Windlass binaries share: identifiers, resource types, messages,
+//! framing and the session state machines.
 //!
-//! # The conversation
+//! # Protocol overview
 //!
-//! An agent without a certificate opens one stream, sends [`message::EnrolRequest`] and gets its identity. With it, it opens
-//! three streams. On *control* both say hello; the agent says which desired state it *has* (epoch, generation), the hub answers
-//! with a delta. On *blobs* the agent asks, by digest, only for content that it lacks. When everything of a delta is on its disk
-//! it says what it has again: that is the acknowledgement. On *receipts* it sends numbered facts, which the hub acknowledges
-//! after they are committed. For what is wanted only now and then (logs, live objects) the hub opens a stream of its own for each
-//! question ([`ask`]).
+//! An agent without a certificate sends a [`message::EnrolRequest`] and receives its identity. It then opens three
+//! streams:
 //!
-//! This crate never opens a socket, reads a clock, draws a random number or touches a disk; a test enforces it.
+//! - On the *control* stream, both sides exchange hellos. The agent reports the (epoch, generation) of its desired
+//!   state, and the hub responds with a delta.
+//! - On the *blob* stream, the agent requests the content that it lacks, by digest. Once the whole delta is on disk, it
+//!   acknowledges the new generation on the control stream.
+//! - On the *status report* stream, the agent sends numbered reports, which the hub acknowledges after committing them.
+//!
+//! For on-demand data such as logs and live objects, the hub opens one stream per request ([`ask`]).
+//!
+//! This crate uses no sockets, clocks, randomness or disk. A test enforces this.
 
 pub mod agent_feature;
 pub mod application;

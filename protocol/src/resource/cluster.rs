@@ -43,7 +43,7 @@ pub enum ClusterPhase {
     Pending,
     /// The agent is connected to a hub.
     Connected,
-    /// The agent has enrolled but is not connected.
+    /// Reserved. The hub does not currently set this phase.
     Disconnected,
     /// The agent's access has been revoked.
     Revoked,
