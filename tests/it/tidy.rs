@@ -103,7 +103,7 @@ fn commands_of_the_manual_are_taken() -> Result<()> {
 #[test]
 fn the_manual_names_every_key_of_the_configuration() -> Result<()> {
     let pages = pages()?;
-    let page = pages.iter().find(|page| page.path == "deploy/docs/configuration.md");
+    let page = pages.iter().find(|page| page.path == "deploy/docs/reference/configuration.md");
     report(manual::check_configuration(page.context("there is no page")?, &manual::programs::known()?))?;
     report(manual::check_examples(&pages, &manual::programs::configuration_objection))
 }
