@@ -24,7 +24,8 @@ fn with_pod(manifest: Value, status: &Value) -> Driver {
     driver.reconciler.handle_environment(Arc::new(Environment { settings, ..Environment::default() }));
     driver.cluster.delays.job = Millis(20_000);
     driver.pods = vec![Arc::new(json!({"metadata": {"name": "web-7d9f8b6c54-x2x9k"}, "status": status}))];
-    driver.release(&[manifest]);
+    // A bundle that has only hooks is not synced automatically.
+    driver.release(&[manifest, config("a", "1")]);
     driver
 }
 
@@ -44,9 +45,9 @@ fn unschedulable(reason: &str) -> Value {
     json!({"phase": "Pending", "conditions": [scheduled]})
 }
 
-/// Returns the health of the Application's only resource.
+/// Returns the health of the workload, which is sorted after the ConfigMap.
 fn resource_health(driver: &Driver) -> Health {
-    driver.status().resources[0].health.clone().unwrap()
+    driver.status().resources.last().unwrap().health.clone().unwrap()
 }
 
 /// Asserts that each fact survives the truncation of messages in the status report.
