@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use windlass_protocol::{
     manifest::ResourceKey,
-    message::{BundleRef, Operation as Asked, SyncResultResource},
+    message::{BundleRef, Operation as RequestedOperation, SyncResultResource},
     resource::APPLY_ONLY_OPTION,
     status::OperationPhase,
     time::Millis,
@@ -90,7 +90,7 @@ impl Reconciler {
         let policy = &self.assignment.policy;
         let options = self.sync_options();
         let automatic_prune = policy.automated.is_some_and(|it| it.prune);
-        let (only, prune, asked): (BTreeSet<ResourceKey>, bool, Option<&Asked>) = match &running.cause {
+        let (only, prune, asked): (BTreeSet<ResourceKey>, bool, Option<&RequestedOperation>) = match &running.cause {
             Cause::Asked(asked) => {
                 let only: BTreeSet<ResourceKey> = asked.resources.iter().cloned().collect();
                 // With automated pruning, a full manual sync prunes too. Otherwise an automatic sync would do so

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_protocol::{
     manifest::ResourceKey,
-    message::{BundleRef, Operation as Asked, OperationReport},
+    message::{BundleRef, Operation as RequestedOperation, OperationReport},
     resource::BY_STEP_OPTION,
     status::{Condition, OperationPhase, conditions},
     time::Millis,
@@ -422,7 +422,7 @@ const fn is_change(verdict: &Verdict) -> bool {
 pub(super) fn is_whole(cause: &Cause) -> bool {
     match cause {
         Cause::Asked(asked) => {
-            let Asked { resources, dry_run, .. } = &**asked;
+            let RequestedOperation { resources, dry_run, .. } = &**asked;
             resources.is_empty() && !dry_run
         }
         Cause::Automatic => true,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_protocol::{
     json::at,
     manifest::{self, ResourceKey},
-    message::{Operation as Asked, SyncResultResource},
+    message::{Operation as RequestedOperation, SyncResultResource},
     time::Millis,
 };
 
@@ -247,7 +247,7 @@ pub(super) struct Scheme<'a> {
     /// The resources of a partial sync, which runs no hooks. `None` selects all resources.
     pub(super) only: Option<&'a BTreeSet<ResourceKey>>,
     /// The requested operation, if this is its first attempt.
-    pub(super) asked: Option<&'a Asked>,
+    pub(super) asked: Option<&'a RequestedOperation>,
     /// The resources that earlier attempts of this operation changed or tried to change.
     pub(super) changes: &'a BTreeSet<ResourceKey>,
     /// Whether a user approved pruning many resources for this bundle.
