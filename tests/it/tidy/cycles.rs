@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::source::{Name, SourceFile, without_tests};
 
 /// The folders of the shells that are held to it.
-pub(super) const SHELLS: [&str; 1] = ["hub/src"];
+pub(super) const SHELLS: [&str; 2] = ["hub/src", "hub/state/src"];
 
 /// Which top-level module names which other one, and where first.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
@@ -29,6 +29,15 @@ pub(super) fn check(folder: &str, files: &[SourceFile]) -> Vec<String> {
         }
     }
     violations
+}
+
+/// Returns one violation for each top-level module in `folder` that imports `top`, which no other module may depend on.
+pub(super) fn check_top(folder: &str, top: &str, files: &[SourceFile]) -> Vec<String> {
+    let graph = graph(folder, files);
+    if !graph.contains_key(top) {
+        return vec![format!("{folder} has no module {top}")];
+    }
+    graph.into_values().filter_map(|mut imports| imports.remove(top)).collect()
 }
 
 fn graph<'a>(folder: &str, files: &'a [SourceFile]) -> Graph<'a> {
@@ -110,6 +119,14 @@ mod tests {
                             hub/src/store.rs:1 names backup, hub/src/backup/desk.rs:1 names api";
             assert_eq!(found, [expected], "{text}");
         }
+    }
+
+    #[test]
+    fn finds_an_import_of_the_top_module() {
+        let files = [("access.rs", "use crate::state;"), ("state.rs", "use crate::access::Policy;")]
+            .map(|(path, text)| SourceFile::new(&format!("hub/core/src/{path}"), text.to_owned()));
+        assert_eq!(check_top("hub/core/src", "access", &files), ["hub/core/src/state.rs:1 names access"]);
+        assert_eq!(check_top("hub/core/src", "access", &files[..1]), [""; 0]);
     }
 
     #[test]

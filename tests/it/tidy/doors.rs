@@ -25,19 +25,28 @@ const DOORS: [Door; 11] = [
     },
     Door { crates: &["mlua", "jaq_core", "jaq_std", "jaq_json", "rsjsonnet_lang"], places: &["agent/interpreter"] },
     Door { crates: &["sled"], places: &["agent/src/checkpoint"] },
-    Door { crates: &["gix", "pgp", "russh"], places: &["hub/src/source"] },
+    Door { crates: &["gix", "pgp", "russh"], places: &["hub/source"] },
     Door { crates: &["object_store"], places: &["hub/src/backup"] },
-    Door { crates: &["openidconnect"], places: &["hub/src/accounts/oidc"] },
+    Door { crates: &["openidconnect"], places: &["hub/api/src/authentication/accounts/oidc"] },
     Door {
         crates: &["bcrypt"],
-        places: &["hub/src/accounts/password", "hub/src/api/tests", "hub/cli/src/command/account"],
+        places: &["hub/api/src/authentication/accounts/password", "hub/api/src/tests", "hub/cli/src/command/account"],
     },
-    Door { crates: &["openraft"], places: &["hub/src/raft"] },
+    Door { crates: &["openraft"], places: &["hub/raft"] },
     Door { crates: &["kube", "kube_runtime", "k8s_openapi"], places: &["agent/src/cluster", "hub/cli", "tests"] },
 ];
 
 /// The folders of the pure crates, without those of crates inside of them.
-const PURE_PLACES: [&str; 6] = ["protocol/src", "hub/core", "hub/lint", "hub/render", "hub/template", "agent/engine"];
+const PURE_PLACES: [&str; 8] = [
+    "protocol/src",
+    "hub/fields",
+    "hub/generate",
+    "hub/core",
+    "hub/lint",
+    "hub/render",
+    "hub/template",
+    "agent/engine",
+];
 
 /// What a pure crate does not name, beside the crates that are worldly.
 const WORLD: [&[&str]; 11] = [

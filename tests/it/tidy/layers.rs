@@ -7,27 +7,86 @@ use serde_json::Value;
 
 /// What a crate may depend on within the workspace. A crate that is not named here is a
 /// violation: it has to be placed first.
-const ALLOWED: [(&str, &[&str]); 13] = [
+const ALLOWED: [(&str, &[&str]); 21] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
-    ("windlass-hub-core", &["windlass-protocol", "windlass-template"]),
-    ("windlass-render", &["windlass-protocol", "windlass-template"]),
-    // Judges what the brain and the renderer make of a repository: the only pure crate above both.
-    ("windlass-lint", &["windlass-protocol", "windlass-hub-core", "windlass-render"]),
     ("windlass-template", &["windlass-protocol"]),
+    ("windlass-fields", &["windlass-protocol"]),
+    ("windlass-generate", &["windlass-protocol", "windlass-template"]),
+    ("windlass-hub-core", &["windlass-protocol", "windlass-generate"]),
+    ("windlass-render", &["windlass-protocol", "windlass-template"]),
+    ("windlass-lint", &["windlass-protocol", "windlass-generate", "windlass-hub-core", "windlass-render"]),
     ("windlass-engine", &["windlass-protocol"]),
     ("windlass-interpreter", &["windlass-protocol", "windlass-engine"]),
+    ("windlass-store", &["windlass-protocol"]),
+    ("windlass-raft", &["windlass-protocol", "windlass-transport", "windlass-store"]),
+    (
+        "windlass-source",
+        &[
+            "windlass-protocol",
+            "windlass-transport",
+            "windlass-store",
+            "windlass-generate",
+            "windlass-hub-core",
+            "windlass-render",
+        ],
+    ),
+    (
+        "windlass-hub-state",
+        &[
+            "windlass-protocol",
+            "windlass-transport",
+            "windlass-store",
+            "windlass-raft",
+            "windlass-source",
+            "windlass-generate",
+            "windlass-hub-core",
+            "windlass-render",
+        ],
+    ),
+    (
+        "windlass-hub-planner",
+        &[
+            "windlass-protocol",
+            "windlass-store",
+            "windlass-source",
+            "windlass-generate",
+            "windlass-hub-core",
+            "windlass-render",
+            "windlass-interpreter",
+            "windlass-hub-state",
+        ],
+    ),
+    (
+        "windlass-hub-api",
+        &[
+            "windlass-protocol",
+            "windlass-transport",
+            "windlass-raft",
+            "windlass-source",
+            "windlass-fields",
+            "windlass-hub-core",
+            "windlass-engine",
+            "windlass-interpreter",
+            "windlass-hub-state",
+        ],
+    ),
     (
         "windlass-hub",
         &[
             "windlass-protocol",
             "windlass-transport",
+            "windlass-store",
+            "windlass-raft",
+            "windlass-source",
+            "windlass-generate",
             "windlass-hub-core",
-            "windlass-lint",
             "windlass-render",
-            "windlass-template",
             "windlass-engine",
             "windlass-interpreter",
+            "windlass-hub-state",
+            "windlass-hub-planner",
+            "windlass-hub-api",
         ],
     ),
     ("windlass-agent", &["windlass-protocol", "windlass-transport", "windlass-engine", "windlass-interpreter"]),
@@ -35,12 +94,12 @@ const ALLOWED: [(&str, &[&str]); 13] = [
         "windlass",
         &[
             "windlass-protocol",
-            // TLS set-up and the root pin of `login`.
             "windlass-transport",
+            "windlass-source",
+            "windlass-generate",
             "windlass-hub-core",
             "windlass-lint",
             "windlass-render",
-            "windlass-template",
             "windlass-engine",
             "windlass-interpreter",
         ],
@@ -51,12 +110,15 @@ const ALLOWED: [(&str, &[&str]); 13] = [
 
 /// What a crate may depend on only behind a feature: the demo runs a whole fleet in the
 /// process of the command line, and packages are built without it.
-const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] = [("windlass", &["windlass-hub", "windlass-agent", "windlass-chaos"])];
+const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
+    [("windlass", &["windlass-hub", "windlass-hub-state", "windlass-agent"])];
 
 const ANYTHING: &[&str] = &["*"];
 
 /// The crates that decide and never act.
-pub(super) const PURE: [&str; 6] = [
+pub(super) const PURE: [&str; 8] = [
+    "windlass-fields",
+    "windlass-generate",
     "windlass-protocol",
     "windlass-hub-core",
     "windlass-lint",
@@ -197,6 +259,11 @@ mod tests {
             ("windlass-engine", "tokio"),
             ("windlass-hub-core", "rand"),
             ("windlass", "windlass-hub"),
+            ("windlass-generate", "windlass-hub-core"),
+            ("windlass-hub-core", "windlass-fields"),
+            ("windlass-raft", "windlass-hub-core"),
+            ("windlass-hub-api", "windlass-hub-planner"),
+            ("windlass-hub-planner", "windlass-hub-api"),
         ] {
             let violations = planted(name, dependency, Presence::Always);
             assert_eq!(violations, [format!("{name} must not depend on {dependency}")]);
