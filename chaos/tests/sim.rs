@@ -11,8 +11,13 @@ use windlass_chaos::{Options, Plant, Trouble, cli, recording, simulate};
 /// to inject every kind of fault.
 const STEPS: u64 = 2_000;
 
-fn run(seeds: impl Iterator<Item = u64>) {
-    for seed in seeds {
+/// Returns all of these seeds in a long run, and only the first one otherwise.
+fn sample(seeds: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
+    seeds.take(crate::skip::short_or_long(1, usize::MAX))
+}
+
+fn run(seeds: RangeInclusive<u64>) {
+    for seed in sample(seeds) {
         let options = Options { steps: STEPS, ..Options::new(seed) };
         let outcome = simulate(&options);
         assert!(outcome.failure.is_none(), "{}", cli::describe(&options, &outcome));
@@ -68,14 +73,14 @@ fn a_misbehaving_agent_does_not_affect_the_others() {
 #[test]
 fn a_clock_that_is_a_year_ahead_has_no_effect() {
     // Each seed makes a different hub's clock wrong.
-    for seed in 1..=3 {
+    for seed in sample(1..=3) {
         holds(&Options { trouble: Some(Trouble::WrongClock), ..Options::new(seed) });
     }
 }
 
 #[test]
 fn a_crashing_commit_stays_in_the_first_step() {
-    for seed in 1..=3 {
+    for seed in sample(1..=3) {
         holds(&Options { trouble: Some(Trouble::BadCommits), ..Options::new(seed) });
     }
 }

@@ -47,3 +47,8 @@ pub fn skipped(reason: &str) {
     // Not with `eprintln`: what a test prints is not shown when it passes. Nobody misses the line where stderr is closed.
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
+
+/// Returns `long` in a run of `.ci/test --long`, and `short` otherwise: the size of a slow suite.
+pub fn short_or_long<T>(short: T, long: T) -> T {
+    if env::var_os("WINDLASS_LONG").is_some_and(|value| value == "1") { long } else { short }
+}

@@ -9,17 +9,16 @@ use windlass_chaos::cluster::{
     programs::Programs,
     scenarios::Scenario,
 };
-use windlass_tests::{Binaries, scenario};
+use windlass_tests::{Binaries, scenario, skip};
 
-/// Rounds of the kill test: a thousand are for demand.
-const ROUNDS: u64 = 50;
 const CLIENTS: usize = 6;
 const SEED: u64 = 1;
 
 #[test]
-fn nothing_acknowledged_is_lost_in_fifty_kills() -> Result<()> {
+fn nothing_acknowledged_is_lost_when_hubs_are_killed() -> Result<()> {
     scenario(async {
-        let options = KillOptions { group: group(Network::Direct)?, rounds: ROUNDS, clients: CLIENTS };
+        let options =
+            KillOptions { group: group(Network::Direct)?, rounds: skip::short_or_long(8, 50), clients: CLIENTS };
         let report = kill(&options).await.with_context(|| format!("seed {SEED}"))?;
         println!("measured: {report}");
         Ok(())

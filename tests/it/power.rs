@@ -29,14 +29,12 @@ use windlass_tests::{
 
 use self::expect::Promises;
 
-/// Cuts of a run without wishes.
-const CUTS: usize = 150;
 /// Images that are checked at once.
 const AT_ONCE: usize = 4;
 
 #[test]
 fn a_power_cut_at_any_moment_loses_nothing_acknowledged() -> Result<()> {
-    let cuts = wish("WINDLASS_POWER_CUTS").unwrap_or(CUTS as u64);
+    let cuts = wish("WINDLASS_POWER_CUTS").unwrap_or_else(|| windlass_tests::skip::short_or_long(30, 150));
     let seed = wish("WINDLASS_POWER_SEED").unwrap_or(1);
     scenario(async {
         let dir = image_folder("power")?;

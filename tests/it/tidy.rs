@@ -4,6 +4,7 @@
 //! Each rule is a pure function over names and texts with a test of its own that plants a
 //! violation; the tests here apply the rules to the project as it is.
 
+mod affected;
 mod cycles;
 mod doors;
 mod layers;
@@ -48,6 +49,11 @@ fn dependencies_are_named_behind_their_door() -> Result<()> {
 fn modules_of_a_shell_lie_in_layers() -> Result<()> {
     let sources = sources()?;
     report(cycles::SHELLS.iter().flat_map(|shell| cycles::check(shell, &sources)).collect())
+}
+
+#[test]
+fn no_module_of_the_core_imports_access_control() -> Result<()> {
+    report(cycles::check_top("hub/core/src", "access", &sources()?))
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! test binary is also the child process.
 
 use std::{
+    io::Write as _,
     process::ExitCode,
     sync::{Arc, atomic::AtomicBool},
     time::Instant,
@@ -14,6 +15,12 @@ use windlass_protocol::jsonnet::{Evaluator as _, File, Imports, Inputs};
 fn main() -> ExitCode {
     if let Some(code) = serve_if_asked().or_else(serve_jsonnet_if_asked) {
         return code;
+    }
+    // nextest lists the tests of a binary before it runs them. This binary is one test.
+    let has_flag = |flag: &str| std::env::args().any(|argument| argument == flag);
+    if has_flag("--list") {
+        let listing = if has_flag("--ignored") { "" } else { "child_process_limits: test\n" };
+        return std::io::stdout().write_all(listing.as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     answers_survive_what_does_not_end();
     jsonnet_ends_at_its_bounds();

@@ -1,6 +1,6 @@
 // Command schemas writes the structural schemas of Argo CD's kinds as one compact JSON file:
 //
-//	cd tests/tools && go run ./schemas > ../../protocol/src/schema/argo.json
+//	cd tests/tools/schemas && go run . > ../../../protocol/src/schema/argo.json
 //
 // It reads the pinned release of Argo CD (Apache-2.0, https://github.com/argoproj/argo-cd) from the
 // module proxy: the CRDs say what is accepted, generated.proto names the types and says what each field
