@@ -337,7 +337,7 @@ async fn apply_reports_created_configured_and_unchanged() {
         std::fs::write(&file, text(target, "")).unwrap();
         let ended = run(&hub, &apply).await;
         assert_eq!((ended.code, ended.data.as_str()), (1, ""), "{ended:?}");
-        assert!(ended.error.contains("is being deleted: apply it again once it is gone"), "{}", ended.error);
+        assert!(ended.error.contains("application/a is being deleted"), "{}", ended.error);
     }
 }
 
@@ -351,7 +351,7 @@ async fn apply_continues_after_an_unsupported_kind() {
     let ended = run(&hub, &format!("apply -f {}", folder.path().display())).await;
     assert_eq!(ended.code, 1);
     assert_eq!(ended.data, "namespace/ns created\nappproject.argoproj.io/p created\n");
-    assert!(ended.error.contains("all.yaml:1: Deployment of apps/v1 is no object of the hub"), "{}", ended.error);
+    assert!(["all.yaml:1", "Deployment", "apps/v1"].iter().all(|fact| ended.error.contains(fact)), "{}", ended.error);
 }
 
 #[tokio::test]
@@ -362,7 +362,7 @@ async fn login_writes_a_context_that_works() {
     let line = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).chain([config.clone()]).collect::<Vec<_>>();
     let bad = run_words(line(&["windlass", "login", &hub.url, "--token=bad"])).await;
     assert_eq!(bad.code, 1);
-    assert!(bad.error.contains("ask its administrator"), "{}", bad.error);
+    assert!(bad.error.contains(&hub.url) && bad.error.contains("administrator"), "{}", bad.error);
     let ended = run_words(line(&["windlass", "login", &hub.url, "--token", TOKEN])).await;
     assert_eq!((ended.code, ended.data.as_str()), (0, "windlass\n"), "{ended:?}");
     assert!(ended.talk.contains("(v9.9.9)"), "{}", ended.talk);
