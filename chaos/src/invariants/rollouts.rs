@@ -26,7 +26,6 @@ impl Rollouts {
                     message: format!(
                         "rollout {name} succeeded with none of its {members} members verified and only {excused} \
                          manual, superseded or deleted",
-                        rollout.done
                     ),
                 });
             }
