@@ -151,9 +151,7 @@ impl Executor {
                     self.perform(key, id, deleted);
                 }
             }
-            Work::Untrack { key: object, uid } => {
-                self.untrack(key, id, performer, object, uid);
-            }
+            Work::Untrack { key: object, uid } => self.untrack(key, id, performer, object, uid),
             Work::LetGo { key: object, uid } => {
                 let patch = |live: &Value| Some(releasing(live));
                 self.perform(key, id, async move { performer.patch(&object, uid.as_deref(), patch).await });
