@@ -24,6 +24,11 @@ fn check_limit(text: &str, limit: &str) {
 }
 
 #[test]
+fn a_time_beyond_the_range_of_nanoseconds_does_not_panic() {
+    assert!(render(r#"{{ (toDate "2006-01-02 15:04:05.000" "9999-01-01 00:00:00.678").UnixNano }}"#).is_ok());
+}
+
+#[test]
 fn endless_templates_hit_a_limit() {
     check_limit("{{ range 100000000000 }}{{ end }}", "steps");
     check_limit("{{ range until 2000000000 }}{{ end }}", "steps");

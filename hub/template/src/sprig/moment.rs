@@ -287,8 +287,12 @@ impl Object for Time {
             "Nanosecond" => int(self.nanoseconds.into()),
             "YearDay" => int(civil.day_of_year().into()),
             "Unix" => self.seconds.into(),
-            "UnixMilli" => (self.seconds.saturating_mul(1_000) + i64::from(self.nanoseconds / 1_000_000)).into(),
-            "UnixNano" => (self.seconds.saturating_mul(duration::SECOND) + i64::from(self.nanoseconds)).into(),
+            "UnixMilli" => {
+                self.seconds.saturating_mul(1_000).wrapping_add(i64::from(self.nanoseconds / 1_000_000)).into()
+            }
+            "UnixNano" => {
+                self.seconds.saturating_mul(duration::SECOND).wrapping_add(i64::from(self.nanoseconds)).into()
+            }
             "UTC" | "Local" => self.clone().within(Zone::UTC).into(),
             "IsZero" => (self.seconds == Self::ZERO.seconds && self.nanoseconds == 0).into(),
             "Format" => self.format(&arguments.text(0)).into(),
