@@ -17,6 +17,7 @@ use crate::{
     gating::{StepRules, Verdict},
     state::{GatesRecord, Held, MemberState, Owner, RolloutRecord, Stage, State, TriedOutcome, Wait},
     windows::{self, Moment},
+    wording,
 };
 
 /// Members that are named: those that need a person come first.
@@ -43,6 +44,18 @@ pub struct Explanation {
     pub checks: Vec<CheckReport>,
     /// What a person can decide about it now.
     pub decisions: Vec<Decision>,
+}
+
+impl Explanation {
+    /// Returns the explanation with its stored phrases translated to plain English.
+    #[must_use]
+    pub fn translated(mut self) -> Self {
+        for wait in self.members.iter_mut().map(|member| &mut member.wait).chain([&mut self.rollout]) {
+            wait.why = wording::translate(&wait.why).into_owned();
+            wait.ways.iter_mut().for_each(|way| way.effect = wording::translate_effect(way.effect));
+        }
+        self
+    }
 }
 
 /// What is known of a check of one member.

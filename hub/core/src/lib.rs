@@ -31,6 +31,7 @@ pub mod status;
 pub mod summary;
 pub mod validate;
 pub mod windows;
+pub mod wording;
 
 pub use self::{
     command::{Command, Envelope, Precondition, Rejection, Reply},

@@ -5,7 +5,7 @@
 use serde_json::Value;
 use windlass_protocol::{application_status::ApplicationStatus, json, resource::Kind};
 
-use crate::effect::{Change, ChangeType};
+use crate::{effect::{Change, ChangeType}, wording::translate};
 
 /// Longest message of an Event, as Kubernetes allows.
 const MESSAGE_CHARS_MAX: usize = 1024;
@@ -103,7 +103,7 @@ fn operation(old: &Value, new: &Value) -> Option<Note> {
     let compared = ApplicationStatus::of(new).sync().revision();
     let known = [state.requested_revision(), state.sync_result().revision(), compared];
     let revision = known.into_iter().find(|revision| !revision.is_empty()).unwrap_or_default();
-    let message = state.message();
+    let message = translate(state.message());
     match phase {
         "Running" if same => None,
         "Running" => {
@@ -142,7 +142,7 @@ fn phase(old: &Value, new: &Value, named: impl Fn(&str) -> (String, bool)) -> Ve
     let before = if before.is_empty() { "none".to_owned() } else { before };
     let why = match json::text(new, &["status", "message"]) {
         "" => String::new(),
-        message => format!(": {message}"),
+        message => format!(": {}", translate(message)),
     };
     vec![Note { warning, ..Note::normal(&reason, format!("Updated phase: {before} -> {after}{why}")) }]
 }
@@ -153,7 +153,7 @@ fn set(old: &Value, new: &Value) -> Vec<Note> {
         let conditions = value.pointer("/status/conditions").and_then(Value::as_array)?;
         let found = conditions.iter().find(|condition| json::text(condition, &["type"]) == "ErrorOccurred")?;
         let failed = json::text(found, &["status"]) == "True";
-        failed.then(|| (json::text(found, &["reason"]).to_owned(), json::text(found, &["message"]).to_owned()))
+        failed.then(|| (json::text(found, &["reason"]).to_owned(), translate(json::text(found, &["message"])).into_owned()))
     };
     match (error(old), error(new)) {
         (before, Some((reason, message))) if before.as_ref().is_none_or(|(_, old)| *old != message) => {

@@ -25,6 +25,7 @@ mod stories;
 mod successors;
 mod voices;
 mod withdrawn;
+mod wording;
 
 use std::collections::BTreeSet;
 
