@@ -5,7 +5,10 @@
 use serde_json::Value;
 use windlass_protocol::{application_status::ApplicationStatus, json, resource::Kind};
 
-use crate::{effect::{Change, ChangeType}, wording::translate};
+use crate::{
+    effect::{Change, ChangeType},
+    wording::translate,
+};
 
 /// Longest message of an Event, as Kubernetes allows.
 const MESSAGE_CHARS_MAX: usize = 1024;
@@ -153,7 +156,9 @@ fn set(old: &Value, new: &Value) -> Vec<Note> {
         let conditions = value.pointer("/status/conditions").and_then(Value::as_array)?;
         let found = conditions.iter().find(|condition| json::text(condition, &["type"]) == "ErrorOccurred")?;
         let failed = json::text(found, &["status"]) == "True";
-        failed.then(|| (json::text(found, &["reason"]).to_owned(), translate(json::text(found, &["message"])).into_owned()))
+        failed.then(|| {
+            (json::text(found, &["reason"]).to_owned(), translate(json::text(found, &["message"])).into_owned())
+        })
     };
     match (error(old), error(new)) {
         (before, Some((reason, message))) if before.as_ref().is_none_or(|(_, old)| *old != message) => {

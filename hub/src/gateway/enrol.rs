@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use windlass_hub_core::{Command, Rejection};
+use windlass_hub_core::{Command, Rejection, wording};
 use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{
     ids::Digest,
@@ -78,11 +78,10 @@ async fn certify(
         Err(error) => return refused(error.to_string(), Retry::Later),
     };
     let command = command(Digest(key.digest()), serial);
-    let redeems_token = matches!(command, Command::RedeemToken { .. });
     let reply = match gateway.replica.propose_for_stranger(subject, source, command).await {
         Ok(reply) => reply,
         Err(CommandError::Rejected(rejection)) => {
-            return refused(rejection_message(&rejection, redeems_token), Retry::Never);
+            return refused(rejection_message(&rejection), Retry::Never);
         }
         Err(error) => return refused(error.to_string(), Retry::Later),
     };
@@ -114,15 +113,8 @@ pub(super) fn positive(mut serial: [u8; 16]) -> [u8; 16] {
 }
 
 /// Returns the message for an agent whose enrolment or renewal was rejected.
-///
-/// The stored rejection of a join token recommends `windlass cluster add`, which fails for an existing cluster. That
-/// text is part of the replicated state and cannot change, so it is replaced here.
-fn rejection_message(rejection: &Rejection, redeems_token: bool) -> String {
-    if redeems_token && matches!(rejection, Rejection::Identity(_)) {
-        "the join token is unknown, expired or used by another agent; create a new one with `windlass cluster token NAME`".to_owned()
-    } else {
-        rejection.to_string()
-    }
+fn rejection_message(rejection: &Rejection) -> String {
+    wording::translate(&rejection.to_string()).into_owned()
 }
 
 #[cfg(test)]
@@ -131,9 +123,10 @@ mod tests {
 
     #[test]
     fn a_rejected_join_token_names_the_command_that_creates_another() {
-        let rejection = Rejection::Identity("get a new one with `windlass cluster add`".to_owned());
-        let message = rejection_message(&rejection, true);
+        let stored =
+            "the join token is unknown, expired or used by another key: get a new one with `windlass cluster add`";
+        let rejection = Rejection::Identity(stored.to_owned());
+        let message = rejection_message(&rejection);
         assert!(message.contains("windlass cluster token NAME") && !message.contains("cluster add"), "{message}");
-        assert_eq!(rejection_message(&rejection, false), rejection.to_string(), "a renewal uses no token");
     }
 }

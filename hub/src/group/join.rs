@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::time::Instant;
-use windlass_hub_core::{Command, command::HubAnnouncement};
+use windlass_hub_core::{Command, command::HubAnnouncement, wording};
 use windlass_hub_state::{
     membership::{parse_token, token_hash},
     peer_requests::{JoinAnswer, JoinRequest, decode, encode},
@@ -71,7 +71,9 @@ impl Joins {
         let command = Command::AdmitHub { hash: token_hash(&token), key: Digest(key.digest()), store, hub };
         let reply = match replica.propose_for_stranger("hub:unknown", &remote.to_string(), command).await {
             Ok(reply) => reply,
-            Err(CommandError::Rejected(rejection)) => return refused(rejection.to_string()),
+            Err(CommandError::Rejected(rejection)) => {
+                return refused(wording::translate(&rejection.to_string()).into_owned());
+            }
             Err(error) => return JoinAnswer::Refused { reason: error.to_string(), later: true },
         };
         match self.welcome(replica, &key, reply.cluster) {

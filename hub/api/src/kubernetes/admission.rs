@@ -11,6 +11,7 @@ use windlass_hub_core::{
     settings,
     validate::{Scope, prune, validate},
     windows::{self, Moment},
+    wording,
 };
 use windlass_hub_state::{calendar, replica::wall_clock};
 use windlass_protocol::{
@@ -109,6 +110,9 @@ pub(crate) fn check(
         TargetPart::Status => Scope::Status,
     };
     let policy = asked.query.field_validation()?;
+    if let Some(old) = old {
+        wording::restore_status(key.kind, old, value);
+    }
     let unknown = prune(key.kind, scope, value);
     sign(asked, key, value, old);
     let mut errors = validate(key, scope, value).err().unwrap_or_default();
@@ -120,6 +124,7 @@ pub(crate) fn check(
     errors.extend(immutable_changes(key, value, old));
     if !errors.is_empty() {
         errors.extend(held(key, value, &errors));
+        errors.iter_mut().for_each(|error| error.message = wording::translate(&error.message).into_owned());
         return Err(ApiError::invalid(key, &errors));
     }
     // `kubectl --validate=false` turns off schema checks, not the warnings about settings.
@@ -170,7 +175,7 @@ fn ineffective_settings(
         (Kind::Cluster, Some(old)) if !asked.is_for_argo => cluster_secrets::cluster_warning(state, key, old, new),
         _ => None,
     };
-    link.into_iter().chain(warnings).collect()
+    link.into_iter().chain(warnings.iter().map(|warning| wording::translate(warning).into_owned())).collect()
 }
 
 /// What would only be warned of, were a policy not refused for other fields: who mends these should not have to come back.

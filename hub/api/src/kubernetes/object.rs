@@ -15,7 +15,7 @@ use windlass_hub_core::{
     rules::{access::masked_annotations, is_skipped, pause::PausedCluster, withhold::Corrections},
     settings,
     state::{GatesRecord, Held},
-    status,
+    status, wording,
 };
 use windlass_hub_state::{replica::wall_clock, sealing::Sealer};
 use windlass_protocol::{
@@ -113,7 +113,7 @@ impl View {
             _ => true,
         };
         if plain {
-            return Ok(Cow::Borrowed(&record.body));
+            return Ok(wording::translate_object_text(key.kind, &record.body));
         }
         let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
@@ -175,6 +175,7 @@ impl View {
             let all = known.unwrap_or_default().into_iter().chain(added.iter().map(|condition| json!(condition)));
             json::set(&mut value, &["status", "conditions"], all.collect());
         }
+        wording::translate_status(key.kind, &mut value);
         Ok(value)
     }
 

@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,
     summary::{self, application},
+    wording,
 };
 use windlass_protocol::resource::Kind;
 
@@ -30,7 +31,7 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mu
     let found = if key.kind == Kind::Rollout {
         summary::of(key.kind, &view.text(key, record)?).map(Cow::Owned)
     } else {
-        record.summary(key.kind).map(Cow::Borrowed)
+        record.summary(key.kind).map(|summary| wording::translate_object_text(key.kind, summary))
     };
     let found = found.ok_or_else(|| ApiError::internal(format!("the stored text of {} cannot be read", key.name)))?;
     if key.kind == Kind::Application {

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
     Change, ChangeType, ObjectKey, ObjectRecord,
     access::{Identity, Rights},
+    wording,
 };
 use windlass_hub_state::{events::Gone, replica::wall_clock};
 use windlass_protocol::{ids::StateRevision, resource::FieldError};
@@ -378,7 +379,9 @@ impl Watch {
         if is_stored_text(&presentation) {
             let bytes = events.iter().map(|event| event.record.body.len() + 40).sum();
             let mut out = String::with_capacity(bytes);
-            events.iter().for_each(|event| line_into(&mut out, event.kind, &event.record.body));
+            for event in &events {
+                line_into(&mut out, event.kind, &wording::translate_object_text(presentation.kind, &event.record.body));
+            }
             return Ok(out.into());
         }
         let tabled = presentation.form == Form::Table;

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
-use windlass_hub_core::{ObjectKey, Rejection};
+use windlass_hub_core::{ObjectKey, Rejection, wording};
 use windlass_hub_state::{replica::CommandError, sealing::SealError};
 use windlass_protocol::resource::{FieldError, KindInfo};
 use windlass_raft::ProposeError;
@@ -256,7 +256,8 @@ impl ApiError {
             Rejection::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, "Invalid"),
             Rejection::Forbidden(_) | Rejection::Identity(_) => (StatusCode::FORBIDDEN, "Forbidden"),
         };
-        let mut error = Self::new(code, reason, rejection.to_string());
+        let message = wording::translate(&rejection.to_string()).into_owned();
+        let mut error = Self::new(code, reason, message.clone());
         if let Rejection::NotFound { kind, name }
         | Rejection::AlreadyExists { kind, name }
         | Rejection::Conflict { kind, name, .. } = rejection
@@ -267,9 +268,9 @@ impl ApiError {
         } else if let Some(key) = key {
             error = error.about_resource(key);
         }
-        if let Rejection::Invalid(message) = rejection {
+        if matches!(rejection, Rejection::Invalid(_)) {
             // kubectl shows the causes of what is invalid, not the message.
-            let (field, why) = message.split_once(": ").unwrap_or(("", message));
+            let (field, why) = message.split_once(": ").unwrap_or(("", &message));
             if !error.details.is_object() {
                 error.details = json!({});
             }

@@ -32,7 +32,7 @@ impl ApiServer {
             let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
             Ok(json!({
                 "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutExplanation", "metadata": metadata,
-                "status": explanation,
+                "status": explanation.translated(),
             }))
         });
         let mut response = response::json(StatusCode::OK, &found.await?);

@@ -10,7 +10,10 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_hub_core::audit::{input, object};
+use windlass_hub_core::{
+    audit::{input, object},
+    wording,
+};
 use windlass_protocol::{
     audit::{Link, Verifier},
     ids::Digest,
@@ -127,7 +130,7 @@ async fn list(client: &Client, options: List, output: &mut Output) -> Result<()>
     let mut table = Table::new(&["NUMBER", "AT", "SUBJECT", "ADDRESS", "VERB", "OBJECT", "VERDICT", "DETAIL"]);
     for record in links.iter().map(flat) {
         let fields = ["time", "subject", "address", "verb", "object", "verdict", "detail"]
-            .map(|field| json::text(&record, &[field]).to_owned());
+            .map(|field| wording::translate(json::text(&record, &[field])).into_owned());
         table.row(record.get("number").map(Value::to_string).into_iter().chain(fields));
     }
     output.table(&table)
@@ -253,7 +256,7 @@ pub(super) fn table<'a>(links: impl Iterator<Item = &'a Link>) -> Table {
             decision.rollout.to_string(),
             decision.verdict.clone(),
             decision.by.clone(),
-            decision.reason.clone(),
+            wording::translate(&decision.reason).into_owned(),
         ]);
     }
     table

@@ -129,5 +129,8 @@ fn and_more_length(text: &str) -> Option<usize> {
 
 /// Returns whether a clause ends immediately before `rest`.
 fn is_clause_end(rest: &str) -> bool {
-    matches!(rest.as_bytes(), [] | [b')' | b']', ..] | [b':' | b';' | b',' | b'.'] | [b':' | b';' | b',' | b'.', b' ', ..])
+    matches!(
+        rest.as_bytes(),
+        [] | [b')' | b']', ..] | [b':' | b';' | b',' | b'.'] | [b':' | b';' | b',' | b'.', b' ', ..]
+    )
 }

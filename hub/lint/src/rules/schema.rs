@@ -4,6 +4,7 @@ use windlass_hub_core::{
     ObjectKey,
     gating::Policy,
     validate::{Scope, prune, validate},
+    wording,
 };
 use windlass_protocol::resource::Kind;
 
@@ -57,7 +58,7 @@ fn object(document: Document<'_>, kind: Kind, findings: &mut Findings) {
     held.retain(|problem| errors.iter().all(|error| error.path != problem.path));
     let (invalid, held) = (errors.into_iter().map(|error| (&INVALID, error)), held.into_iter().map(|it| (&HELD, it)));
     for (rule, error) in invalid.chain(held) {
-        let message = format!("`{}`: {}", error.path, error.message);
+        let message = format!("`{}`: {}", error.path, wording::translate(&error.message));
         findings.push(Finding::new(rule, document.file, document.at_field(&error.path).place(), message));
     }
 }

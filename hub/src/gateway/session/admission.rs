@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use windlass_hub_core::wording;
 use windlass_protocol::{
     ids::Incarnation,
     message::{Dismissal, HubControl, Occupancy, Retry},
@@ -55,7 +56,8 @@ impl Session {
         state.admit_key(&self.cluster, &self.serial, &self.key, self.incarnation).map_err(|refusal| {
             let dismissal = state.dismissal(&self.cluster, &self.key, self.incarnation);
             let dismissal = Some(dismissal.unwrap_or(Dismissal::OutdatedCertificate));
-            Refusal { reason: refusal.to_string(), retry: refusal.retry(), dismissal }.into()
+            let reason = wording::translate(&refusal.to_string()).into_owned();
+            Refusal { reason, retry: refusal.retry(), dismissal }.into()
         })
     }
 

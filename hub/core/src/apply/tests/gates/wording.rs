@@ -50,7 +50,8 @@ impl Hub {
 
 #[test]
 fn every_decision_about_a_running_or_failed_rollout_is_shown_in_plain_english() {
-    let halting = r#"{"steps": [{"name": "canary", "take": 1, "onFailure": "pause"}, {"name": "fleet", "approval": true}]}"#;
+    let halting =
+        r#"{"steps": [{"name": "canary", "take": 1, "onFailure": "pause"}, {"name": "fleet", "approval": true}]}"#;
     for policy in [CANARY, halting] {
         let installed = fleet(policy);
         for health in [HealthStatus::Healthy, HealthStatus::Progressing, HealthStatus::Degraded] {
