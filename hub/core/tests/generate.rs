@@ -435,3 +435,22 @@ fn conditions_of_a_good_set_are_argos() {
         ])
     );
 }
+
+#[test]
+fn conditions_name_a_cluster_generator_that_matches_no_cluster() {
+    let conditions_for = |generators: Value| {
+        let spec = json!({"generators": generators, "template": template("{{nameNormalized}}", "p")});
+        let spec = parse::<ApplicationSetSpec>("spec", &spec).unwrap().value;
+        let (name, limits) = (NamespacedName::new("argocd", "s"), GenerateLimits::default());
+        conditions(&generate_again(&name, &spec, &clusters(), &Repository::default(), &limits, &BTreeMap::new()))
+    };
+    let select = |env: &str| json!({"clusters": {"selector": {"matchLabels": {"env": env}}}});
+    let matched = conditions_for(json!([select("dev")]));
+    let unmatched = conditions_for(json!([select("staging")]));
+    assert_eq!(unmatched.len(), matched.len());
+    for (one, other) in unmatched.iter().zip(&matched) {
+        assert_eq!((&one.kind, &one.status, &one.reason), (&other.kind, &other.status, &other.reason));
+        assert!(one.message.contains("generators[0].clusters"), "{one:?}");
+    }
+    assert_eq!(conditions_for(json!([select("staging"), select("dev")])), matched);
+}

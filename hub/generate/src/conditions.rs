@@ -48,11 +48,15 @@ pub fn conditions(run: &GeneratorRun) -> Vec<ApplicationSetCondition> {
 
     let condition = |kind, status, reason, message: &str| ApplicationSetCondition::new(kind, status, reason, message);
     match (&run.result, run.refused.as_slice()) {
-        (Ok(_), []) => vec![
-            condition(ERROR, false, UP_TO_DATE, DONE),
-            condition(PARAMETERS, true, PARAMETERS, PARAMETERS_DONE),
-            condition(RESOURCES, true, UP_TO_DATE, DONE),
-        ],
+        (Ok(_), []) => {
+            let unmatched = no_cluster_message(run);
+            let done = unmatched.as_deref().unwrap_or(DONE);
+            vec![
+                condition(ERROR, false, UP_TO_DATE, done),
+                condition(PARAMETERS, true, PARAMETERS, unmatched.as_deref().unwrap_or(PARAMETERS_DONE)),
+                condition(RESOURCES, true, UP_TO_DATE, done),
+            ]
+        }
         (Ok(_), [refused, others @ ..]) => {
             // One tells what to look for, and keeps the status small.
             let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
@@ -76,4 +80,16 @@ pub fn conditions(run: &GeneratorRun) -> Vec<ApplicationSetCondition> {
             ]
         }
     }
+}
+
+/// Returns a message if the run generated no Applications and one of its cluster generators matched no cluster.
+fn no_cluster_message(run: &GeneratorRun) -> Option<String> {
+    if !run.unchanged.is_empty() || !run.result.as_ref().is_ok_and(Vec::is_empty) {
+        return None;
+    }
+    let unmatched = run.counts.iter().find(|it| it.count == 0 && it.generator.ends_with(".clusters"))?;
+    Some(format!(
+        "No Applications were generated because no cluster matches {}. Check its selector and the labels of your clusters",
+        unmatched.generator
+    ))
 }
