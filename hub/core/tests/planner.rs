@@ -8,12 +8,14 @@ use serde_json::{Value, json};
 use windlass_generate::{GenerateLimits, SourceFile, SourceUnavailable, Sources, generate, generate_again};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, State,
+    app_of_apps::Shares,
     command::{Part, Write},
-    planner::{Applications, Prepared, cluster_secrets, sets},
+    planner::{Applications, Observed, Prepared, cluster_secrets, sets},
 };
 use windlass_protocol::{
     ids::{Digest, RequestId, uuid_v4},
     json,
+    message::BundleRef,
     resource::{ApplicationSetSpec, ClusterSecret, Destination, GitItem, Kind, parse},
     time::Millis,
 };
@@ -368,4 +370,30 @@ fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
     );
     let warning = write_cluster_secret(&mut hub, &second, ["west", "https://west", "manual"]).unwrap();
     assert!(warning.contains("not created from a Secret") && ring(&hub, &west).is_null(), "{warning}");
+}
+
+#[test]
+fn an_unregistered_in_cluster_destination_suggests_adding_the_cluster() {
+    let mut hub = Hub::new();
+    for (name, destination) in
+        [("a", json!({"server": "https://kubernetes.default.svc"})), ("b", json!({"name": "in-cluster"}))]
+    {
+        let app = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name},
+            "spec": {"project": "default", "source": {"repoURL": "r", "path": "p"}, "destination": destination},
+        });
+        let app = hub.create(Kind::Application, "argocd", &app);
+        let prepared = Applications::new(&hub.state).prepare(&app.name, hub.state.object(&app).unwrap());
+        let Prepared::Render(render) = prepared else { panic!("{prepared:?}") };
+        let change = render.finish(Ok(Observed {
+            bundle: BundleRef { digest: Digest::of(b"manifests"), revision: "1".to_owned() },
+            source_type: "Directory".to_owned(),
+            images: Vec::new(),
+            kinds: Vec::new(),
+            shares: Shares { hub: false, agent: true },
+            warnings: Vec::new(),
+        }));
+        assert_eq!(change.conditions[0].kind, "InvalidSpecError");
+        assert!(change.conditions[0].message.contains("`windlass cluster add in-cluster`"), "{change:?}");
+    }
 }

@@ -237,7 +237,11 @@ impl Applications {
         let unknown = matches!(error, DestinationError::UnknownName(_) | DestinationError::UnknownServer(_));
         if unknown && destination.is_in_cluster() {
             // The hub's own API is there without an agent.
-            return (ResolvedDestination::in_cluster(), None, Some(error.to_string()));
+            let message = format!(
+                "{error}. Windlass does not register in-cluster automatically: run `windlass cluster add in-cluster` and start an \
+                 agent in that cluster"
+            );
+            return (ResolvedDestination::in_cluster(), None, Some(message));
         }
         (destination, Some(error), None)
     }
