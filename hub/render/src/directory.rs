@@ -1,5 +1,7 @@
 //! Renders a plain directory of manifests, following Argo CD's rules for file order and skipped files.
 
+use std::collections::VecDeque;
+
 use serde_json::{Map, Value};
 use windlass_protocol::{
     glob::{self, Dialect},
@@ -21,6 +23,8 @@ use crate::{
 
 /// The marker that makes the renderer skip a file.
 const SKIP_MARKER: &[u8] = b"+argocd:skip-file-rendering";
+/// The most directories that are listed to decide whether to suggest `directory.recurse`.
+const SEARCHED_DIRECTORIES_MAX: usize = 100;
 
 /// Reads the manifests below `root`. Errors from all files are reported together.
 pub(crate) fn render(
@@ -43,7 +47,38 @@ pub(crate) fn render(
             Err(problem) => problems.push(problem),
         }
     }
+    if manifests.is_empty()
+        && !options.recurse
+        && let Some(file) = find_nested_manifest(reader, root, options)
+    {
+        reader.warnings.push(format!(
+            "the source path has no manifests, and files in its subdirectories, such as {file}, are ignored. Set \
+             directory.recurse: true in the source to include them, or set the path to a subdirectory"
+        ));
+    }
     if problems.is_empty() { Ok(manifests) } else { Err(RenderError { problems }) }
+}
+
+/// Returns a manifest file in a subdirectory of `root` that `directory.recurse` would include. Hidden directories, such
+/// as `.github`, are not searched. The result is only used for a warning, so the search is bounded and never fails.
+fn find_nested_manifest(reader: &Reader<'_>, root: &str, options: &DirectorySource) -> Option<String> {
+    let mut pending = VecDeque::from([root.to_owned()]);
+    for _ in 0..SEARCHED_DIRECTORIES_MAX {
+        let directory = pending.pop_front()?;
+        for entry in reader.peek_directory(&directory) {
+            let path = if directory.is_empty() { entry.name.clone() } else { format!("{directory}/{}", entry.name) };
+            if matches!(entry.kind, EntryKind::Directory) && !entry.name.starts_with('.') {
+                pending.push_back(path);
+            } else if matches!(entry.kind, EntryKind::File)
+                && directory != root
+                && is_manifest(&entry.name, options)
+                && is_wanted(root, &path, options)
+            {
+                return Some(path);
+            }
+        }
+    }
+    None
 }
 
 fn list(

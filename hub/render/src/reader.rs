@@ -129,6 +129,11 @@ impl<'t> Reader<'t> {
         Ok(entries)
     }
 
+    /// Lists the directory at `path` without recording it or charging it to a limit. Returns nothing on errors.
+    pub(crate) fn peek_directory(&self, path: &str) -> Vec<Entry> {
+        self.tree.list(path).ok().flatten().unwrap_or_default()
+    }
+
     /// Returns whether `path` is a directory.
     pub(crate) fn is_directory(&mut self, path: &str) -> Result<bool, Problem> {
         Ok(self.tree.list(path).map_err(Problem::from)?.is_some())

@@ -329,6 +329,20 @@ fn directories_follow_argo_rules() {
 }
 
 #[test]
+fn recurse_is_suggested_if_all_manifests_are_in_subdirectories() {
+    let warnings = |files: &[(&str, &str)], recurse: bool| {
+        let rendered = run(files, json!({"repoURL": "r", "path": "app", "directory": {"recurse": recurse}}));
+        rendered.expect("rendered").warnings.concat()
+    };
+    let nested = ("app/web/base/a.yaml", CONFIG_MAP);
+    let warning = warnings(&[nested], false);
+    assert!(warning.contains("directory.recurse") && warning.contains(nested.0), "{warning}");
+    assert_eq!(warnings(&[nested], true), "");
+    assert_eq!(warnings(&[nested, ("app/b.yaml", CONFIG_MAP)], false), "");
+    assert_eq!(warnings(&[("app/docs/readme.md", "#"), ("app/.github/ci.yaml", "on: push")], false), "");
+}
+
+#[test]
 fn files_in_the_repository_override_the_source() {
     let files = [
         ("app/a.yaml", CONFIG_MAP),
