@@ -129,13 +129,9 @@ pub enum ConfigError {
         #[source]
         source: std::io::Error,
     },
-    /// The configuration file is not valid; the cause has line and column.
-    #[error("cannot parse the configuration file {path}")]
-    Parse {
-        path: PathBuf,
-        #[source]
-        source: Box<toml::de::Error>,
-    },
+    /// The configuration file is not valid. The message includes the line and column.
+    #[error("cannot parse the configuration file {path}: {message}")]
+    Parse { path: PathBuf, message: String },
     /// A limit is unknown or out of range.
     #[error(transparent)]
     Limit(#[from] LimitError),
@@ -368,7 +364,10 @@ impl Config {
 }
 
 fn parse_file(path: &PathBuf) -> Result<File, ConfigError> {
-    toml::from_str(&read(path)?).map_err(|source| ConfigError::Parse { path: path.clone(), source: Box::new(source) })
+    toml::from_str(&read(path)?).map_err(|error| {
+        let hint = windlass_protocol::suggest::serde_hint(error.message());
+        ConfigError::Parse { path: path.clone(), message: format!("{}{hint}", error.to_string().trim_end()) }
+    })
 }
 
 fn read(path: &PathBuf) -> Result<String, ConfigError> {
@@ -414,6 +413,8 @@ mod tests {
         check("hubs = ['nowhere']", "HOST:PORT");
         check("root_pin = 'sha256:12'", "64 hexadecimal digits");
         check("hub = 'x'", "unknown field `hub`");
+        check("hub = 'x'", "did you mean \"hubs\"?");
+        check("[limits]\nlist_pag = 50", "did you mean \"list_page\"?");
         check("[endpoints.a]\nurl = 'a:9090'", "endpoint a: url is not an HTTP or HTTPS URL");
         check("[limits]\nlist_page = 1", "limit list_page must be between");
         check("in_cluster = true\ncluster = 'embedded'", "--in-cluster");

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, time::Duration};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
     /// No limit has this name.
-    #[error("unknown limit {0:?}; the valid names are {1}")]
-    Unknown(String, String),
+    #[error("unknown limit {name:?}{hint}; the valid names are {valid}")]
+    Unknown { name: String, hint: String, valid: String },
     /// The value is outside the supported range.
     #[error("limit {name} must be between {min} and {max}, not {value}")]
     Range {
@@ -54,7 +54,11 @@ macro_rules! limits {
                         }
                         self.$name = value;
                     })+
-                    other => return Err(LimitError::Unknown(other.to_owned(), Self::NAMES.join(", "))),
+                    other => {
+                        let similar = windlass_protocol::suggest::closest(other, Self::NAMES.iter().copied());
+                        let hint = windlass_protocol::suggest::hint(similar);
+                        return Err(LimitError::Unknown { name: other.to_owned(), hint, valid: Self::NAMES.join(", ") });
+                    }
                 }
                 Ok(())
             }

@@ -336,8 +336,10 @@ const DAY: u64 = 86_400;
 
 fn read(path: &Path) -> Result<File, ConfigError> {
     let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-    toml::from_str(&text)
-        .map_err(|error| ConfigError::Parse { path: path.to_owned(), message: error.to_string().trim_end().to_owned() })
+    toml::from_str(&text).map_err(|error| {
+        let hint = windlass_protocol::suggest::serde_hint(error.message());
+        ConfigError::Parse { path: path.to_owned(), message: format!("{}{hint}", error.to_string().trim_end()) }
+    })
 }
 
 fn check_addresses(name: &'static str, addresses: &[String]) -> Result<(), ConfigError> {

@@ -45,5 +45,6 @@ pub mod session;
 pub mod sources;
 pub mod status;
 pub mod strategic;
+pub mod suggest;
 pub mod time;
 pub mod yaml;

@@ -9,7 +9,6 @@
 mod config_maps;
 mod metadata;
 mod secrets;
-mod suggest;
 pub mod sync_options;
 #[cfg(test)]
 mod tests;
@@ -25,10 +24,8 @@ use windlass_protocol::{
 };
 
 use self::sync_options::OptionScope;
-pub use self::{
-    secrets::is_unset,
-    suggest::{closest, shorten},
-};
+pub use self::secrets::is_unset;
+pub use windlass_protocol::suggest::{closest, shorten};
 use crate::{
     ObjectKey, audit,
     gating::{Policy, Rolling, slips},

@@ -184,7 +184,7 @@ fn unknown_fields_and_a_missing_project_are_warnings() {
     assert_eq!(made[0].namespace, "argocd");
     let expect = [
         "metadata.namespace: elsewhere is ignored: Applications live in their set's namespace argocd",
-        "unknown field \"spec.source.pth\" is ignored",
+        "unknown field \"spec.source.pth\" is ignored (did you mean \"path\"?)",
         "spec.project is missing: project default is used",
     ];
     assert_eq!(made[0].warnings, expect);

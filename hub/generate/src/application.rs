@@ -8,8 +8,8 @@ use windlass_protocol::{
     ids::{Digest, NamespacedName},
     json,
     resource::{ApplicationSetSpec, ApplicationSpec, Kind, RESOURCES_FINALIZER, parse},
-    schema::prune::{OBJECT_BYTES_MAX, Scope, prune},
-    strategic, yaml,
+    schema::prune::{OBJECT_BYTES_MAX, Scope, prune, suggest_field},
+    strategic, suggest, yaml,
 };
 
 use super::{
@@ -133,7 +133,9 @@ impl Making<'_> {
         // The API drops what no Application has.
         let mut application = json!({ "spec": spec });
         let unknown = prune(Kind::Application, Scope::Main, &mut application);
-        warnings.extend(unknown.iter().map(|path| format!("unknown field \"{path}\" is ignored")));
+        warnings.extend(unknown.iter().map(|path| {
+            format!("unknown field \"{path}\" is ignored{}", suggest::hint(suggest_field(Kind::Application, path)))
+        }));
         let spec = application.get_mut("spec").map(Value::take).unwrap_or_default();
         let project = reader.check_spec(&spec, &mut warnings)?;
         Ok(Generated {
@@ -168,7 +170,8 @@ impl Reader<'_> {
     fn unknown(&self, value: &Value, prefix: &str, known: &[&str]) -> Vec<String> {
         let keys = value.as_object().into_iter().flat_map(Map::keys);
         let unknown = keys.filter(|key| !known.contains(&key.as_str()));
-        unknown.map(|key| format!("unknown field \"{prefix}{key}\" is ignored")).collect()
+        let hint = |key: &str| suggest::hint(suggest::closest(key, known.iter().copied()));
+        unknown.map(|key| format!("unknown field \"{prefix}{key}\" is ignored{}", hint(key))).collect()
     }
 
     fn map(&self, rendered: &Value, field: &str) -> Result<BTreeMap<String, String>, GenerateCause> {

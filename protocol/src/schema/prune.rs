@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::{Schema, SchemaKind};
-use crate::{json, resource::Kind};
+use crate::{json, resource::Kind, suggest};
 
 /// Largest object; etcd takes 1.5 MiB, so that nothing is refused here that a Kubernetes API would commonly hold.
 pub const OBJECT_BYTES_MAX: usize = 1024 * 1024;
@@ -77,6 +77,21 @@ fn prune_map(schema: &Schema, map: &mut Map<String, Value>, path: &str, unknown:
             map.entry(field).or_insert_with(|| default.clone());
         }
     }
+}
+
+/// Returns the field of `kind` that the last part of the unknown `path` most likely misspells. List indices may be
+/// written as `sources[0].path` or `sources.0.path`.
+#[must_use]
+pub fn suggest_field(kind: Kind, path: &str) -> Option<&'static str> {
+    let (mut schema, mut rest) = (super::of(kind), path);
+    while let Some((head, tail)) = rest.split_once('.') {
+        let name = head.split('[').next()?;
+        // If this part is unknown too, then the unknown field's own name contains a dot.
+        let Some(inner) = schema.field(name).or_else(|| schema.items()).or_else(|| schema.values()) else { break };
+        schema = head.matches('[').try_fold(inner, |list, _| list.items())?;
+        rest = tail;
+    }
+    suggest::closest(rest, schema.fields().map(|(name, _)| name)).filter(|name| *name != rest)
 }
 
 /// Returns the path of `field` below `path`.

@@ -143,3 +143,18 @@ fn typed_views_take_every_field_of_the_schema() {
     let operation = sample(at(of(Kind::Application), "operation"), DEPTH);
     crate::resource::parse::<ApplicationOperation>("operation", &operation).unwrap();
 }
+
+#[test]
+fn misspelt_fields_get_a_suggestion_from_their_own_level() {
+    for (path, expected) in [
+        ("sepc", Some("spec")),
+        ("spec.source.repoUrl", Some("repoURL")),
+        ("spec.sources[1].helm.valueFile", Some("valueFiles")),
+        ("spec.sources.1.pth", Some("path")),
+        ("spec.sync.policy", Some("syncPolicy")),
+        ("spec.pth", None),
+        ("spec.source.branch", None),
+    ] {
+        assert_eq!(prune::suggest_field(Kind::Application, path), expected, "{path}");
+    }
+}

@@ -18,6 +18,8 @@ use windlass_protocol::{
     ids::StateRevision,
     json,
     resource::{FieldError, Kind},
+    schema::prune::suggest_field,
+    suggest,
 };
 
 use super::query::{FieldValidation, parse_revision};
@@ -134,8 +136,8 @@ pub(crate) fn check(
     }
     let known =
         old.filter(|_| !unknown.is_empty()).map(|old| prune(key.kind, scope, &mut old.clone())).unwrap_or_default();
-    let unknown =
-        unknown.into_iter().filter(|path| !known.contains(path)).map(|path| format!("unknown field \"{path}\""));
+    let describe = |path: String| format!("unknown field \"{path}\"{}", suggest::hint(suggest_field(key.kind, &path)));
+    let unknown = unknown.into_iter().filter(|path| !known.contains(path)).map(describe);
     let doubled = duplicates.iter().map(|path| format!("duplicate field \"{path}\""));
     let found: Vec<String> = unknown.chain(doubled).collect();
     if policy == FieldValidation::Warn || found.is_empty() {

@@ -123,10 +123,11 @@ async fn unknown_and_doubled_fields_are_refused_or_told() {
     body["spec"]["sorce"] = json!(1);
     let strict = hub.post(&format!("{APPLICATIONS}?fieldValidation=Strict"), &body).await;
     assert_eq!(strict.code, 400);
-    assert!(strict.failure().ends_with("strict decoding error: unknown field \"spec.sorce\""), "{}", strict.failure());
+    let expected = "strict decoding error: unknown field \"spec.sorce\" (did you mean \"source\"?)";
+    assert!(strict.failure().ends_with(expected), "{}", strict.failure());
     let warned = hub.post(APPLICATIONS, &body).await;
     assert_eq!(warned.code, CREATED);
-    assert_eq!(warned.headers[header::WARNING], "299 - \"unknown field \\\"spec.sorce\\\"\"");
+    assert_eq!(warned.headers[header::WARNING], r#"299 - "unknown field \"spec.sorce\" (did you mean \"source\"?)""#);
     assert_eq!(warned.body["spec"].get("sorce"), None, "an unknown field is pruned");
     let path = format!("{APPLICATIONS}/web?fieldValidation=Strict");
     assert_eq!(hub.merge(&path, &json!({"metadata": {"labels": {"a": "b"}}})).await.code, 200);

@@ -53,7 +53,8 @@ async fn unknown_fields_of_any_depth_are_named_and_pruned() {
     body["spec"]["source"]["kustomize"] = json!({"buildOption": "x", "buildOptions": "--enable-helm"});
     body["metadata"]["extra"] = json!(1);
     let strict = hub.ask("POST", &format!("{APPLICATIONS}?fieldValidation=Strict"), "", body.to_string()).await;
-    let found = "unknown field \"metadata.extra\", unknown field \"spec.source.kustomize.buildOption\"";
+    let found = "unknown field \"metadata.extra\", unknown field \"spec.source.kustomize.buildOption\" \
+                 (did you mean \"buildOptions\"?)";
     assert!(strict.failure().ends_with(found), "{}", strict.failure());
     let dry = hub.post(&format!("{APPLICATIONS}?dryRun=All"), &body).await;
     assert_eq!(dry.headers.get_all(header::WARNING).iter().count(), 2);

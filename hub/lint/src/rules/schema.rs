@@ -6,7 +6,7 @@ use windlass_hub_core::{
     validate::{Scope, prune, validate},
     wording,
 };
-use windlass_protocol::resource::Kind;
+use windlass_protocol::{resource::Kind, schema::prune::suggest_field};
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
@@ -71,6 +71,9 @@ fn where_it_belongs(kind: Kind, field: &str, name: &str) -> String {
         ) => {
             format!("`{name}` is an Application setting: move it to `spec.template.spec.syncPolicy`")
         }
-        _ => "correct the field's name or indentation, or delete the field".to_owned(),
+        _ => match suggest_field(kind, field) {
+            Some(suggestion) => format!("did you mean `{suggestion}`?"),
+            None => "correct the field's name or indentation, or delete the field".to_owned(),
+        },
     }
 }

@@ -18,6 +18,8 @@ use windlass_protocol::{
     ids::NamespacedName,
     json,
     resource::{ApplicationSetSpec, ClusterSecret, GitItem, KINDS, Kind, KindInfo, parse},
+    schema::prune::suggest_field,
+    suggest,
     time::Millis,
     yaml,
 };
@@ -107,7 +109,8 @@ impl Offline {
         let spec = parse::<ApplicationSetSpec>("spec", spec)
             .map_err(|error| Failure::new(format!("{}: {error}", set.place)))?;
         for field in &spec.unknown {
-            output.say(format!("Warning: {}: unknown field {field:?} is ignored", set.place));
+            let hint = suggest::hint(suggest_field(Kind::ApplicationSet, field));
+            output.say(format!("Warning: {}: unknown field {field:?} is ignored{hint}", set.place));
         }
         let name = NamespacedName::new(namespace, json::text(&set.object, &["metadata", "name"]));
         let offline = Arc::clone(self);

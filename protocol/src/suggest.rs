@@ -27,6 +27,20 @@ pub fn closest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     distances.min_by_key(|(distance, _)| *distance).map(|(_, candidate)| candidate)
 }
 
+/// Formats a suggestion as ` (did you mean "x"?)`, to be appended to a message. Returns an empty string for `None`.
+#[must_use]
+pub fn hint(suggestion: Option<&str>) -> String {
+    suggestion.map(|name| format!(" (did you mean \"{name}\"?)")).unwrap_or_default()
+}
+
+/// Returns the [`hint`] for serde's "unknown field" error message, which lists the valid fields. Returns an empty
+/// string for any other message.
+#[must_use]
+pub fn serde_hint(message: &str) -> String {
+    let parts = message.strip_prefix("unknown field `").and_then(|rest| rest.split_once("`, expected "));
+    hint(parts.and_then(|(name, expected)| closest(name, expected.split('`').skip(1).step_by(2))))
+}
+
 /// Returns user input in a form that is safe to quote in a message: bounded, and on one line.
 #[must_use]
 pub fn shorten(text: &str) -> String {
@@ -38,4 +52,16 @@ pub fn shorten(text: &str) -> String {
 
 fn normalize(name: &str) -> String {
     name.replace(['-', '_', '.'], "").to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn serde_errors_get_a_hint_only_for_a_similar_field() {
+        assert_eq!(serde_hint("unknown field `dta`, expected one of `git`, `data`"), " (did you mean \"data\"?)");
+        assert_eq!(serde_hint("unknown field `nonsense`, expected `data`"), "");
+        assert_eq!(serde_hint("unknown variant `dta`, expected `data`"), "");
+    }
 }
