@@ -23,13 +23,13 @@ use windlass_protocol::{
     status::{Condition, conditions},
 };
 
-use self::sync_options::OptionScope;
 pub use self::secrets::is_unset;
-pub use windlass_protocol::suggest::{closest, shorten};
+use self::sync_options::OptionScope;
 use crate::{
     ObjectKey, audit,
     gating::{Policy, Rolling, slips},
 };
+pub use windlass_protocol::suggest::{closest, shorten};
 
 /// Most warnings that become conditions of one object. Every read of the object carries them.
 const CONDITIONS_MAX: usize = 10;

@@ -196,6 +196,19 @@ impl<'a> Standing<'a> {
         conditions
     }
 
+    /// Returns the `AgentPending` condition if no agent has joined the Application's cluster yet. It is not an error,
+    /// because the agent may be about to join.
+    pub(crate) fn agent_pending(&self) -> Option<Condition> {
+        let name = &self.cluster.filter(|cluster| cluster.key.is_none() && cluster.session.is_none())?.name;
+        (self.is_unheard() && self.silent.is_none()).then(|| {
+            let message = format!(
+                "No agent has joined cluster {name} yet, so this Application cannot be synced. Check that windlass-agent is \
+                 running and can reach the hub over UDP"
+            );
+            Condition::new(conditions::AGENT_PENDING, message)
+        })
+    }
+
     /// What an operation waits for before anybody speaks of it.
     pub(crate) fn waits_for(&self) -> String {
         let Some(cluster) = self.cluster else {

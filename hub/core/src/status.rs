@@ -121,8 +121,10 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
             format!("{UNFINISHED}: commit {revision} is to be synced again"),
         ));
     }
-    if !said.is_empty() {
-        let stored = status.conditions_json().iter().cloned();
+    let agent_pending = standing.agent_pending().map(|condition| json!(condition));
+    if !said.is_empty() || agent_pending.is_some() {
+        // `AgentPending` comes last, because errors in the source or the spec are more urgent.
+        let stored = status.conditions_json().iter().cloned().chain(agent_pending);
         let conditions = said.iter().map(|condition| json!(condition)).chain(stored).collect();
         ApplicationStatusMut::of(value).set_conditions(conditions);
     }

@@ -9,14 +9,15 @@ use windlass_generate::{GenerateLimits, SourceFile, SourceUnavailable, Sources, 
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, State,
     app_of_apps::Shares,
-    command::{Part, Write},
+    command::{Part, Planned, Write},
     planner::{Applications, Observed, Prepared, cluster_secrets, sets},
+    status,
 };
 use windlass_protocol::{
     ids::{Digest, RequestId, uuid_v4},
     json,
     message::BundleRef,
-    resource::{ApplicationSetSpec, ClusterSecret, Destination, GitItem, Kind, parse},
+    resource::{ApplicationSetSpec, ClusterSecret, Destination, GitItem, Kind, RolloutCause, parse},
     time::Millis,
 };
 
@@ -385,15 +386,58 @@ fn an_unregistered_in_cluster_destination_suggests_adding_the_cluster() {
         let app = hub.create(Kind::Application, "argocd", &app);
         let prepared = Applications::new(&hub.state).prepare(&app.name, hub.state.object(&app).unwrap());
         let Prepared::Render(render) = prepared else { panic!("{prepared:?}") };
-        let change = render.finish(Ok(Observed {
-            bundle: BundleRef { digest: Digest::of(b"manifests"), revision: "1".to_owned() },
-            source_type: "Directory".to_owned(),
-            images: Vec::new(),
-            kinds: Vec::new(),
-            shares: Shares { hub: false, agent: true },
-            warnings: Vec::new(),
-        }));
+        let change = render.finish(Ok(observed()));
         assert_eq!(change.conditions[0].kind, "InvalidSpecError");
         assert!(change.conditions[0].message.contains("`windlass cluster add in-cluster`"), "{change:?}");
+    }
+}
+
+#[test]
+fn an_application_reports_agent_pending_until_an_agent_joins() {
+    let mut hub = Hub::new();
+    let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}});
+    hub.create(Kind::Cluster, "", &cluster);
+    let app = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "a"},
+        "spec": {"project": "default", "source": {"repoURL": "r", "path": "p"}, "destination": {"name": "east"}},
+    });
+    let app = hub.create(Kind::Application, "argocd", &app);
+    let record = hub.state.object(&app).unwrap().clone();
+    let prepared = Applications::new(&hub.state).prepare(&app.name, &record);
+    let Prepared::Render(render) = prepared else { panic!("{prepared:?}") };
+    let change = render.finish(Ok(observed()));
+    hub.apply(Command::Activate {
+        rollout: app.name.clone(),
+        rollout_uid: "rollout".to_owned(),
+        owner: app.clone(),
+        cause: RolloutCause::Commit,
+        parts: 0,
+        changes: vec![Planned { generation: record.generation, replaces: None, change }],
+    });
+    let conditions = |hub: &Hub| {
+        let mut value = hub.value(&app);
+        status::say_now(&mut value, &hub.state.standing(&app.name, &record.uid), Millis(0));
+        value["status"]["conditions"].clone()
+    };
+    let pending = conditions(&hub);
+    assert_eq!(pending[0]["type"], "AgentPending", "{pending}");
+    assert!(pending[0]["message"].as_str().unwrap().contains("cluster east"), "{pending}");
+    assert_eq!(hub.value(&app)["status"].get("conditions"), None, "the condition must not be stored");
+
+    let hash = Digest::of(b"token");
+    hub.apply(Command::AddToken { hash, cluster: "east".to_owned(), expires_at: Millis::from_secs(2_000) });
+    hub.apply(Command::RedeemToken { hash, key: Digest([9; 32]), serial: [9; 16] });
+    assert_eq!(conditions(&hub), Value::Null);
+}
+
+/// Returns a rendering result whose manifests are all applied by an agent.
+fn observed() -> Observed {
+    Observed {
+        bundle: BundleRef { digest: Digest::of(b"manifests"), revision: "1".to_owned() },
+        source_type: "Directory".to_owned(),
+        images: Vec::new(),
+        kinds: Vec::new(),
+        shares: Shares { hub: false, agent: true },
+        warnings: Vec::new(),
     }
 }

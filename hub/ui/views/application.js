@@ -39,6 +39,7 @@ import { tree } from "./tree.js";
 
 /** The title and the suggested next step for each condition type. @type {Record<string, [title: string, advice: string] | undefined>} */
 const CONDITIONS = {
+  AgentPending: ["No agent has joined the cluster yet", ""],
   AgentUpgradeRequired: ["The agent must be upgraded", ""],
   AgentVersionWarning: ["The agent's version lacks a safety feature", ""],
   ComparisonError: [

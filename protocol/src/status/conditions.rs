@@ -1,5 +1,7 @@
 //! The condition types of an Application. Windlass uses Argo CD's type wherever one exists.
 
+/// Windlass only: no agent has joined the destination cluster yet, so the Application cannot be synced.
+pub const AGENT_PENDING: &str = "AgentPending";
 /// Windlass only: the hub is not sending changes to the agent, because it lacks a feature that the Application needs.
 pub const AGENT_UPGRADE_REQUIRED: &str = "AgentUpgradeRequired";
 /// Windlass only: the agent can sync the Application, but lacks a safeguard that newer agents have.

@@ -38,7 +38,7 @@ pub(super) fn is_missing(app: &Value) -> bool {
 
 /// Returns a hint for each Missing Application whose cluster's agent is not connected.
 ///
-/// The hub adds a condition only after a connected agent has stopped reporting, so the status alone does not show that no agent has joined.
+/// The status alone is not enough: it does not show a recent disconnection, and older hubs do not report `AgentPending`.
 pub(super) async fn missing_agent_hints(client: &Client, mut apps: Vec<&Value>) -> Vec<String> {
     apps.retain(|app| is_missing(app));
     if apps.is_empty() {

@@ -6,8 +6,10 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     json,
     resource::{Kind, REFRESH_ANNOTATION},
+    status::conditions::AGENT_PENDING,
 };
 
 use super::{
@@ -85,8 +87,11 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
         Some(GetFormat::Name) => return output.line(view::qualified(&app)),
         Some(GetFormat::Wide | GetFormat::Tree | GetFormat::TreeDetailed) | None => {}
     }
-    for hint in missing_agent_hints(client, vec![&app]).await {
-        output.say(format!("Warning: {hint}"));
+    // The table of conditions shows `AgentPending`, so a hint would repeat it.
+    if !ApplicationStatus::of(&app).conditions().any(|condition| condition.kind() == AGENT_PENDING) {
+        for hint in missing_agent_hints(client, vec![&app]).await {
+            output.say(format!("Warning: {hint}"));
+        }
     }
     let deleted = json::text(&app, &["metadata", "deletionTimestamp"]);
     if !deleted.is_empty() {
