@@ -24,7 +24,7 @@ impl Rollouts {
                     rule: "a Rollout may succeed only after at least one Application has reported that it is synced \
                          and healthy",
                     message: format!(
-                        "rollout {name} succeeded with {} of its {members} members verified and only {excused} \
+                        "rollout {name} succeeded with none of its {members} members verified and only {excused} \
                          manual, superseded or deleted",
                     ),
                 });
