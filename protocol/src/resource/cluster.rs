@@ -43,9 +43,9 @@ pub enum ClusterPhase {
     Pending,
     /// The agent is connected to a hub.
     Connected,
-    /// Reserved. The hub does not currently set this phase.
+    /// An agent has enrolled, but is not connected to any hub.
     Disconnected,
-    /// The agent's access has been revoked.
+    /// Reserved. The hub does not currently set this phase.
     Revoked,
 }
 
