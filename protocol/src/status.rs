@@ -1,5 +1,6 @@
 //! Argo CD's status types: sync status, health, operation phase and per-resource status.
 
+pub mod catalogue;
 pub mod conditions;
 
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeStruct as _};

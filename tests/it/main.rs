@@ -31,6 +31,7 @@ mod outage;
 mod paused;
 mod peers;
 mod power;
+mod reference;
 mod released;
 mod replicas;
 mod repositories;

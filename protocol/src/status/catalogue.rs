@@ -1,0 +1,136 @@
+//! The meaning of each Application condition type and Cluster warning, and the next step for the user.
+//!
+//! The manual's conditions reference is generated from these entries by `tests/it/reference`, which adds the conditions
+//! that the hub crates define. The texts are Markdown, and links are relative to `deploy/docs/reference`.
+
+use super::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED, conditions};
+
+/// The documentation of one condition type, reason or other status value.
+#[derive(Clone, Copy, Debug)]
+pub struct CatalogueEntry {
+    /// The value as it appears in an object's status.
+    pub name: &'static str,
+    pub meaning: &'static str,
+    /// The action that a user should take.
+    pub next_step: &'static str,
+}
+
+/// The Application condition types that are defined in [`conditions`].
+pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
+    CatalogueEntry {
+        name: conditions::AGENT_PENDING,
+        meaning: "No agent has joined the destination cluster yet, so the Application cannot be synced.",
+        next_step: "[Start the agent](../how-to/add-clusters.md), and check that it can reach the hub over UDP.",
+    },
+    CatalogueEntry {
+        name: conditions::AGENT_UPGRADE_REQUIRED,
+        meaning: "The agent lacks a feature that the Application needs, so the hub does not send it changes to this \
+                  Application.",
+        next_step: "[Upgrade the agent](../how-to/upgrade.md#older-agents), or remove the setting that needs the \
+                    feature.",
+    },
+    CatalogueEntry {
+        name: conditions::AGENT_VERSION_WARNING,
+        meaning: "The agent can sync the Application, but lacks a safeguard that newer agents have.",
+        next_step: "[Upgrade the agent](../how-to/upgrade.md#older-agents).",
+    },
+    CatalogueEntry {
+        name: conditions::COMPARISON_ERROR,
+        meaning: "The desired and live state cannot be compared. The source cannot be read or rendered, the cluster \
+                  cannot be read, or the agent is disconnected.",
+        next_step: "Fix the [cause that the message names](../how-to/troubleshoot.md#the-status-is-unknown).",
+    },
+    CatalogueEntry {
+        name: conditions::DELETION_ERROR,
+        meaning: "The Application's deletion is waiting or blocked, for example by a hook or a missing permission.",
+        next_step: "Fix the [cause that the message \
+                    names](../how-to/troubleshoot.md#an-application-stays-in-terminating).",
+    },
+    CatalogueEntry {
+        name: conditions::EXCLUDED_RESOURCE_WARNING,
+        meaning: "The source contains a resource that the resource exclusion settings ignore.",
+        next_step: "Remove the resource from the source, or change `resource.exclusions` or `resource.inclusions` in \
+                    `argocd-cm`.",
+    },
+    CatalogueEntry {
+        name: conditions::INVALID_SPEC_ERROR,
+        meaning: "The Application's spec is invalid, or its project does not permit it.",
+        next_step: "Correct the field that the message names, or permit the source and destination in the AppProject.",
+    },
+    CatalogueEntry {
+        name: conditions::QUARANTINED,
+        meaning: "The target revision was rolled back, or its rollout was aborted. It is not synced automatically.",
+        next_step: "Push a commit that fixes the manifests, or [lift the quarantine](rollouts.md#quarantine).",
+    },
+    CatalogueEntry {
+        name: conditions::RENDERING_CHANGED,
+        meaning: "A Windlass upgrade changed the rendered manifests. The change is not deployed automatically.",
+        next_step: "[Review the change and sync](../how-to/upgrade.md#applications-that-render-differently).",
+    },
+    CatalogueEntry {
+        name: conditions::REPEATED_RESOURCE_WARNING,
+        meaning: "The Application's sources contain the same resource more than once.",
+        next_step: "Remove the duplicate, unless one source is meant to override another.",
+    },
+    CatalogueEntry {
+        name: conditions::ROLLOUT_PENDING,
+        meaning: "The target revision is waiting for its rollout step, or its RolloutPolicy is missing or invalid.",
+        next_step: "Run `windlass rollout explain NAME` to see the reason for the wait.",
+    },
+    CatalogueEntry {
+        name: conditions::SETTINGS_WARNING,
+        meaning: "A setting that applies to the Application is invalid or has no effect.",
+        next_step: "Correct the setting that the message names.",
+    },
+    CatalogueEntry {
+        name: conditions::SHARED_RESOURCE_WARNING,
+        meaning: "Another Application also manages one of this Application's resources.",
+        next_step: "Remove the resource from one of the two Applications.",
+    },
+    CatalogueEntry {
+        name: conditions::SOURCE_WARNING,
+        meaning: "The source was rendered, but the result may not be as intended. For example, part of the source was \
+                  ignored.",
+        next_step: "Correct the file or setting that the message names.",
+    },
+    CatalogueEntry {
+        name: conditions::SYNC_ERROR,
+        meaning: "A sync failed, or a safeguard blocked an automated sync.",
+        next_step: "Fix the resource that the message names, or [approve the \
+                    prune](../how-to/deletion-safeguard.md#approve-a-large-prune).",
+    },
+    CatalogueEntry {
+        name: conditions::SYNC_PENDING,
+        meaning: "A sync is waiting, for example for a sync window or a valid commit signature.",
+        next_step: "Wait, or resolve the cause that the message names.",
+    },
+    CatalogueEntry {
+        name: conditions::UNSUPPORTED_WARNING,
+        meaning: "The spec uses a field or option that Windlass ignores.",
+        next_step: "Remove the field, or replace it with a [supported setting](argo-cd-compatibility.md).",
+    },
+];
+
+/// The keys of a Cluster's `status.facts` that report a problem with its agent.
+pub const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
+    CatalogueEntry {
+        name: API_SERVER_ERROR,
+        meaning: "The agent cannot reach the cluster's API server.",
+        next_step: "Check the API server and the agent's credentials.",
+    },
+    CatalogueEntry {
+        name: DISK_ERROR,
+        meaning: "The agent cannot store the desired state on its disk.",
+        next_step: "Check the free space and the permissions of the agent's data directory.",
+    },
+    CatalogueEntry {
+        name: LEASE_WARNING,
+        meaning: "The agent is running without a Lease.",
+        next_step: "Grant the agent [permission to use Leases](agent.md#without-permission-for-leases).",
+    },
+    CatalogueEntry {
+        name: WRITES_BLOCKED,
+        meaning: "The agent is connected, but may not write to the cluster.",
+        next_step: "Read the reason in the value, and see [failover](agent.md#failover).",
+    },
+];

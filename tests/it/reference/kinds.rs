@@ -1,0 +1,150 @@
+//! Generates the reference for the `windlass.io` kinds from their schemas.
+
+use std::collections::VecDeque;
+
+use windlass_protocol::{
+    resource::{KINDS, KindInfo},
+    schema::{self, Schema, SchemaKind},
+};
+
+use super::table;
+
+/// The prefix of the definition names of Windlass's own types.
+const PREFIX: &str = "io.windlass.v1alpha1.";
+
+/// The fields that every Kubernetes object has, which the page omits.
+const STANDARD_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
+
+const INTRODUCTION: &str = "This page lists the fields of the kinds that Windlass adds to Argo CD's. Each kind also has the \
+    standard fields `apiVersion`, `kind` and `metadata`. To read the same descriptions in a terminal, run for example \
+    `kubectl explain rolloutpolicy.spec` against a hub.\n\nFor Applications, ApplicationSets and AppProjects, see \
+    [Argo CD compatibility](argo-cd-compatibility.md).";
+
+/// Returns the headings, paragraphs and tables of the page.
+pub(super) fn blocks() -> Vec<String> {
+    let mut blocks = vec!["# Kinds".to_owned(), INTRODUCTION.to_owned()];
+    let mut documented = Vec::new();
+    for info in KINDS.iter().filter(|info| info.group == "windlass.io") {
+        let root = schema::of(info.kind);
+        blocks.extend([format!("## {}", info.name), escape(root.description()), api_summary(info)]);
+        let fields = flatten("", root);
+        blocks.push(field_table(&fields));
+        let mut pending: VecDeque<_> = fields.iter().filter_map(|field| own_type(field.schema)).collect();
+        while let Some((name, definition)) = pending.pop_front() {
+            if documented.contains(&name) {
+                continue;
+            }
+            documented.push(name);
+            let fields = flatten("", definition);
+            blocks.extend([format!("### {name}"), escape(definition.type_description()), field_table(&fields)]);
+            pending.extend(fields.iter().filter_map(|field| own_type(field.schema)));
+        }
+    }
+    blocks
+}
+
+fn api_summary(info: &KindInfo) -> String {
+    let scope = if info.namespaced { "namespaced" } else { "cluster-scoped" };
+    let names: Vec<String> = [info.plural].iter().chain(info.short).map(|name| format!("`{name}`")).collect();
+    format!("The kind is {scope}, in the API version `{}`. Resource name: {}.", info.api_version(), names.join(" or "))
+}
+
+/// One row of a field table.
+struct SchemaField<'a> {
+    path: String,
+    schema: &'a Schema,
+    is_required: bool,
+}
+
+/// Returns the fields of an object, followed in each case by the fields of inline objects. Named types get their own
+/// table.
+fn flatten<'a>(prefix: &str, object: &'a Schema) -> Vec<SchemaField<'a>> {
+    let mut fields = Vec::new();
+    let is_kind = object.field("apiVersion").is_some();
+    for (name, schema) in object.fields().filter(|(name, _)| !(is_kind && STANDARD_FIELDS.contains(name))) {
+        let path = format!("{prefix}{name}");
+        let nested = if schema.name().is_none() { flatten(&format!("{path}."), schema) } else { Vec::new() };
+        fields.push(SchemaField { path, schema, is_required: object.required().iter().any(|it| it == name) });
+        fields.extend(nested);
+    }
+    fields
+}
+
+/// Returns the name and definition of the Windlass type of a field, or of its items if the field is a list.
+fn own_type(field: &Schema) -> Option<(&str, &Schema)> {
+    let definition = field.items().unwrap_or(field);
+    Some((definition.name()?.strip_prefix(PREFIX)?, definition))
+}
+
+fn field_table(fields: &[SchemaField<'_>]) -> String {
+    table(["field", "type", "required", "default", "description"], fields.iter().map(row))
+}
+
+/// Returns the cells of a field.
+///
+/// The hub validates and defaults most of these fields in code, so their schemas state the rule only in the
+/// description. Sentences that begin with "Defaults to" or "Required" are therefore moved to their columns.
+fn row(field: &SchemaField<'_>) -> [String; 5] {
+    let is_status = field.path.starts_with("status");
+    let mut required = match (field.is_required, is_status) {
+        (true, _) => "yes".to_owned(),
+        (false, true) => String::new(),
+        (false, false) => "no".to_owned(),
+    };
+    let mut default = field.schema.default().map(|value| format!("`{value}`")).unwrap_or_default();
+    let mut description = Vec::new();
+    for sentence in field.schema.description().split_inclusive(". ").map(str::trim) {
+        let clause = sentence.trim_end_matches('.');
+        if let Some(value) = clause.strip_prefix("Defaults to ") {
+            default = escape(value);
+        } else if let Some(condition) = clause.strip_prefix("Required ") {
+            required = escape(condition);
+        } else {
+            if clause.starts_with("Required") {
+                "yes".clone_into(&mut required);
+            }
+            description.push(escape(sentence));
+        }
+    }
+    [format!("`{}`", field.path), type_name(field.schema), required, default, description.join(" ")]
+}
+
+fn type_name(schema: &Schema) -> String {
+    if let Some(items) = schema.items() {
+        return format!("list of {}", type_name(items));
+    }
+    if let Some((name, _)) = own_type(schema) {
+        return format!("[{name}](#{})", name.to_lowercase());
+    }
+    let values: Vec<String> =
+        schema.enumeration().iter().filter_map(|value| value.as_str()).map(|value| format!("`{value}`")).collect();
+    match (schema.kind(), schema.name()) {
+        _ if !values.is_empty() => values.join(", "),
+        (SchemaKind::IntOrString, _) => "integer or string".to_owned(),
+        (_, Some(name)) => name.rsplit('.').next().unwrap_or(name).to_owned(),
+        _ if schema.format() == "date-time" => "timestamp".to_owned(),
+        (kind, None) => kind.as_str().unwrap_or("any").to_owned(),
+    }
+}
+
+/// Escapes the characters of a description that Markdown would interpret as emphasis or HTML.
+fn escape(text: &str) -> String {
+    text.replace('*', "\\*").replace('<', "\\<")
+}
+
+#[test]
+fn rows_show_the_type_requirement_and_default() {
+    let page = blocks().join("\n");
+    for expected in [
+        "\n## RolloutPolicy\n",
+        "\n### StepWindow\n",
+        "| `steps` | list of [RolloutPolicyStep](#rolloutpolicystep) | no |",
+        "| `onFailure` | `rollback`, `pause` | no | rollback |",
+        "| `name` | string | yes |",
+        "| `status.finishedAt` | timestamp |",
+    ] {
+        assert!(page.contains(expected), "{expected:?} is missing in:\n{page}");
+    }
+    assert_eq!(page.matches("### NamespacedName").count(), 1);
+    assert!(!page.contains("| `metadata` |"));
+}
