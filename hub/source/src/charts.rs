@@ -1,10 +1,11 @@
-//! Charts of Helm repositories: which version is asked for, and the files of its archive.
+//! Helm charts as sources: resolves a chart version and reads the files of its archive.
 //!
 //! ```text
 //! index.yaml, or tags of a registry ──> version ──> archive (by digest) ──> ChartTree: windlass_render::Tree
 //! ```
 //!
-//! One reading of an index serves all charts that are followed of it; a server that says that nothing has changed sends nothing.
+//! One download of `index.yaml` serves all polled charts of a repository. Later requests are conditional, so the server
+//! does not send an unchanged index again.
 
 mod archive;
 mod artifact;
@@ -38,41 +39,41 @@ use crate::{
 
 pub(super) use self::archive::{Archive, ArchiveDigest};
 
-/// An index that nobody asked for in this time is let go; longer than the time between two polls.
+/// How long an unused `index.yaml` stays cached. This is longer than the interval between two polls.
 const INDEX_KEPT: Duration = Duration::from_secs(900);
-/// Versions whose archives are remembered.
+/// The maximum number of chart versions whose archive digest is cached.
 const KNOWN_MAX: usize = 10_000;
 
-/// What is known of charts.
+/// The caches for Helm charts: archives, repository indexes and resolved versions.
 #[derive(Debug)]
 pub(super) struct Charts {
     store: Store,
-    /// By repository and credentials, with the moment when each was last asked for.
+    /// The cached indexes by repository and credentials, each with the time of its last use.
     indexes: Mutex<BTreeMap<(String, Fingerprint), (Instant, SharedIndex)>>,
     known: Mutex<BTreeMap<Version, Known>>,
 }
 
-/// Nothing before it was first read.
+/// A cached `index.yaml` that pollers share. It is `None` until the first download.
 type SharedIndex = Arc<tokio::sync::Mutex<Option<Index>>>;
 
-/// Repository, credentials, chart and version.
+/// The cache key of a chart version: repository URL, credentials fingerprint, chart name and version.
 type Version = (String, Fingerprint, String, String);
 
-/// What a repository said of a version, and what came.
+/// A resolved chart version: its entry in the repository, and the archive that was downloaded for it.
 #[derive(Clone, Debug)]
 struct Known {
     release: Release,
     archive: Archive,
 }
 
-/// An index as it was last read.
+/// The most recently downloaded `index.yaml` of a Helm repository.
 #[derive(Debug)]
 struct Index {
-    /// When that began.
+    /// The time at which the last request for the index started.
     began: Instant,
-    /// What the server wants to see to say that nothing has changed.
+    /// The `If-None-Match` and `If-Modified-Since` headers for the next conditional request.
     validators: HeaderMap,
-    /// The text, packed: it is only looked at for a chart that nobody followed before.
+    /// The compressed text of the index. It is only parsed again when another chart of the repository is requested.
     packed: Arc<[u8]>,
     charts: BTreeMap<String, Option<Arc<[Release]>>>,
 }
@@ -110,7 +111,8 @@ fn name(remote: &Remote, chart: &Chart, version: &str) -> Version {
 }
 
 impl Backend {
-    /// Finds the version that is asked for and brings its archive here. What was listed since then will do.
+    /// Resolves a chart version and downloads its archive if it is not cached. An index that was requested at or after
+    /// `since` is reused.
     pub(super) async fn resolve_chart(
         &self,
         remote: &Remote,
@@ -131,7 +133,8 @@ impl Backend {
         wanted: &Wanted,
         since: Instant,
     ) -> Result<Resolved, SourceError> {
-        // What two of them want is fetched once. Before any permit: who waits must hold none that others could use.
+        // The lock makes concurrent callers download an archive only once. It is taken before any permit, so that a
+        // waiting caller does not use up a permit.
         let exclusive = Arc::clone(&self.mirror(remote).exclusive);
         let _exclusive = exclusive.acquire_owned().await.map_err(|_| SourceError::Closed)?;
         let source = self.source(remote, chart)?;
@@ -143,13 +146,13 @@ impl Backend {
         } else {
             source.find_in_index(wanted, since).await?
         };
-        // A version names the same for ever, unless somebody asks whether it still does.
+        // An exact version is treated as immutable: without a `name`, it is only polled again on a refresh.
         let is_fixed = version == wanted.text();
         let name = (!is_fixed).then(|| version.clone());
         Ok(Resolved { commit: CommitId::of_chart(&version, archive), name, listed_at: Some(listed_at) })
     }
 
-    /// The files of a version, fetched again if they are not here any more.
+    /// Returns the files of a chart version. Downloads the archive again if it is no longer cached.
     pub(super) async fn chart_tree(
         &self,
         remote: &Remote,
@@ -163,7 +166,10 @@ impl Backend {
         let found = self.resolve_chart(remote, chart, &wanted, Instant::now()).await?.commit;
         let gone = || SourceError::Disk {
             repository: remote.label.clone(),
-            reason: format!("the archive of chart {} {version} was removed while it was opened", chart.name),
+            reason: format!(
+                "the cached archive of chart {} {version} was removed before it could be opened",
+                chart.name
+            ),
         };
         self.open_chart(remote, &found).await.ok_or_else(gone)
     }
@@ -178,14 +184,15 @@ impl Backend {
         opening.await.ok()?
     }
 
-    /// A version that these credentials were given before, and whose files are here.
+    /// Returns the ID of a chart version if it was resolved with these credentials before and its archive is still
+    /// cached.
     pub(super) async fn held_version(&self, remote: &Remote, chart: &Chart, version: &str) -> Option<CommitId> {
         let known = self.charts().known(&name(remote, chart, version))?;
         let found = CommitId::of_archive(version, known.archive);
         self.open_chart(remote, &found).await.map(|_| found)
     }
 
-    /// Whether a Helm repository answers, and takes the credentials.
+    /// Checks that a Helm repository is reachable and accepts the credentials.
     pub(super) async fn check_charts(&self, remote: &Remote, chart: &Chart) -> Result<(), SourceError> {
         let source = self.source(remote, chart)?;
         if chart.is_oci { source.check_registry().await } else { source.releases(Instant::now()).await.map(drop) }
@@ -194,7 +201,8 @@ impl Backend {
     fn source<'a>(&'a self, remote: &'a Remote, chart: &'a Chart) -> Result<Source<'a>, SourceError> {
         let label = &remote.label;
         let Place::Http(place) = &remote.place else {
-            let reason = "charts do not come from the hub's own disk".to_owned();
+            let reason =
+                "Helm charts cannot be read from a local path; use an https://, http:// or oci:// URL".to_owned();
             return Err(SourceError::Url { repository: label.clone(), reason });
         };
         let own = (place, self.client().to(place, remote)?);

@@ -1,4 +1,4 @@
-//! Limits and periods of the sources; every value has a default and a reason.
+//! Limits and intervals for fetching repositories, with their defaults.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -7,66 +7,68 @@ use crate::network::outgoing::Addresses;
 /// Whether repositories on the hub's own disk may be used (`file://` and absolute paths).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LocalAccess {
-    /// Any path the hub process can read.
+    /// Any path that the hub process can read is allowed.
     Allowed,
-    /// Refused with a message; choose this where tenants write their own Applications.
+    /// Local repositories are rejected with an error. Use this if tenants write their own Applications.
     Refused,
 }
 
-/// Settings of [`Sources`](super::Sources).
+/// The configuration of [`Sources`](super::Sources).
 #[derive(Debug, Clone)]
 pub struct SourceConfig {
-    /// Mirrors live in `<data_dir>/git`.
+    /// The directory for cached sources. Git mirrors are in `<data_dir>/git`, and chart archives in `<data_dir>/charts`.
     pub data_dir: PathBuf,
-    /// Time between two polls of a reference.
+    /// The interval between two polls of a Git reference or chart version.
     pub poll_period: Duration,
-    /// Up to this much is added to each period, so that pollers do not march in step.
+    /// The maximum jitter that is added to each poll interval, so that pollers do not all run at once.
     pub poll_jitter: Duration,
-    /// First wait after a failed poll; doubles up to `poll_period`. Refused credentials wait a full period at once,
-    /// because servers lock accounts after a few wrong tries.
+    /// The delay after the first failed poll. It doubles with each failure, up to `poll_period`. Rejected credentials
+    /// are only retried after a full `poll_period`, because servers lock accounts after a few failed attempts.
     pub retry_delay: Duration,
-    /// Remote operations (listing or fetching) that run at one time. More than a few only compete for disk and memory.
+    /// The maximum number of concurrent list and fetch operations. More than a few only compete for disk and memory.
     pub max_concurrent: usize,
-    /// One listing or fetch must end within this time.
+    /// The timeout of one list or fetch operation.
     pub operation_timeout: Duration,
-    /// Of each window of waiting on the network, at least `stall_min_bytes` must arrive. Git servers send a keep-alive
-    /// every 5 s and progress text while they prepare a pack, so an honest server passes.
+    /// The period of waiting on the network in which at least `stall_min_bytes` must arrive. Git servers send a
+    /// keep-alive every 5 s and progress text while they prepare a pack, so a working server meets this limit.
     pub stall_window: Duration,
-    /// Bytes wanted per `stall_window`.
+    /// The minimum number of bytes that must arrive in each `stall_window`.
     pub stall_min_bytes: u64,
-    /// A mirror on disk, and so one fetch, may not exceed this.
+    /// The maximum size of a Git mirror on disk, which also limits a single fetch.
     pub max_repository_bytes: u64,
-    /// A list of references may not exceed this on the wire.
+    /// The maximum download size of a list of Git references, a Helm index or a registry's tag list.
     pub max_listing_bytes: u64,
-    /// Largest single object that is decoded at all; protects memory against compressed bombs.
+    /// The maximum size of a Git object that is decoded. This protects against decompression bombs.
     pub max_object_bytes: u64,
-    /// A mirror with more packs is cloned again: lookups slow down with each pack and gix does not repack.
+    /// The number of pack files above which a mirror is cloned again. Each pack slows down lookups, and gix cannot
+    /// repack.
     pub max_packs: usize,
-    /// Largest file a [`CommitTree`](super::CommitTree) reads.
+    /// The maximum size of a file that a [`CommitTree`](super::CommitTree) reads.
     pub max_file_bytes: u64,
-    /// Largest number of entries a [`CommitTree`](super::CommitTree) lists.
+    /// The maximum number of directory entries that a [`CommitTree`](super::CommitTree) decodes.
     pub max_tree_entries: usize,
-    /// References polled at one time.
+    /// The maximum number of references that are polled at the same time.
     pub max_pollers: usize,
-    /// A broken mirror is cloned again at most once in this time.
+    /// The minimum interval between two attempts to replace a damaged or oversized mirror with a new clone.
     pub rebuild_interval: Duration,
-    /// A mirror that nobody used for this long is removed at the next start.
+    /// The time after which an unused mirror is deleted when the hub starts.
     pub unused_mirror_age: Duration,
-    /// A mirror that nobody has used for this long goes while the hub runs: forks of pull requests would fill the disk.
+    /// The time after which an unused mirror is deleted while the hub runs. Otherwise, mirrors of the forks behind pull
+    /// requests would fill the disk.
     pub idle_mirror_age: Duration,
-    /// Repositories on the local disk.
+    /// Whether repositories on the hub's own disk are allowed.
     pub local: LocalAccess,
-    /// Servers that may be asked.
+    /// The IP addresses that the hub may connect to.
     pub addresses: Addresses,
 }
 
-/// Argo CD's default, too.
+/// The default interval between two polls, the same as in Argo CD.
 pub const POLL_PERIOD: Duration = Duration::from_secs(120);
-/// Half of the period: pollers that begin together are spread after a few rounds.
+/// The default poll jitter. At half the poll interval, it spreads out pollers that start together within a few rounds.
 pub const POLL_JITTER: Duration = Duration::from_secs(60);
 
 impl SourceConfig {
-    /// The defaults, with mirrors below `data_dir`.
+    /// Returns the default configuration, with mirrors stored under `data_dir`.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: data_dir.into(),

@@ -1,67 +1,70 @@
-//! The one error of the sources: what a person reads in a condition. URLs in it carry no user or password.
+//! The error type of this crate. Users read its messages in conditions, so the URLs in them never contain credentials.
 
 use super::CommitId;
 
-/// Why a repository, a reference or a commit cannot be used. `repository` is always a redacted URL.
+/// The reason why a repository, a reference or a commit cannot be used. `repository` is always a redacted URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// The URL cannot be parsed or its scheme is not supported.
     #[error("repository {repository:?} cannot be used: {reason}")]
     Url { repository: String, reason: String },
-    /// The reference is not something git could name.
+    /// The revision is not a valid Git reference, chart version or OCI tag.
     #[error("revision {reference:?} is not valid: {reason}")]
     Reference { reference: String, reason: String },
-    /// Local repositories are turned off.
-    #[error("repository {repository}: repositories on the hub's disk are turned off in its configuration")]
+    /// The hub's configuration does not allow repositories on its own disk.
+    #[error("repository {repository}: repositories on the hub's disk are turned off in the hub's configuration")]
     LocalRefused { repository: String },
-    /// 401 or 403.
+    /// Authentication failed: the server rejected the request, or the credentials or connection settings are unusable.
     #[error("repository {repository}: {reason}")]
     Unauthorized { repository: String, reason: String },
-    /// 404, or no repository at that path.
-    #[error("repository {repository} does not exist, or these credentials may not see it")]
+    /// The server returned 404 or 410, or there is no repository at the path.
+    #[error("repository {repository} does not exist, or the credentials do not give access to it")]
     NotFound { repository: String },
-    /// No branch, tag or commit of that name.
+    /// The repository has no branch, tag or commit with this name.
     #[error("repository {repository} has no branch, tag or commit {reference:?}")]
     UnknownReference { repository: String, reference: String },
     #[error("repository {repository} has no chart {chart:?}")]
     UnknownChart { repository: String, chart: String },
-    /// No release of a chart fits.
+    /// No version of the chart matches the requested version or range.
     #[error("chart {chart:?} of repository {repository} has no version {version}")]
     UnknownVersion { repository: String, chart: String, version: String },
-    /// An abbreviated commit id that fits several commits.
-    #[error("revision {reference:?} fits several commits of repository {repository}; give more characters")]
+    /// An abbreviated commit ID matches several commits.
+    #[error("revision {reference:?} matches several commits in repository {repository}; use a longer commit ID")]
     Ambiguous { repository: String, reference: String },
-    /// The commit cannot be found in the repository any more.
+    /// The commit is no longer in the repository.
     #[error("repository {repository} has no commit {commit}")]
     UnknownCommit { repository: String, commit: CommitId },
-    /// The server cannot be reached or answered with an error.
+    /// The server cannot be reached or responded with an error.
     #[error("repository {repository} cannot be reached: {reason}")]
     Unreachable { repository: String, reason: String },
-    /// The server sends too slowly.
-    #[error("repository {repository}: the server sent fewer than {bytes} bytes in {seconds} s; the connection was cut")]
+    /// The server sent data too slowly.
+    #[error(
+        "repository {repository}: the server sent fewer than {bytes} bytes in {seconds} s, so the hub closed the \
+         connection"
+    )]
     Stalled { repository: String, bytes: u64, seconds: u64 },
-    /// The operation took too long as a whole.
-    #[error("repository {repository}: not finished after {seconds} s")]
+    /// The operation as a whole exceeded its timeout.
+    #[error("repository {repository}: the operation timed out after {seconds} s")]
     TimedOut { repository: String, seconds: u64 },
-    /// A limit was reached.
-    #[error("repository {repository} exceeds the limit {limit} of {allowed}")]
+    /// The repository, or a response from its server, exceeds a size or count limit.
+    #[error("repository {repository} exceeds the limit of {allowed} for {limit}")]
     TooLarge { repository: String, limit: &'static str, allowed: u64 },
-    /// The server speaks something else, or what it sent does not decode.
+    /// The server violated the protocol, or its response cannot be decoded or used.
     #[error("repository {repository}: {reason}")]
     Protocol { repository: String, reason: String },
     /// The mirror on the hub's disk is damaged; it is cloned again at the next poll.
-    #[error("mirror of repository {repository} is damaged and will be cloned again: {reason}")]
+    #[error("the hub's mirror of repository {repository} is damaged and will be cloned again: {reason}")]
     Damaged { repository: String, reason: String },
-    /// The hub's disk.
-    #[error("mirror of repository {repository}: {reason}")]
+    /// An operation on the hub's own disk failed.
+    #[error("the hub's local copy of repository {repository} cannot be used: {reason}")]
     Disk { repository: String, reason: String },
-    /// Too many references are polled.
-    #[error("more than {allowed} references are polled (limit max_pollers)")]
+    /// The maximum number of polled references, or of concurrent on-demand fetches, has been reached.
+    #[error("the hub has reached its limit of {allowed} polled or fetched revisions (max_pollers)")]
     TooManyReferences { allowed: usize },
-    /// The signatures are not as the project demands.
+    /// The commit or tag is not signed as the project requires.
     #[error("repository {repository} {} {reason}", windlass_hub_core::rules::UNVERIFIED)]
     Unverified { repository: String, reason: String },
-    /// It takes longer than a reader waits.
+    /// An on-demand fetch is taking longer than a reader waits for it. It continues in the background.
     #[error("repository {repository}: {what} is still being fetched")]
     Fetching { repository: String, what: String },
     /// The hub is shutting down.
@@ -70,7 +73,8 @@ pub enum SourceError {
 }
 
 impl SourceError {
-    /// Whether this answers what a reference names: nothing. Otherwise nobody can tell at present.
+    /// Returns whether the error definitively shows that the reference has no usable revision. Other errors leave the
+    /// revision unknown for now.
     pub fn is_answer(&self) -> bool {
         match self {
             Self::Url { .. }
@@ -97,7 +101,8 @@ impl SourceError {
         }
     }
 
-    /// Whether trying again soon could help; refused credentials and bad names wait for the full period.
+    /// Returns whether an early retry could succeed. Other errors, such as rejected credentials or invalid names, are
+    /// retried after a full poll interval.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Url { .. }

@@ -1,17 +1,23 @@
-//! Git repositories and charts as sources: what a reference names now, and the files of that commit or version.
+//! Fetches the sources of Applications: Git repositories, Helm charts and OCI artifacts.
+//!
+//! This crate resolves a `targetRevision`, polls it for changes, and provides the files of the resolved commit or
+//! version. It also verifies commit signatures, parses webhooks, and sends the HTTP requests of ApplicationSet
+//! generators to SCM providers.
 //!
 //! ```text
 //! subscribe ──> Sources (owner task) ──> one poller per (repository, reference) ──> watch::Receiver<RefState>
 //! tree ───────> Mirror (one per URL) ──> CommitTree: windlass_render::Tree over the object database
-//! charts ─────> the same for versions in a Helm repository or an OCI registry, and for the files of a chart's archive
-//! remote ─────> what kustomizations name by URL, mounted beside the files of a commit
-//! checkout ───> a tree with its submodules and files of Git LFS; signatures: whether it may be deployed
-//! webhook ────> pure functions: signature, push event, URL matching; the HTTP route lives in the API
+//! charts ─────> versions and archives in a Helm repository or an OCI registry
+//! remote ─────> remote Kustomize resources and chart dependencies, mounted next to the files of a commit
+//! checkout ───> a tree that includes submodules and Git LFS files
+//! webhook ────> pure functions that authenticate and parse events; the HTTP route is in the API
 //! ```
 //!
-//! The only place that names gix. HTTP and ssh go through our own clients under gix's protocol code, so that every read is
-//! bounded in time and size and credentials never reach gix, its messages or the disk. Local repositories are opened
-//! directly: no `git` program is run. Nothing here checks files out, pushes, or reads the user's git configuration.
+//! It never renders manifests, changes the hub's replicated state, pushes to a repository, checks files out to disk,
+//! runs `git` or `ssh`, or reads the user's Git configuration.
+//!
+//! Only this crate uses gix. gix's protocol code runs on top of this crate's own HTTP and SSH clients, so every read has
+//! time and size limits, and credentials never reach gix, its error messages or the disk.
 
 mod charts;
 mod config;
@@ -41,12 +47,12 @@ pub use error::SourceError;
 pub use poll::{RefState, Sources};
 pub use remote::{FetchedChart, Remotes};
 
-/// Holds the keys of ssh servers, under [`KNOWN_HOSTS_KEY`].
+/// The name of the ConfigMap that contains SSH host keys, under the key [`KNOWN_HOSTS_KEY`].
 pub const KNOWN_HOSTS_CONFIG_MAP: &str = "argocd-ssh-known-hosts-cm";
 pub const KNOWN_HOSTS_KEY: &str = "ssh_known_hosts";
-/// Holds authorities of https servers, by host.
+/// The name of the ConfigMap that contains CA certificates for HTTPS servers, keyed by host name.
 pub const TLS_CERTS_CONFIG_MAP: &str = "argocd-tls-certs-cm";
-/// Holds public keys of OpenPGP, by id.
+/// The name of the ConfigMap that contains OpenPGP public keys, keyed by key ID.
 pub const GPG_KEYS_CONFIG_MAP: &str = "argocd-gpg-keys-cm";
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Who polls what: one owner task, one poller per (repository, credentials, reference), any number of subscribers.
+//! Polls repositories: one owner task, one poller per (repository, credentials, reference), and any number of
+//! subscribers.
 //!
-//! The owner alone changes the table of pollers. A poller lives as long as someone holds a receiver; its state is the
-//! last value of a `watch` channel, so slow readers cost nothing and a failed poll keeps the last good commit.
+//! Only the owner task changes the table of pollers. A poller runs as long as it has a subscriber. It publishes its
+//! state through a `watch` channel, so slow subscribers cost nothing, and a failed poll keeps the last good commit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,33 +28,34 @@ use crate::{
     },
 };
 
-/// What is known of one reference.
+/// The latest poll result for one `targetRevision`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RefState {
-    /// The commit of the last poll that succeeded, unless the reference is gone since. Its files are in the mirror.
+    /// The commit from the last successful poll, whose files are in the mirror. It is cleared if the reference no
+    /// longer exists.
     pub commit: Option<CommitId>,
-    /// Full name of the branch or tag behind it; `None` for commit ids.
+    /// The full name of the branch or tag that the revision resolved to. `None` for a commit ID.
     pub resolved: Option<String>,
-    /// Why the last poll failed; `None` after one that succeeded.
+    /// The error of the last poll, or `None` if it succeeded.
     pub error: Option<SourceError>,
-    /// When the last poll that ended began: what was pushed before is in it. `None` before the first. References of one listing are
-    /// read at the same moment.
+    /// The start time of the last completed poll, whose result includes all earlier pushes. References that share a
+    /// listing have the same time. `None` before the first poll completes.
     pub read_at: Option<Instant>,
-    /// When its commit was first seen.
+    /// The time at which the current commit was first seen.
     pub changed_at: Option<Instant>,
 }
 
-/// Handle to the sources; cheap to clone. The owner task ends with the last handle.
+/// A cheaply cloneable handle for polling and reading repositories. Polling stops when the last handle is dropped.
 #[derive(Debug, Clone)]
 pub struct Sources {
     commands: mpsc::Sender<Command>,
     backend: Arc<Backend>,
-    /// Stops operations on blocking threads when the last handle goes.
+    /// Cancels the operations on blocking threads when the last handle is dropped.
     _alive: Arc<tokio_util::sync::DropGuard>,
 }
 
 impl Sources {
-    /// Commands that may wait for the owner; senders wait beyond that.
+    /// The capacity of the owner task's command queue. Senders wait when it is full.
     const QUEUE: usize = 1024;
 
     /// Starts the owner task. Must be called inside a tokio runtime; the process must have installed a rustls crypto
@@ -68,10 +70,13 @@ impl Sources {
         Self { commands, backend, _alive: Arc::new(shutdown.drop_guard()) }
     }
 
-    /// Follows a reference (`targetRevision`): branch, tag, full or abbreviated commit id, `HEAD` or nothing, or a
-    /// version range on tags; of a chart, a version or a range of them. The receiver wakes when the commit or the error changes, and after each poll that somebody
-    /// asked for with [`Self::refresh`]. Polling ends when all receivers of the same repository, credentials and
-    /// reference are gone. A repository or reference that can never work gives a closed receiver that holds the error.
+    /// Starts polling a `targetRevision`, or joins the existing poller. For Git, this is a branch, a tag, a full or
+    /// abbreviated commit ID, a version range of tags, or `HEAD` (also if empty). For a chart, it is a version or a
+    /// version range.
+    ///
+    /// The receiver is notified when the commit or the error changes, and after each poll that [`Self::refresh`]
+    /// triggered. Polling stops when all receivers for the same repository, credentials and reference are dropped. An
+    /// invalid repository or reference returns a closed receiver that contains the error.
     pub async fn subscribe(&self, repository: &Repository, reference: &str) -> watch::Receiver<RefState> {
         let target = match self.target(repository, reference) {
             Ok(target) => target,
@@ -85,8 +90,9 @@ impl Sources {
         }
     }
 
-    /// Makes the polls of a repository immediate: those of `reference` (`refs/heads/main` or a short name), or all
-    /// without one. The URL matches in any spelling, see [`normalize_url`]. Gives the number of polls that were woken.
+    /// Triggers an immediate poll of the revisions that a push to `reference` (`refs/heads/main` or a short name) can
+    /// affect, or of all the repository's revisions if it is `None`. URLs are compared with [`normalize_url`]. Returns
+    /// the number of pollers woken.
     pub async fn refresh(&self, repository_url: &str, reference: Option<&str>) -> usize {
         let (reply, answer) = oneshot::channel();
         let command = Command::Refresh {
@@ -100,9 +106,11 @@ impl Sources {
         }
     }
 
-    /// The files of a commit, fetched if they are not here yet. Credentials are checked with the server once per start
-    /// before anything is read from a mirror that other credentials may have filled. Reading blocks on the disk; call
-    /// it from a worker thread.
+    /// Returns the files of a commit or chart version, fetching them if needed. Reads from the tree block on disk I/O,
+    /// so use it on a worker thread.
+    ///
+    /// A mirror may have been filled with other credentials, so the server must accept these credentials once per hub
+    /// start.
     pub async fn tree(&self, repository: &Repository, commit: &CommitId) -> Result<Arc<dyn Tree>, SourceError> {
         let remote = Arc::new(self.backend.admit(repository)?);
         if let Some(chart) = &remote.chart {
@@ -113,7 +121,8 @@ impl Sources {
         Ok(tree)
     }
 
-    /// What a revision names for ever, if [`Self::tree`] gives it at once, also while the repository cannot be reached.
+    /// Returns the ID of an immutable revision (a full commit ID, chart version or digest) if its files are cached and
+    /// these credentials may read them. Never contacts the server.
     pub async fn held(&self, repository: &Repository, revision: &str) -> Option<CommitId> {
         let remote = Arc::new(self.backend.admit(repository).ok()?);
         if let Some(chart) = &remote.chart {
@@ -123,7 +132,8 @@ impl Sources {
         self.backend.has(&remote, &commit).await.then_some(commit)
     }
 
-    /// What the revision of a bundle stands for. Only for a version or digest that is not here the repository is asked.
+    /// Converts the revision string of a rendered bundle back to a [`CommitId`]. Contacts the repository only for a
+    /// chart version or digest that is not cached.
     pub async fn recall(&self, repository: &Repository, revision: &str) -> Result<CommitId, SourceError> {
         let known =
             if repository.chart.is_some() { self.held(repository, revision).await } else { CommitId::parse(revision) };
@@ -133,8 +143,8 @@ impl Sources {
         }
     }
 
-    /// The paths that differ between two commits, as `CommitTree::changes_since` gives them; cheap while somebody holds their
-    /// trees. Nobody can tell for versions of a chart.
+    /// Returns the paths that differ between two commits, or `None` if that cannot be determined, as for chart
+    /// versions. See `CommitTree::changes_since`. This is cheap while both trees are open.
     pub async fn changes(
         &self,
         repository: &Repository,
@@ -154,7 +164,7 @@ impl Sources {
         compared.map_err(|reason| SourceError::Damaged { repository: remote.label.clone(), reason })
     }
 
-    /// Resolves a reference now, without a poller: for previews and one-off commands.
+    /// Resolves a reference once, without starting a poller. Used for previews and one-off commands.
     pub async fn resolve(&self, repository: &Repository, reference: &str) -> Result<CommitId, SourceError> {
         let target = self.target(repository, reference)?;
         let resolved = self.backend.resolve(&target.remote, &target.wanted).await?;
@@ -175,7 +185,7 @@ impl Sources {
     }
 }
 
-/// Something to poll.
+/// The repository and revision that a poller polls.
 #[derive(Debug, Clone)]
 struct Target {
     remote: Arc<Remote>,
@@ -184,7 +194,7 @@ struct Target {
     name: String,
 }
 
-/// Repository, chart, credentials and reference.
+/// Identifies a poller: repository URL, chart name, credentials fingerprint and revision.
 type Key = (String, String, Fingerprint, String);
 
 impl Target {
@@ -205,11 +215,11 @@ fn failed(error: SourceError) -> watch::Receiver<RefState> {
     watch::channel(state).1
 }
 
-/// Owns the table of pollers.
+/// The task that owns the table of pollers, and starts and stops them.
 struct Owner {
     backend: Arc<Backend>,
     pollers: BTreeMap<Key, Poller>,
-    /// One task per poller that ends when its last receiver is gone.
+    /// One task per poller, which completes when the poller's last receiver is dropped.
     idle: JoinSet<Key>,
 }
 
@@ -222,7 +232,7 @@ struct Poller {
 
 impl Owner {
     async fn run(mut self, mut inbox: mpsc::Receiver<Command>, shutdown: CancellationToken) {
-        // Ends every poller and operation when this task ends, also when the runtime drops it.
+        // Cancels every poller and operation when this task ends, even if the runtime drops it.
         let _stop = shutdown.drop_guard();
         loop {
             tokio::select! {
@@ -243,7 +253,7 @@ impl Owner {
         match command {
             Command::Subscribe(target, reply) => {
                 let receiver = self.subscribe(*target);
-                // Whoever asked may have gone; its receiver is dropped with the message.
+                // The caller may have been cancelled. The receiver is then dropped with the reply.
                 let _ = reply.send(receiver);
             }
             Command::Refresh { repository, reference, reply } => {
@@ -314,7 +324,7 @@ impl Owner {
         }
         let Some(poller) = self.pollers.get(&key) else { return };
         if poller.state.receiver_count() > 0 {
-            // Someone subscribed between the end of the last receiver and now.
+            // A new subscriber arrived after the last receiver was dropped.
             let state = poller.state.clone();
             self.watch_idle(key, state);
             return;
@@ -324,7 +334,7 @@ impl Owner {
     }
 }
 
-/// Polls one reference until it is stopped.
+/// The task that polls one reference until it is stopped.
 struct PollTask {
     backend: Arc<Backend>,
     target: Target,
@@ -332,11 +342,12 @@ struct PollTask {
     wake: Arc<Notify>,
     failures: u32,
     polls: u64,
-    /// When somebody asked last.
+    /// The time of the last requested refresh.
     asked_at: Option<Instant>,
 }
 
-/// For so long after a question, Git that cannot be reached is tried often: who has asked may still wait.
+/// How long after a requested refresh failed polls are retried without backoff. The user may still be waiting for the
+/// result.
 const ASKED_RECENTLY: Duration = Duration::from_secs(600);
 
 impl PollTask {
@@ -374,7 +385,7 @@ impl PollTask {
         }
     }
 
-    /// How long to wait; `None` for a commit that is here, which can never change.
+    /// Returns the delay before the next poll, or `None` for an immutable revision that has been fetched.
     fn pause(&mut self, outcome: &Result<Resolved, SourceError>) -> Option<Duration> {
         let config = self.backend.config();
         let period = config.poll_period;
@@ -395,7 +406,8 @@ impl PollTask {
         }
     }
 
-    /// Spreads pollers over time. A hash of what is polled is as good as chance here and needs no generator.
+    /// Returns a delay of up to `most` that spreads pollers over time. It is derived from a hash, so no random number
+    /// generator is needed.
     fn jitter(&self, most: Duration) -> Duration {
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.target.remote.label.as_bytes());
@@ -422,10 +434,10 @@ impl PollTask {
                     first || !same
                 }
                 Err(error) => {
-                    tracing::warn!(revision = self.target.wanted.text(), %error, "cannot poll a source");
+                    tracing::warn!(revision = self.target.wanted.text(), %error, "failed to poll a repository");
                     let same = state.error.as_ref() == Some(&error);
                     if error.is_answer() {
-                        // What it named is gone, also while the repository cannot be reached later.
+                        // Clear the commit, so that a later network error does not make it look valid again.
                         state.commit = None;
                     }
                     state.error = Some(error);
@@ -436,7 +448,7 @@ impl PollTask {
     }
 }
 
-/// Whether a poll was asked for: then its end is news, whatever it found.
+/// Whether a poll was triggered by a refresh. If so, subscribers are notified even if nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
     Nobody,

@@ -1,6 +1,7 @@
-//! Sends the requests of an [`Inquiry`]: bounded in number, size and time, and never where a set's author must not reach.
+//! Sends the HTTP requests of an [`Inquiry`], a generator's query to an SCM provider or plugin. Limits their number,
+//! size and duration, and blocks addresses that an ApplicationSet's author must not reach.
 //!
-//! Credentials stay with the origin that they are for: redirects are followed only there.
+//! Redirects are followed only within the same origin, so credentials never reach another server.
 
 use std::{
     collections::BTreeMap,
@@ -26,29 +27,31 @@ use windlass_transport::servers::{self, Others};
 
 use crate::{credentials::github_app, describe, network::outgoing::Addresses};
 
-/// Requests under way for one question: forges ask for few at a time.
+/// The maximum number of concurrent requests for one provider query. SCM providers ask clients to keep this low.
 const CALLS_PER_INQUIRY: usize = 4;
-/// Requests under way for all: with the bound on bodies this bounds their memory.
+/// The maximum number of concurrent requests for all provider queries. With the body size limit, this bounds memory
+/// use.
 const CALLS: usize = 32;
-/// Bytes of one response: 100 pull requests with the longest texts that GitHub takes have less.
+/// The maximum size of a response body. It fits 100 pull requests with the longest descriptions that GitHub allows.
 const BODY_BYTES_MAX: usize = 16 << 20;
-/// One question, with all its requests.
+/// The timeout of one provider query, including all its requests.
 const INQUIRY_TIME_MAX: Duration = Duration::from_secs(900);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// A GET that the server failed to answer is sent so often, with a pause that triples.
+/// The number of attempts for a GET request that fails with a network error or a 5xx status. The delay triples after
+/// each attempt.
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 const REDIRECTS_MAX: usize = 5;
-/// Clients for other roots than the system's.
+/// The maximum number of cached HTTP clients, one for each combination of TLS settings.
 const CLIENTS_MAX: usize = 64;
 
-/// The way to all providers.
+/// The HTTP client that ApplicationSet generators use to query SCM providers and plugins.
 #[derive(Debug)]
 pub struct Client {
     allowed: Vec<String>,
     addresses: Addresses,
     calls: Semaphore,
-    /// By whether any certificate is accepted, and the roots that are trusted.
+    /// The cached clients, keyed by the `insecure` flag and the additional CA certificates.
     clients: Mutex<BTreeMap<(bool, Option<String>), reqwest::Client>>,
 }
 
@@ -57,7 +60,7 @@ impl Client {
         Self { allowed, addresses, calls: Semaphore::new(CALLS), clients: Mutex::default() }
     }
 
-    /// Carries a dialogue through.
+    /// Sends all requests of a provider query and returns its result.
     pub async fn inquire(&self, mut inquiry: Inquiry) -> Result<Answer, ProviderError> {
         let connection = inquiry.connection().clone();
         self.check(&connection.api)?;
@@ -76,7 +79,7 @@ impl Client {
                 Ok(Some((id, response))) => inquiry.handle(id, &response?)?,
                 Ok(None) => return inquiry.finish(),
                 Err(_) => {
-                    let reason = format!("not finished after {} s", INQUIRY_TIME_MAX.as_secs());
+                    let reason = format!("the query timed out after {} s", INQUIRY_TIME_MAX.as_secs());
                     return Err(ProviderError::Unreachable { call: connection.api, reason });
                 }
             }
@@ -121,7 +124,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Sends a request, again after failures that pass.
+    /// Sends a request. A GET request is retried after a network error or a 5xx status, but not after a timeout.
     async fn send(&self, client: &reqwest::Client, call: &Call, limit: Duration) -> Result<Response, ProviderError> {
         let url = Url::parse(&call.url).map_err(|error| unreachable(call, error.to_string()))?;
         self.addresses.check_host(&url).map_err(|reason| unreachable(call, reason))?;
@@ -136,7 +139,7 @@ impl Client {
                 Err(_) => false,
             };
             if !passes || call.method == Method::Post || attempt == ATTEMPTS {
-                let too_slow = || unreachable(call, format!("no answer within {} s", limit.as_secs()));
+                let too_slow = || unreachable(call, format!("no response within {} s", limit.as_secs()));
                 return response.unwrap_or_else(|_| Err(too_slow()));
             }
             sleep(pause).await;
@@ -149,7 +152,7 @@ fn unreachable(call: &Call, reason: impl Into<String>) -> ProviderError {
     ProviderError::Unreachable { call: call.name(), reason: reason.into() }
 }
 
-/// One request, through redirects of its own server.
+/// Sends one request, following redirects of a GET request within the same origin.
 async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result<Response, ProviderError> {
     for _ in 0..=REDIRECTS_MAX {
         let mut request = match call.method {
@@ -166,8 +169,9 @@ async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result
                 ),
             };
             let value = HeaderValue::from_str(&value);
-            let mut value =
-                value.map_err(|_| unreachable(call, "the token holds characters that no header can carry"))?;
+            let mut value = value.map_err(|_| {
+                unreachable(call, "the token contains characters that are not allowed in an HTTP header")
+            })?;
             value.set_sensitive(true);
             request = request.header(name, value);
         }
@@ -183,7 +187,7 @@ async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result
     Err(unreachable(call, format!("more than {REDIRECTS_MAX} redirects")))
 }
 
-/// Where a response leads, if that is the same server.
+/// Returns the target of a redirect if it has the same origin as `from`.
 fn redirect(from: &Url, response: &reqwest::Response) -> Option<Url> {
     let location = response.headers().get(header::LOCATION).filter(|_| response.status().is_redirection())?;
     from.join(location.to_str().ok()?).ok().filter(|to| to.origin() == from.origin())
@@ -196,7 +200,7 @@ async fn read(call: &Call, mut response: reqwest::Response) -> Result<Response, 
     if call.reads == Reads::Everything || !status.is_success() {
         while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(call, describe(&error)))? {
             if body.len() + chunk.len() > BODY_BYTES_MAX {
-                return Err(unreachable(call, format!("the answer has more than {BODY_BYTES_MAX} bytes")));
+                return Err(unreachable(call, format!("the response is larger than {BODY_BYTES_MAX} bytes")));
             }
             body.extend_from_slice(&chunk);
         }
@@ -204,10 +208,10 @@ async fn read(call: &Call, mut response: reqwest::Response) -> Result<Response, 
     Ok(Response { status: status.as_u16(), headers, body })
 }
 
-/// Asks once, without a hub: for previews.
+/// Runs one provider query with default settings and no hub. Used for local previews.
 ///
 /// # Errors
-/// As for a set.
+/// Fails if the generator's settings are invalid or a request to the provider fails.
 pub async fn ask_once(request: &Request, objects: &(dyn Lookup + Sync)) -> Result<Answer, ProviderError> {
     Client::new(Vec::new(), Addresses::default()).inquire(Inquiry::new(request, objects)?).await
 }

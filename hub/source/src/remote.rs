@@ -1,10 +1,9 @@
-//! What sources name elsewhere: files of web servers and directories of other repositories in kustomizations, and the dependencies of
-//! charts, fetched for renderings.
+//! Fetches the remote inputs of a render: files and repository directories that a kustomization refers to by URL, and
+//! chart dependencies.
 //!
-//! The renderer says which URLs it needs; here they are fetched and mounted beside the files of the source. As in
-//! Kustomize, a web address is read as a file first, and is a repository when the server gives none. References are
-//! followed by the same pollers as those of Applications, as long as renderings ask for them, so that ten thousand
-//! overlays of one remote base cost one poll.
+//! The renderer reports which URLs it needs, and this module mounts their content next to the source's files. As in
+//! Kustomize, an HTTP URL is tried as a file first, and then as a repository. References use the same pollers as
+//! Applications for as long as renders request them, so any number of overlays of one remote base need only one poll.
 
 use std::{
     collections::BTreeMap,
@@ -19,18 +18,18 @@ use windlass_render::{GitDirectory, Mounted, Tree, is_web_address};
 use super::{CommitId, CommitTree, RefState, Repository, SourceError, Sources};
 use crate::credentials::repository::redact;
 
-/// Fetches and remembers. Cheap to clone.
+/// Fetches and caches remote Kustomize resources and chart dependencies. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Remotes {
     sources: Sources,
     held: Arc<Mutex<BTreeMap<String, Held>>>,
 }
 
-/// A chart as its repository has it, and its files.
+/// A downloaded Helm chart: its original archive and its unpacked files.
 pub struct FetchedChart {
     pub archive: Arc<[u8]>,
     pub files: Arc<dyn Tree>,
-    /// What both take in memory.
+    /// The approximate memory use of the archive and the files together.
     pub bytes: u64,
 }
 
@@ -40,10 +39,11 @@ impl fmt::Debug for FetchedChart {
     }
 }
 
-/// Something that a rendering asked for lately.
+/// A cached remote file or reference subscription that a render has used recently.
 #[derive(Debug)]
 struct Held {
-    /// Whoever asks with other credentials must be let in by the server itself.
+    /// The repository and credentials that this entry was fetched with. Callers with other credentials must not reuse
+    /// it.
     repository: Repository,
     used: Instant,
     what: What,
@@ -52,7 +52,7 @@ struct Held {
 #[derive(Clone, Debug)]
 enum What {
     Reference(watch::Receiver<RefState>),
-    /// `None` where the server has no such file.
+    /// A downloaded file. `content` is `None` if the server has no such file.
     File {
         read: Instant,
         content: Option<Arc<[u8]>>,
@@ -60,28 +60,29 @@ enum What {
 }
 
 impl Remotes {
-    /// What nobody asked for in this time is let go; longer than the time between two full looks of the planner.
+    /// How long an unused entry stays cached. This is longer than the interval between two full planner passes.
     const KEPT: Duration = Duration::from_secs(900);
-    /// Submodules of one repository, with those inside of them.
+    /// The maximum number of submodules of one repository, including nested ones.
     const SUBMODULES_MAX: usize = 32;
 
-    /// Over the sources of a hub.
+    /// Creates an empty cache that fetches through `sources`.
     #[must_use]
     pub fn new(sources: Sources) -> Self {
         Self { sources, held: Arc::default() }
     }
 
-    /// Fetches what `url` names and adds it to `mounted`. `repository` gives a URL its credentials.
+    /// Fetches the file or repository at `url` and adds it to `mounted`. `repository` supplies the credentials for a
+    /// URL.
     ///
     /// # Errors
-    /// It cannot be fetched; what was fetched before stays mounted.
+    /// Fails if the URL cannot be fetched. Earlier mounts are kept.
     pub async fn mount(
         &self,
         url: &str,
         repository: &(dyn Fn(&str) -> Repository + Send + Sync),
         mounted: &mut Mounted,
     ) -> Result<(), SourceError> {
-        // Why there is no file is told when there is no repository either.
+        // The error from the file download is reported only if the URL is not a repository either.
         let mut unread = None;
         if is_web_address(url) {
             match self.file(&repository(url)).await {
@@ -122,7 +123,7 @@ impl Remotes {
         Ok(())
     }
 
-    /// Adds the submodules of a repository, and theirs.
+    /// Mounts the submodules of a repository, recursively.
     async fn mount_submodules(
         &self,
         directory: &GitDirectory,
@@ -140,7 +141,11 @@ impl Remotes {
                 count += 1;
                 if count > Self::SUBMODULES_MAX {
                     let allowed = u64::try_from(Self::SUBMODULES_MAX).unwrap_or(u64::MAX);
-                    return Err(SourceError::TooLarge { repository: redact(&url), limit: "submodules", allowed });
+                    return Err(SourceError::TooLarge {
+                        repository: redact(&url),
+                        limit: "the number of submodules",
+                        allowed,
+                    });
                 }
                 let path = format!("{above}{}", submodule.path);
                 let inner_url = submodule.url_beside(&url);
@@ -157,10 +162,10 @@ impl Remotes {
         backend.tree(&Arc::new(backend.admit(repository)?), commit).await
     }
 
-    /// A chart that another one depends on, or a kustomization names.
+    /// Fetches a chart that another chart depends on or that a kustomization refers to.
     ///
     /// # Errors
-    /// It cannot be fetched.
+    /// Fails if the version cannot be resolved or downloaded.
     pub async fn chart(&self, repository: &Repository, version: &str) -> Result<FetchedChart, SourceError> {
         let found = self.commit(repository, version).await?;
         let backend = self.sources.backend();
@@ -171,7 +176,7 @@ impl Remotes {
         Ok(FetchedChart { archive: Arc::clone(&files.archive), bytes: files.bytes, files })
     }
 
-    /// The commit of a reference, from its poller.
+    /// Returns the current commit of a reference from its poller, and starts the poller if needed.
     async fn commit(&self, repository: &Repository, reference: &str) -> Result<CommitId, SourceError> {
         let key = format!("{}\n{}\n{reference}", repository.url, repository.origin().chart);
         let mut states = match self.held(&key, repository) {
@@ -189,7 +194,7 @@ impl Remotes {
         }
     }
 
-    /// The file at a web address, read at most once in a poll period; `None` when there is none.
+    /// Returns the file at an HTTP URL, or `None` if there is none. The result is cached for one poll interval.
     async fn file(&self, address: &Repository) -> Result<Option<Arc<[u8]>>, SourceError> {
         let backend = self.sources.backend();
         if let Some(What::File { read, content }) = self.held(&address.url, address)

@@ -1,5 +1,5 @@
-//! The sources at their boundary: real repositories made with the `git` program in temporary directories, served from
-//! disk or by `git http-backend` behind a small server on loopback; charts come from a web server of the tests.
+//! Tests of this crate's public API. Repositories are created with `git` in temporary directories, and are read from
+//! disk or served by `git http-backend` on loopback. Charts come from a test web server.
 
 use crate::{CommitId, Repository};
 mod charts;

@@ -1,63 +1,68 @@
-//! Webhooks of GitHub, GitLab and Gitea: who may send them, and which repositories they speak of. Pure functions; the HTTP
-//! route that feeds them lives in the API. A webhook only makes a poll immediate: nothing it says is believed further.
+//! Authenticates and parses webhooks from GitHub, GitLab and Gitea. These are pure functions; the HTTP route is in the
+//! API.
+//!
+//! A webhook only triggers an immediate poll. Its content is not trusted for anything else.
 
 use http::HeaderMap;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use windlass_protocol::percent;
 
-/// GitHub sends at most 25 MiB.
+/// The maximum size of a webhook body. GitHub sends at most 25 MiB.
 pub const MAX_BODY_BYTES: usize = 25 << 20;
 
-/// Why a webhook is refused.
+/// The reason why a webhook is rejected or ignored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WebhookError {
-    /// No secret is configured: everyone could make the hub poll.
+    /// No secret is configured. Accepting the webhook would let anyone trigger polls.
     #[error("no webhook secret is configured")]
     NoSecret,
-    #[error("header {0} is missing or is no signature")]
+    #[error("the {0} header is missing or malformed")]
     MalformedSignature(&'static str),
-    #[error("the signature does not belong to this body and secret")]
+    #[error("the webhook's signature or token is invalid; check that the sender uses the configured webhook secret")]
     WrongSignature,
-    #[error("the body has more than {limit} bytes")]
+    #[error("the webhook body is larger than {limit} bytes")]
     TooLarge { limit: usize },
-    /// From the right sender, and of no concern: to be answered with 200, since GitLab disables a hook that gets 4xx.
-    #[error("event {0:?} is ignored; only pushes and pull requests count")]
+    /// The webhook is authentic, but its event type is not used. Respond with 200, because GitLab disables a hook that
+    /// gets 4xx responses.
+    #[error("event {0:?} is ignored; only push and pull request events are handled")]
     Event(String),
-    #[error("the event cannot be read: {0}")]
+    #[error("the webhook body is invalid: {0}")]
     Body(String),
 }
 
-/// What an event asks for. Hubs pass it on to their leader: append only.
+/// A parsed webhook event. Hubs forward it to their leader in bincode, so add new variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// The webhook was just created; answer 200.
+    /// A test event that is sent when the webhook is created. Respond with 200.
     Ping,
-    /// Something was pushed.
+    /// A branch or tag was pushed.
     Push(PushHint),
-    /// Something about the pull requests of a repository changed.
+    /// A pull request was opened, changed or closed.
     PullRequest(PullRequestHint),
 }
 
-/// A push: pass each URL and the reference to [`Sources::refresh`](super::Sources::refresh).
+/// The repository and reference of a push event. Pass each URL with the reference to
+/// [`Sources::refresh`](super::Sources::refresh).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushHint {
-    /// Every spelling of the repository's URL in the event, at most four.
+    /// The forms of the repository's URL that the event contains, at most four.
     pub urls: Vec<String>,
-    /// Full name, such as `refs/heads/main`; empty where it may be any.
+    /// The full name of the pushed reference, such as `refs/heads/main`. It is empty if any reference may have changed.
     pub reference: String,
 }
 
-/// A pull request, opened, changed or closed.
+/// The repository in which a pull request was opened, changed or closed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullRequestHint {
-    /// `owner/name`.
+    /// The repository's full name, in the form `owner/name`.
     pub repository: String,
-    /// GitLab's id of the project.
+    /// The project ID, for GitLab only.
     pub project: Option<u64>,
 }
 
-/// Checks who sent a delivery, and reads it. Gitea calls itself GitHub as well, so GitHub comes last.
+/// Authenticates a webhook request and parses its event. GitHub is checked last, because Gitea also sends GitHub's
+/// headers.
 pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event, WebhookError> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     if secret.is_empty() {
@@ -84,14 +89,14 @@ pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event,
         verify_signature(secret, "X-Hub-Signature-256", signature, body)?;
         header("X-GitHub-Event").unwrap_or_default()
     };
-    // A form is signed as it was sent.
+    // The signature covers the form-encoded body, so decode it only after verification.
     let payload =
         body.strip_prefix(b"payload=").map(|form| percent::decode(&String::from_utf8_lossy(form).replace('+', " ")));
     let body = payload.as_ref().map_or(body, String::as_bytes);
     match event {
         "ping" => Ok(Event::Ping),
         "push" => parse_push(body),
-        // Gitea names labels, reviews and pushes apart: `pull_request_sync`.
+        // Gitea has separate event names for labels, reviews and pushes, such as `pull_request_sync`.
         event if event.starts_with("pull_request") => parse_pull_request(body),
         other => Err(unknown(other)),
     }
@@ -101,14 +106,15 @@ fn unknown(event: &str) -> WebhookError {
     WebhookError::Event(event.chars().take(64).collect())
 }
 
-/// Checks an HMAC-SHA-256 over the whole body, in constant time.
+/// Verifies the HMAC-SHA-256 signature of the whole body, in constant time.
 fn verify_signature(secret: &[u8], name: &'static str, digits: Option<&str>, body: &[u8]) -> Result<(), WebhookError> {
     let tag = digits.and_then(decode_hex).ok_or(WebhookError::MalformedSignature(name))?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
     hmac::verify(&key, body, &tag).map_err(|_| WebhookError::WrongSignature)
 }
 
-/// GitLab sends the secret itself. Comparing tags of both takes the same time for every wrong one.
+/// Verifies GitLab's token, which is the secret itself. It compares HMACs of the two values, so the comparison takes
+/// constant time.
 fn verify_token(secret: &[u8], token: Option<&str>) -> Result<(), WebhookError> {
     let token = token.ok_or(WebhookError::MalformedSignature("X-Gitlab-Token"))?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
@@ -119,7 +125,7 @@ fn verify_token(secret: &[u8], token: Option<&str>) -> Result<(), WebhookError> 
 struct PushBody {
     #[serde(rename = "ref")]
     reference: String,
-    /// GitHub and Gitea.
+    /// The repository, in events from GitHub and Gitea.
     #[serde(default)]
     repository: RepositoryBody,
     #[serde(default)]
@@ -195,7 +201,7 @@ struct SystemHookBody {
     project: Option<ProjectBody>,
 }
 
-/// Hooks of a whole GitLab share one header, and name their event in the body.
+/// Parses a GitLab system hook. All system hooks have the same event header, and name the event type in the body.
 fn parse_system_hook(body: &[u8]) -> Result<Event, WebhookError> {
     let SystemHookBody { object_kind, event_name, project } = read(body)?;
     match object_kind.or(event_name).unwrap_or_default().as_str() {
@@ -250,7 +256,7 @@ mod tests {
         deliver(&[("X-Hub-Signature-256", &signature), ("X-GitHub-Event", event)], body)
     }
 
-    /// The example of GitHub's documentation ("Validating webhook deliveries").
+    /// Uses the example from GitHub's documentation ("Validating webhook deliveries").
     #[test]
     fn the_signature_of_the_documentation_verifies() {
         let body = b"Hello, World!";
@@ -309,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_handled_or_broken_is_refused() {
+    fn unhandled_and_malformed_events_are_rejected() {
         assert_eq!(github("issues", b"{}"), Err(WebhookError::Event("issues".to_owned())));
         for broken in [&b"{"[..], b"[]", br#"{"ref":"x","repository":{}}"#, br#"{"ref":1,"repository":{}}"#] {
             assert!(matches!(github("push", broken), Err(WebhookError::Body(_))));
@@ -318,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn pull_requests_of_all_three_name_their_repository() {
+    fn pull_request_events_of_all_providers_name_their_repository() {
         let hint = |project| Ok(Event::PullRequest(PullRequestHint { repository: "acme/shop".to_owned(), project }));
         let body = br#"{"action":"opened","number":2,"pull_request":{},"repository":{"full_name":"acme/shop","id":1}}"#;
         assert_eq!(github("pull_request", body), hint(None));

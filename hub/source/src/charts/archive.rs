@@ -1,4 +1,4 @@
-//! What is in the archive of a chart or an artifact: unpacked in memory as Helm does, never on the disk.
+//! Unpacks the archive of a Helm chart or an OCI artifact. As in Helm, files are unpacked in memory, never to disk.
 
 use std::{fmt, sync::Arc};
 
@@ -7,12 +7,12 @@ use windlass_render::{ArchiveError, ArchiveLimits, Entry, MemoryTree, Tree, Tree
 
 use crate::SourceConfig;
 
-/// An archive, and how it is read.
+/// The digest of an archive, and the layout of its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Archive {
-    /// Its one directory is the root.
+    /// A Helm chart. The archive's single top-level directory becomes the root of the tree.
     Chart(ArchiveDigest),
-    /// Its files stand as they were packed.
+    /// Plain files, which keep the paths that they have in the archive.
     Files(ArchiveDigest),
 }
 
@@ -23,7 +23,7 @@ impl Archive {
     }
 }
 
-/// SHA-256 of an archive.
+/// The SHA-256 digest of an archive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ArchiveDigest([u8; 32]);
 
@@ -32,7 +32,7 @@ impl ArchiveDigest {
         Self(Sha256::digest(content).into())
     }
 
-    /// 64 hexadecimal digits, also after `sha256:`.
+    /// Parses 64 hexadecimal digits, with or without the prefix `sha256:`.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let text = text.strip_prefix("sha256:").unwrap_or(text);
         if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -62,13 +62,13 @@ impl fmt::Debug for ArchiveDigest {
     }
 }
 
-/// The files of a chart; its own directory is the root.
+/// The unpacked files of a chart or an OCI artifact. Paths in a chart are relative to the chart's directory.
 pub(crate) struct ChartTree {
     digest: String,
     files: MemoryTree,
-    /// As it was published: charts that depend on it take it whole.
+    /// The original archive. Charts that depend on this chart include it unchanged.
     pub(crate) archive: Arc<[u8]>,
-    /// What it takes in memory.
+    /// The approximate memory use of the archive and its unpacked files.
     pub(crate) bytes: u64,
 }
 
@@ -79,7 +79,7 @@ impl fmt::Debug for ChartTree {
 }
 
 impl ChartTree {
-    /// Unpacks an archive, or says what is wrong with it.
+    /// Unpacks an archive. Returns an error message if it is invalid or exceeds a limit.
     pub(super) fn unpack(archive: Arc<[u8]>, name: Archive, config: &SourceConfig) -> Result<Self, String> {
         let mut limits = ArchiveLimits {
             file_bytes: config.max_file_bytes,
@@ -93,19 +93,19 @@ impl ChartTree {
                 format!("{file} exceeds limits.source_file_bytes = {}", config.max_file_bytes)
             }
             ArchiveError::TooMany => {
-                format!("it has more entries than limits.tree_files = {}", config.max_tree_entries)
+                format!("the archive has more entries than limits.tree_files = {}", config.max_tree_entries)
             }
             other => other.to_string(),
         })?;
         let mut bytes = u64::try_from(archive.len()).unwrap_or(u64::MAX);
         let mut files = MemoryTree::default();
         for (path, content) in unpacked {
-            // With what a map takes for each.
+            // Add an estimate of the map's overhead per file.
             bytes = bytes.saturating_add(u64::try_from(content.len()).unwrap_or(u64::MAX)).saturating_add(256);
             files.insert(&path, content);
         }
         if is_chart && files.read("Chart.yaml").ok().flatten().is_none() {
-            return Err("it holds no Chart.yaml in its top directory".to_owned());
+            return Err("the archive has no Chart.yaml in its top-level directory".to_owned());
         }
         Ok(Self { digest: format!("{name:?}"), files, archive, bytes })
     }
@@ -120,7 +120,7 @@ impl Tree for ChartTree {
         self.files.list(path)
     }
 
-    /// The archive names the content of all its files.
+    /// Returns an ID made of the archive's digest and the path. The digest covers the content of every file.
     fn object_id(&self, path: &str) -> Result<Option<String>, TreeError> {
         let is_there = self.files.read(path)?.is_some() || self.files.list(path)?.is_some();
         Ok(is_there.then(|| format!("{}/{path}", self.digest)))
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_are_read_as_indexes_write_them() {
+    fn digests_are_parsed_with_and_without_prefix() {
         let digest = ArchiveDigest::of(b"");
         let text = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(digest.to_string(), text);

@@ -1,6 +1,8 @@
-//! OCI artifacts as sources: a tag, a range of versions or a digest names a manifest, and its one layer of files is the tree.
+//! OCI artifacts as sources. A tag, version range or digest selects an OCI manifest, which must have exactly one layer
+//! of files.
 //!
-//! The revision is the digest of the manifest, as in Argo CD: a tag may move, and who goes back means what it named then.
+//! As in Argo CD, the revision is the manifest's digest. A tag can move, and a rollback must restore the earlier
+//! content.
 
 use std::sync::Arc;
 
@@ -14,12 +16,12 @@ use crate::{
     git::{reference::Wanted, resolve::Resolved},
 };
 
-/// It is held in memory; manifests pack to a tenth.
-const LAYER: Limit = Limit { name: "the size of an artifact's layer", bytes: 32 << 20 };
-/// As the specification of registries has it.
+/// The size limit of an artifact's layer, which is loaded into memory. Kubernetes manifests compress to about a tenth.
+const LAYER: Limit = Limit { name: "the size of an OCI artifact layer in bytes", bytes: 32 << 20 };
+/// The maximum length of a tag, from the OCI distribution specification.
 const TAG_MAX: usize = 128;
 const CHART_TYPE: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
-/// What oras, crane and flux push.
+/// The media types of the file layers that `oras`, `crane` and `flux` push.
 const FILE_TYPES: [&str; 4] = [
     "application/vnd.oci.image.layer.v1.tar+gzip",
     "application/vnd.oci.image.layer.v1.tar",
@@ -32,7 +34,8 @@ impl Chart {
         self.is_oci && self.name.is_empty()
     }
 
-    /// What a `targetRevision` asks of it.
+    /// Parses a `targetRevision` for this chart or OCI artifact. For an artifact, `HEAD` or an empty string means
+    /// `latest`.
     pub(crate) fn wanted(&self, text: &str) -> Result<Wanted, SourceError> {
         let text = text.trim();
         match Wanted::parse_version(text) {
@@ -42,14 +45,16 @@ impl Chart {
             Err(_) if is_tag(text) || pinned(text).is_some() => Ok(Wanted::Name(text.to_owned())),
             Err(_) => Err(SourceError::Reference {
                 reference: text.chars().take(200).collect(),
-                reason: "an OCI artifact is named by a tag, a range of versions, or sha256: and 64 digits".to_owned(),
+                reason: "the revision of an OCI artifact must be a tag, a version range, or a digest (sha256: and 64 \
+                     hex digits)"
+                    .to_owned(),
             }),
         }
     }
 }
 
 impl Source<'_> {
-    /// Finds the manifest that is asked for and brings its files here.
+    /// Resolves the revision of an OCI artifact and downloads its layer if it is not cached.
     pub(super) async fn find_artifact(&self, wanted: &Wanted) -> Result<Resolved, SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
         let (began, mut registry) = (Instant::now(), self.registry(self.place.clone()));
@@ -63,9 +68,9 @@ impl Source<'_> {
             return Err(unknown());
         }
         let (digest, layers) = registry.manifest(tag).await?.ok_or_else(unknown)?;
-        let refuse = |reason: String| self.transfer.refuse(format!("the artifact {tag} cannot be used: {reason}"));
+        let refuse = |reason: String| self.transfer.refuse(format!("OCI artifact {tag} cannot be used: {reason}"));
         if pinned(tag).is_some_and(|asked| asked != digest) {
-            return Err(refuse(format!("the registry answers with sha256:{digest}")));
+            return Err(refuse(format!("the registry returned a manifest with a different digest, sha256:{digest}")));
         }
         let (archive, revision) = (content(&layers).map_err(refuse)?, format!("sha256:{digest}"));
         let commit = CommitId::of_archive(&revision, archive);
@@ -83,7 +88,7 @@ impl Source<'_> {
         let key = Key::new(&self.remote.label, archive);
         let keeping = tokio::task::spawn_blocking(move || {
             if ArchiveDigest::of(&layer) != archive.digest() {
-                return Err(format!("its layer is not sha256:{} as announced", archive.digest()));
+                return Err(format!("the downloaded layer does not match its digest sha256:{}", archive.digest()));
             }
             charts.store.add(key, layer, &config).map(drop)
         });
@@ -91,17 +96,17 @@ impl Source<'_> {
     }
 }
 
-/// The layer with the files. Others may stand beside it, such as the provenance of a chart.
+/// Returns the one layer that contains files. Other layers, such as a chart's provenance, are ignored.
 fn content(layers: &[Layer]) -> Result<Archive, String> {
     let holds_files =
         |layer: &&Layer| layer.media_type == CHART_TYPE || FILE_TYPES.contains(&layer.media_type.as_str());
     match layers.iter().filter(holds_files).collect::<Vec<_>>().as_slice() {
         [layer] => {
-            let digest = pinned(&layer.digest).ok_or("the digest of its layer is no SHA-256")?;
+            let digest = pinned(&layer.digest).ok_or("the digest of its layer is not a SHA-256 digest")?;
             Ok(if layer.media_type == CHART_TYPE { Archive::Chart(digest) } else { Archive::Files(digest) })
         }
         found => Err(format!(
-            "it has {} layers of files, and needs one: push a directory, as {}",
+            "it has {} layers of files, but exactly one is required; push a directory with the media type {}",
             found.len(),
             FILE_TYPES[0]
         )),
@@ -112,7 +117,8 @@ fn pinned(text: &str) -> Option<ArchiveDigest> {
     ArchiveDigest::parse(text).filter(|_| text.starts_with("sha256:"))
 }
 
-/// It becomes a segment of a URL. `+` of a version is asked for as `_`.
+/// Returns whether `text` is a valid tag, and so is safe as a URL path segment. `+` is allowed because it is sent as
+/// `_`.
 fn is_tag(text: &str) -> bool {
     let is_word = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     text.len() <= TAG_MAX

@@ -1,8 +1,8 @@
-//! `index.yaml` of a Helm repository: which versions of a chart there are, and where. Pure.
+//! Parses the `index.yaml` of a Helm repository to find a chart's versions and their URLs. Does no I/O.
 //!
-//! The index of a large repository has tens of megabytes, of which one chart is a small part. As Helm writes it, that part can be cut
-//! out by its indentation: in a block mapping whatever belongs to a key stands further right than the key, or is an item of its list.
-//! Only the part is parsed; an index of another form is parsed as a whole.
+//! A large repository's index has tens of megabytes, and one chart is a small part of it. In the format that Helm
+//! writes, that part can be extracted by indentation: every line that belongs to a key is indented further than the
+//! key, or is an item of its list. Only that part is parsed. An index in any other format is parsed in full.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use windlass_protocol::yaml;
 
 use super::archive::ArchiveDigest;
 
-/// A version of a chart.
+/// One published version of a chart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Release {
     pub(super) version: String,
-    /// Where its archive is: a URL, or a path from the repository on.
+    /// The location of the archive: an absolute URL, or a path relative to the repository's URL.
     pub(super) location: String,
     pub(super) digest: Option<ArchiveDigest>,
 }
 
-/// An entry of a chart, as far as it matters here.
+/// The fields that Windlass uses from one version entry in `index.yaml`.
 #[derive(Deserialize)]
 struct Entry {
     version: String,
@@ -29,17 +29,17 @@ struct Entry {
     digest: Option<String>,
 }
 
-/// An index that is written as JSON.
+/// An `index.yaml` in JSON format.
 #[derive(Deserialize)]
 struct JsonIndex<'i> {
     #[serde(borrow, default)]
     entries: BTreeMap<String, &'i RawValue>,
 }
 
-/// The versions of a chart that can be fetched; `None` when the index does not have the chart.
+/// Returns the versions of `chart` that have a download URL, or `None` if the index does not list the chart.
 ///
 /// # Errors
-/// What keeps the index from being read.
+/// Returns a message if the index cannot be parsed.
 pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<Release>>, String> {
     let text = std::str::from_utf8(index).map_err(|_| "index.yaml is not UTF-8".to_owned())?;
     let text = text.trim_start_matches('\u{feff}');
@@ -59,12 +59,12 @@ pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<Release>>
     let mut value = documents.drain(..).next().map(|document| document.value).unwrap_or_default();
     if inside {
         let entries = value.get_mut("entries").map(serde_json::Value::take);
-        value = entries.ok_or("index.yaml has no entries: this is no Helm repository")?;
+        value = entries.ok_or("index.yaml has no entries field; check that the URL points to a Helm repository")?;
     }
     let Some(entries) = value.get_mut(chart).map(serde_json::Value::take) else { return Ok(None) };
     match entries {
         serde_json::Value::Array(entries) => Ok(Some(listed(entries))),
-        _ => Err(format!("index.yaml cannot be read: its entry {chart:?} is no list")),
+        _ => Err(format!("index.yaml cannot be read: the entry for chart {chart:?} is not a list")),
     }
 }
 
@@ -72,14 +72,15 @@ fn unreadable(error: &dyn std::fmt::Display) -> String {
     format!("index.yaml cannot be read: {error}")
 }
 
-/// Helm takes a key that stands twice from its later place.
+/// The YAML options for an index. As in Helm, the last of two duplicate keys wins.
 const OPTIONS: yaml::Options = yaml::Options {
     dialect: yaml::Dialect::Sigs,
     duplicates: yaml::DuplicateKeys::LastWins,
     limits: yaml::Limits { bytes: 16 << 20, depth: 128, documents: 1, nodes: 4_000_000, copied_bytes: 64 << 20 },
 };
 
-/// As Helm does, entries that are none are passed over: one of them must not hold up all others.
+/// Converts index entries to chart versions. As in Helm, invalid entries are skipped so that they do not block the
+/// valid ones.
 fn listed(entries: Vec<serde_json::Value>) -> Vec<Release> {
     let read = entries.into_iter().filter_map(|entry| serde_json::from_value::<Entry>(entry).ok());
     let release = |entry: Entry| {
@@ -90,14 +91,14 @@ fn listed(entries: Vec<serde_json::Value>) -> Vec<Release> {
     read.filter_map(release).collect()
 }
 
-/// The part of an index that is about one chart.
+/// The result of extracting one chart's entries from an index by indentation.
 #[derive(Debug, PartialEq, Eq)]
 enum Cut {
-    /// A mapping with the chart's key alone.
+    /// A YAML mapping that contains only the chart's key.
     Part(String),
     /// The chart is not in the index.
     Absent,
-    /// The index has another form than Helm's.
+    /// The index is not in the format that Helm writes, so it must be parsed in full.
     Unknown,
 }
 
@@ -112,7 +113,7 @@ fn cut(text: &str, chart: &str) -> Cut {
     for line in lines {
         let column = indent(line);
         if !says_something(line) {
-            // It may be a line of a text.
+            // A blank line or a line that starts with `#` can be part of a block scalar, so keep it.
             if !part.is_empty() {
                 part.push_str(line.get(column.min(own.unwrap_or_default())..).unwrap_or_default());
             }
@@ -159,7 +160,7 @@ mod tests {
         expect.iter().map(|(version, location)| ((*version).to_owned(), (*location).to_owned())).collect()
     }
 
-    /// As `helm repo index` writes it, with what may mislead a reader of lines.
+    /// Returns an index in the format of `helm repo index`, with lines that could mislead a line-based parser.
     fn index() -> String {
         format!(
             "apiVersion: v1\nentries:\n  nginx:\n  - version: 9.9.9\n    urls: [n.tgz]\n  redis:\n  - apiVersion: v2\n    \
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn other_forms_of_an_index_are_read_as_a_whole() {
+    fn an_index_in_another_format_is_parsed_in_full() {
         let expect = pairs(&[("1.0.0", "r.tgz")]);
         for index in [
             "entries: {redis: [{version: 1.0.0, urls: [r.tgz]}]}",
@@ -195,12 +196,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_index_says_so() {
+    fn an_invalid_index_is_an_error() {
         for (index, words) in [
             ("<!DOCTYPE html>\n<html></html>\n", "index.yaml"),
             ("apiVersion: v1\n", "no entries"),
             ("entries:\n  redis:\n  - version: \"1.0.0\n", "cannot be read"),
-            ("entries:\n  redis: 7\n", "is no list"),
+            ("chart \"redis\" is not a list", "is no list"),
             ("{\"entries\": ", "cannot be read"),
         ] {
             let error = releases(index.as_bytes(), "redis").unwrap_err();

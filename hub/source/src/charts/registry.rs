@@ -1,7 +1,8 @@
-//! Charts in OCI registries: the tags of a repository are the versions, and one layer of a tag's manifest is the archive.
+//! A client for OCI registries. A repository's tags are the chart's versions, and one layer of a tag's manifest is the
+//! archive.
 //!
-//! Four requests make up the protocol. They go through the hub's own client, since no crate for it takes one: only so the guard on
-//! addresses, the limits and the rules for credentials hold.
+//! The protocol needs only four requests. They use the hub's own HTTP client, which existing OCI crates do not accept,
+//! so that the address restrictions, limits and credential rules apply.
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use reqwest::Url;
@@ -13,22 +14,23 @@ use super::{
 };
 use crate::{Credentials, SourceError, network::http::refusal};
 
-/// Pages of tags that are read.
+/// The maximum number of pages that are read from a registry's tag list.
 const PAGES_MAX: usize = 1_000;
-/// Honest manifests and tokens have a few kilobytes; registries take manifests of up to 4 MiB.
-const MANIFEST: Limit = Limit { name: "the size of a manifest", bytes: 4 << 20 };
+/// The size limit of an OCI manifest or a token response. Both usually have a few kilobytes, but registries accept
+/// manifests of up to 4 MiB.
+const MANIFEST: Limit = Limit { name: "the size of an OCI manifest in bytes", bytes: 4 << 20 };
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCKER_MANIFEST_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 const CHART_TYPES: [&str; 2] = ["application/vnd.cncf.helm.chart.content.v1.tar+gzip", "application/tar+gzip"];
 
-/// One repository of a registry, for one operation.
+/// A client for one repository in an OCI registry. It is used for a single operation.
 pub(super) struct Registry<'a> {
     transfer: &'a Transfer<'a>,
     credentials: Option<&'a Credentials>,
-    /// `https://registry.example.com/charts/redis`.
+    /// The repository's URL, such as `https://registry.example.com/charts/redis`.
     place: Url,
-    /// What the registry has asked for.
+    /// The `Authorization` header value, once the registry has sent an authentication challenge.
     authorization: Option<String>,
 }
 
@@ -59,22 +61,22 @@ struct Token {
 impl<'a> Registry<'a> {
     pub(super) fn new(transfer: &'a Transfer<'a>, credentials: Option<&'a Credentials>, place: Url) -> Self {
         let mut place = place;
-        // Images of Docker Hub are named by another host than the one that has them.
+        // Docker Hub serves its API from a different host than the one in image names.
         if matches!(place.host_str(), Some("docker.io" | "index.docker.io")) {
-            // Only a URL without a host refuses one.
+            // `set_host` only fails for a URL that cannot have a host.
             let _ = place.set_host(Some("registry-1.docker.io"));
         }
         Self { transfer, credentials, place, authorization: None }
     }
 
-    /// Whether it answers, and takes the credentials.
+    /// Checks that the registry is reachable and accepts the credentials.
     pub(super) async fn check(&mut self) -> Result<(), SourceError> {
         let url = self.url("/v2/")?;
         let answer = self.get(url, HeaderMap::new(), MANIFEST).await?;
         self.expect(&answer)
     }
 
-    /// All versions; `+` stands as `_` in a tag.
+    /// Returns all tags as versions. Tags cannot contain `+`, so each `_` is converted back to `+`.
     pub(super) async fn versions(&mut self) -> Result<Vec<String>, SourceError> {
         let config = self.transfer.config;
         let mut left = config.max_listing_bytes;
@@ -89,27 +91,30 @@ impl<'a> Registry<'a> {
             let page: Tags = self.read(&answer.content)?;
             versions.extend(page.tags.into_iter().flatten().map(|tag| tag.replace('_', "+")));
             next = following(&answer.headers).and_then(|target| answer.url.join(target).ok());
-            // Pages of another server would be asked for with this one's token.
+            // Following a link to another server would send it this registry's token.
             if next.as_ref().is_some_and(|next| next.origin() != self.place.origin()) {
-                return Err(self.transfer.refuse("the registry continues its tags on another server"));
+                return Err(self
+                    .transfer
+                    .refuse("the registry links to another server for the next page of tags, which is not allowed"));
             }
         }
         Err(self.transfer.refuse(format!("the chart has more than {PAGES_MAX} pages of tags")))
     }
 
-    /// The archive of a version; `None` when there is no such tag.
+    /// Returns the digest of a chart version's archive, or `None` if the tag does not exist.
     pub(super) async fn archive(&mut self, version: &str) -> Result<Option<ArchiveDigest>, SourceError> {
         let Some((_, layers)) = self.manifest(version).await? else { return Ok(None) };
         let chart = layers.iter().find(|layer| CHART_TYPES.contains(&layer.media_type.as_str()));
         let digest = chart.and_then(|layer| ArchiveDigest::parse(&layer.digest));
-        digest.map(Some).ok_or_else(|| self.transfer.refuse(format!("{} {version} is no Helm chart", self.name())))
+        digest.map(Some).ok_or_else(|| self.transfer.refuse(format!("{} {version} is not a Helm chart", self.name())))
     }
 
-    /// The digest of what a tag or a digest names, as it is computed here, and its layers; `None` when there is no such thing.
+    /// Fetches the OCI manifest for a tag or digest. Returns its locally computed digest and its layers, or `None` if
+    /// it does not exist.
     pub(super) async fn manifest(&mut self, name: &str) -> Result<Option<(ArchiveDigest, Vec<Layer>)>, SourceError> {
         let url = self.url(&format!("/v2/{}/manifests/{}", self.name(), name.replace('+', "_")))?;
         let mut accepted = with_header(header::ACCEPT, MANIFEST_TYPE);
-        // Of what is not accepted a registry says that it is not there.
+        // A registry returns 404 for a manifest whose media type is not in `Accept`.
         for other in [DOCKER_MANIFEST_TYPE, INDEX_TYPE] {
             accepted.append(header::ACCEPT, HeaderValue::from_static(other));
         }
@@ -138,7 +143,7 @@ impl<'a> Registry<'a> {
 
     fn read<'c, T: Deserialize<'c>>(&self, content: &'c [u8]) -> Result<T, SourceError> {
         serde_json::from_slice(content)
-            .map_err(|error| self.transfer.refuse(format!("the answer of the registry cannot be read: {error}")))
+            .map_err(|error| self.transfer.refuse(format!("failed to parse the registry's response: {error}")))
     }
 
     fn expect(&self, answer: &Answer) -> Result<(), SourceError> {
@@ -149,7 +154,7 @@ impl<'a> Registry<'a> {
         Err(refusal(self.transfer.label, subject.as_deref(), answer.status))
     }
 
-    /// Asks, and once more with what the registry wants to see.
+    /// Sends a GET request. After the first 401 response, authenticates and repeats the request once.
     async fn get(&mut self, url: Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
         let answer = self.ask(&url, headers.clone(), limit).await?;
         if answer.status != StatusCode::UNAUTHORIZED || self.authorization.is_some() {
@@ -165,18 +170,20 @@ impl<'a> Registry<'a> {
         self.transfer.get(Wish { url, headers, authorization: &authorization, limit }).await
     }
 
-    /// What the registry's challenge asks for: the credentials themselves, or a token of the service that it names.
+    /// Returns the `Authorization` value for the registry's challenge. For a `Bearer` challenge, this is a token from
+    /// the service that the challenge names; otherwise it is the credentials themselves.
     async fn authorize(&self, headers: &HeaderMap) -> Result<Option<String>, SourceError> {
         let own = || self.credentials.and_then(|credentials| credentials.authorizations().into_iter().last());
         let challenges = headers.get_all(header::WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let bearer = challenges.filter_map(|challenge| strip_scheme(challenge, "bearer")).next();
         let Some(parameters) = bearer.map(parameters) else { return Ok(own()) };
         let value = |name: &str| parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
-        let mut realm = value("realm")
-            .and_then(|realm| Url::parse(realm).ok())
-            .ok_or_else(|| self.transfer.refuse("the registry asks for a token and does not say where there is one"))?;
+        let mut realm = value("realm").and_then(|realm| Url::parse(realm).ok()).ok_or_else(|| {
+            self.transfer
+                .refuse("the registry requires a token, but its WWW-Authenticate header has no valid realm URL")
+        })?;
         if self.place.scheme() == "https" && realm.scheme() != "https" {
-            return Err(self.transfer.refuse("the registry sends for a token to an insecure address"));
+            return Err(self.transfer.refuse("the registry uses https, but its token service has an insecure URL"));
         }
         let asked = [("service", value("service")), ("scope", value("scope"))];
         realm.query_pairs_mut().extend_pairs(asked.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))));
@@ -187,18 +194,18 @@ impl<'a> Registry<'a> {
         self.expect(&answer)?;
         let Token { token, access_token } = self.read(&answer.content)?;
         let token = token.or(access_token).filter(|token| !token.is_empty());
-        let token = token.ok_or_else(|| self.transfer.refuse("the service for tokens gives none"))?;
+        let token = token.ok_or_else(|| self.transfer.refuse("the registry's token service returned no token"))?;
         Ok(Some(format!("Bearer {token}")))
     }
 }
 
-/// The rest of a challenge of this scheme.
+/// Returns the parameters of a `WWW-Authenticate` challenge if it uses `scheme`.
 fn strip_scheme<'c>(challenge: &'c str, scheme: &str) -> Option<&'c str> {
     let (name, rest) = challenge.trim_start().split_once(' ')?;
     name.eq_ignore_ascii_case(scheme).then_some(rest)
 }
 
-/// `name="value"` with commas between them, which quoted values may hold, too.
+/// Parses comma-separated `name="value"` pairs. Quoted values can contain commas.
 fn parameters(text: &str) -> Vec<(String, String)> {
     let mut parameters = Vec::new();
     let mut rest = text;
@@ -215,7 +222,7 @@ fn parameters(text: &str) -> Vec<(String, String)> {
     parameters
 }
 
-/// The next page, from a header such as `</v2/redis/tags/list?last=1.0.0&n=100>; rel="next"`.
+/// Returns the URL of the next page from a `Link` header such as `</v2/redis/tags/list?last=1.0.0&n=100>; rel="next"`.
 fn following(headers: &HeaderMap) -> Option<&str> {
     let links = headers.get_all(header::LINK).iter().filter_map(|value| value.to_str().ok());
     let mut next = links.filter_map(|link| {
@@ -230,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn challenges_are_taken_apart() {
+    fn authentication_challenges_are_parsed() {
         let challenge =
             "Bearer realm=\"https://auth.example/token\",service=\"registry\", scope=\"repository:a/b:pull,push\"";
         let found = parameters(strip_scheme(challenge, "bearer").unwrap());

@@ -1,4 +1,5 @@
-//! One question to the repository of a chart: its index or its registry is asked, and the archive is fetched unless it is here.
+//! Looks up a chart version in a Helm repository's index or in an OCI registry, and downloads the archive if it is not
+//! cached.
 
 use std::{
     collections::BTreeMap,
@@ -27,10 +28,10 @@ use crate::{
     network::http::refusal,
 };
 
-/// Archives of charts have a few hundred kilobytes, with all their dependencies some megabytes.
-const ARCHIVE: Limit = Limit { name: "the size of a chart's archive", bytes: 32 << 20 };
+/// The size limit of a chart archive. Most have a few hundred kilobytes, or a few megabytes with dependencies.
+const ARCHIVE: Limit = Limit { name: "the size of a chart archive in bytes", bytes: 32 << 20 };
 
-/// One chart of a repository, for one operation.
+/// A client for one chart in a Helm repository or an OCI registry. It is used for a single operation.
 pub(super) struct Source<'a> {
     pub(super) backend: &'a Backend,
     pub(super) remote: &'a Remote,
@@ -60,7 +61,7 @@ impl Source<'_> {
         let path = format!("{}/{}", place.path().trim_end_matches('/'), self.chart.name.trim_matches('/'));
         place.set_path(&path);
         let mut registry = self.registry(place);
-        // The very version first: a tag is cheaper to look up than thousands to list.
+        // Try the exact tag first: one lookup is cheaper than listing thousands of tags.
         let exact = match wanted {
             Wanted::Name(version) => registry.archive(version).await?.map(|archive| (version.clone(), archive)),
             _ => None,
@@ -78,7 +79,7 @@ impl Source<'_> {
         Ok((version, archive, began))
     }
 
-    /// Has an archive of a registry here.
+    /// Downloads a chart archive from a registry if it is not cached, and records it for `version`.
     async fn bring(
         &self,
         registry: &mut Registry<'_>,
@@ -120,33 +121,36 @@ impl Source<'_> {
         Ok((version.to_owned(), archive, began))
     }
 
-    /// Fetches the archive of a release from where the index says.
+    /// Downloads the archive of a chart version from the URL in the index.
     async fn fetch(&self, release: &Release) -> Result<ArchiveDigest, SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
         let mut place = self.place.clone();
-        // Relative to the repository, not to what is above its last part.
+        // The trailing slash makes a relative URL resolve against the repository, not against its parent directory.
         place.set_path(&format!("{}/", place.path().trim_end_matches('/')));
         let url = place.join(&release.location);
-        let url = url.map_err(|error| self.refuse(&release.version, &format!("its URL in the index: {error}")))?;
+        let url =
+            url.map_err(|error| self.refuse(&release.version, &format!("its URL in index.yaml is invalid: {error}")))?;
         if url.scheme() == "oci" {
             return self.fetch_elsewhere(release).await;
         }
         let answer = self.get(&url, HeaderMap::new(), ARCHIVE).await?;
         if !answer.status.is_success() {
-            // What stands behind `?` may be a signature that opens the file.
+            // Omit the query from the message: it can contain a signature that grants access to the file.
             let shown = url.as_str().split('?').next().unwrap_or_default();
-            return Err(self.refuse(&release.version, &format!("{shown} answered {}", answer.status)));
+            return Err(self.refuse(&release.version, &format!("{shown} returned HTTP {}", answer.status)));
         }
         self.keep(&release.version, answer.content, release.digest).await
     }
 
-    /// Some indexes lead to a registry: `oci://registry.example.com/charts/redis:1.2.3`.
+    /// Downloads an archive whose index entry points to an OCI registry, such as
+    /// `oci://registry.example.com/charts/redis:1.2.3`.
     async fn fetch_elsewhere(&self, release: &Release) -> Result<ArchiveDigest, SourceError> {
         let location = release.location.strip_prefix("oci://").unwrap_or(&release.location);
         let (place, tag) =
             location.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((location, &release.version));
         let place = Url::parse(&format!("https://{place}"));
-        let place = place.map_err(|error| self.refuse(&release.version, &format!("its URL in the index: {error}")))?;
+        let place = place
+            .map_err(|error| self.refuse(&release.version, &format!("its URL in index.yaml is invalid: {error}")))?;
         let credentials = self.remote.credentials.as_ref().filter(|_| self.chart.passes_credentials);
         let mut registry = Registry::new(&self.transfer, credentials, place);
         let archive = registry.archive(tag).await?;
@@ -155,7 +159,7 @@ impl Source<'_> {
         self.keep(&release.version, content, Some(archive)).await
     }
 
-    /// Unpacks what came, after a look at its digest.
+    /// Checks a downloaded archive against the expected digest, then unpacks and caches it. Returns its digest.
     async fn keep(
         &self,
         version: &str,
@@ -167,7 +171,7 @@ impl Source<'_> {
         let keeping = tokio::task::spawn_blocking(move || {
             let digest = ArchiveDigest::of(&content);
             if let Some(expected) = expected.filter(|expected| *expected != digest) {
-                return Err(format!("its digest is sha256:{digest}, and not sha256:{expected} as announced"));
+                return Err(format!("its digest is sha256:{digest}, but the repository lists sha256:{expected}"));
             }
             charts.store.add(Key::new(&label, Archive::Chart(digest)), content, &config).map(|_| digest)
         });
@@ -182,13 +186,14 @@ impl Source<'_> {
         );
     }
 
-    /// When the index was read, at `since` or later, and what it says of the chart; nothing if the chart is not in it.
+    /// Returns the time at which the index was requested and the chart's versions, or `None` if the index does not list
+    /// the chart. The index is requested again if the cached copy is older than `since`.
     pub(super) async fn releases(&self, since: Instant) -> Result<(Instant, Option<Arc<[Release]>>), SourceError> {
         let index = self.backend.charts().index(self.remote);
         let mut index = index.lock().await;
         if index.as_ref().is_none_or(|index| index.began < since) {
             let began = self.read_index(&mut index).await?;
-            // Whoever follows another chart of it looks at the same reading.
+            // Wake the pollers of this repository's other charts, so that they use the same download.
             let listings = &self.backend.mirror(self.remote).listings;
             listings.share(self.remote.fingerprint(), began, &Arc::default());
         } else {
@@ -210,7 +215,8 @@ impl Source<'_> {
         Ok((index.began, found))
     }
 
-    /// Reads the index, unless it is still the last one; says when that began.
+    /// Downloads `index.yaml` unless the server reports that it is unchanged. Returns the time at which the request
+    /// started.
     async fn read_index(&self, index: &mut Option<Index>) -> Result<Instant, SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
         let began = Instant::now();
@@ -247,7 +253,8 @@ impl Source<'_> {
         Ok(began)
     }
 
-    /// Asks a web server. Credentials go to the repository's own, and to others only if that is wanted.
+    /// Sends a GET request, trying each form of the credentials. Credentials are sent to servers other than the
+    /// repository's only if `passCredentials` is set.
     async fn get(&self, url: &Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
         let mut forms =
             self.remote.credentials.iter().flat_map(Credentials::authorizations).map(Some).collect::<Vec<_>>();
@@ -283,7 +290,7 @@ impl Source<'_> {
             repository: self.remote.label.clone(),
             chart: self.chart.name.clone(),
             version: if *wanted == Wanted::Head {
-                "that is no pre-release".to_owned()
+                "that is not a pre-release".to_owned()
             } else {
                 format!("{:?}", wanted.text())
             },

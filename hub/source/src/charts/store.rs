@@ -1,4 +1,4 @@
-//! Archives of charts that were fetched: on the disk as they came, and unpacked in memory while they are in use. Both are only caches.
+//! A cache of downloaded chart archives: the original archives on disk, and the recently used ones unpacked in memory.
 
 use std::{
     collections::VecDeque,
@@ -14,12 +14,13 @@ use windlass_store::disk;
 use super::archive::{Archive, ArchiveDigest, ChartTree};
 use crate::SourceConfig;
 
-/// Of all archives on the disk: a thousand large ones.
+/// The size limit of all archives on disk. It is enough for a thousand large charts.
 const DISK_BYTES_MAX: u64 = 1 << 30;
-/// Of all charts that are unpacked: what most fleets deploy at a time.
+/// The size limit of all unpacked charts in memory. It is enough for the charts that most fleets deploy at one time.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
-/// Whose archive, and which. What one repository has given is never read for another one, which may only know its digest.
+/// The cache key of an archive: its digest and the repository that served it. Another repository therefore cannot
+/// obtain a private archive just by listing its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Key {
     name: blake3::Hash,
@@ -37,7 +38,7 @@ impl Key {
 #[derive(Debug)]
 pub(super) struct Store {
     directory: PathBuf,
-    /// The one that was used last comes last.
+    /// The unpacked charts, least recently used first.
     unpacked: Mutex<VecDeque<(Key, Arc<ChartTree>)>>,
 }
 
@@ -46,7 +47,7 @@ impl Store {
         Self { directory: config.data_dir.join("charts"), unpacked: Mutex::default() }
     }
 
-    /// The files of a chart, if its archive is here. Works on the disk unless it is in memory.
+    /// Returns the files of a cached chart. Blocks on disk I/O if the chart is not in memory.
     pub(super) fn open(&self, key: Key, config: &SourceConfig) -> Option<Arc<ChartTree>> {
         if let Some(tree) = self.unpacked(key) {
             return Some(tree);
@@ -55,16 +56,16 @@ impl Store {
         let archive = fs::read(&path).ok()?;
         let whole = Some(archive).filter(|archive| ArchiveDigest::of(archive) == key.archive.digest());
         let Some(tree) = whole.and_then(|archive| ChartTree::unpack(archive.into(), key.archive, config).ok()) else {
-            // Cut off by the end of a process, or damaged since.
+            // The file was truncated by a crash, or was corrupted later.
             let _ = fs::remove_file(&path);
             return None;
         };
-        // What was used last goes last; a cache that forgets too early costs a download.
+        // Eviction goes by modification time. A failure to update it costs at most another download.
         let _ = File::options().append(true).open(&path).and_then(|file| file.set_modified(SystemTime::now()));
         Some(self.hold(key, tree))
     }
 
-    /// The files of a chart, if they are in memory.
+    /// Returns the files of a chart if they are in memory, and marks the chart as recently used.
     pub(super) fn unpacked(&self, key: Key) -> Option<Arc<ChartTree>> {
         let mut unpacked = self.lock();
         let at = unpacked.iter().rposition(|(held, _)| *held == key)?;
@@ -74,14 +75,14 @@ impl Store {
         Some(tree)
     }
 
-    /// Unpacks a new archive and keeps it. Works on the disk.
+    /// Unpacks a downloaded archive and adds it to the cache. Blocks on disk I/O.
     ///
     /// # Errors
-    /// What is wrong with the archive.
+    /// Returns a message if the archive is invalid or exceeds a limit.
     pub(super) fn add(&self, key: Key, archive: Vec<u8>, config: &SourceConfig) -> Result<Arc<ChartTree>, String> {
         let tree = ChartTree::unpack(archive.into(), key.archive, config)?;
         if let Err(error) = self.write(key, &tree.archive) {
-            tracing::warn!(%error, "an archive of a chart cannot be kept: it is fetched again when it is needed");
+            tracing::warn!(%error, "failed to cache a chart archive on disk; it will be downloaded again when needed");
         }
         Ok(self.hold(key, tree))
     }
@@ -105,7 +106,8 @@ impl Store {
             return Err(io::Error::other("the disk is full"));
         }
         make_room(&self.directory, DISK_BYTES_MAX.saturating_sub(size))?;
-        // Two writers write the same; what a crash leaves does not fit its digest.
+        // The write need not be atomic: concurrent writers write the same bytes, and a partial file fails the digest
+        // check.
         fs::write(self.path(key), archive)
     }
 
@@ -118,7 +120,7 @@ impl Store {
     }
 }
 
-/// Removes what was not used for longest until the rest has no more than `bytes`.
+/// Deletes the least recently used files in `directory` until their total size is at most `bytes`.
 fn make_room(directory: &Path, bytes: u64) -> io::Result<()> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -145,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_used_for_longest_goes_first() {
+    fn the_least_recently_used_archive_is_evicted_first() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         for (age, name) in [(30, "b"), (20, "a"), (10, "c")] {

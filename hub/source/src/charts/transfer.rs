@@ -1,4 +1,5 @@
-//! Downloads from the servers of charts: bounded in time, rate and size. Whoever asks says which servers see credentials.
+//! HTTP downloads from chart servers, with limits on time, rate and size. The caller decides which servers receive
+//! credentials.
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use reqwest::{Response, Url};
@@ -6,41 +7,41 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{SourceConfig, SourceError, network::http::describe};
 
-/// Redirects that are followed, as for Git.
+/// The maximum number of redirects to follow. Git requests have the same limit.
 const REDIRECTS_MAX: usize = 5;
 
-/// How one repository's servers are asked.
+/// The HTTP clients and limits for downloads on behalf of one Helm repository.
 pub(super) struct Transfer<'a> {
     pub(super) label: &'a str,
     pub(super) config: &'a SourceConfig,
-    /// For the repository's own server, with its certificate and what else it wants.
+    /// The repository's URL, and the client with the repository's TLS settings.
     pub(super) own: (&'a Url, reqwest::Client),
-    /// For those that it sends to.
+    /// The client for other servers that the repository redirects or links to.
     pub(super) others: reqwest::Client,
 }
 
-/// One file that is wanted.
+/// A request to download one file.
 pub(super) struct Wish<'w> {
     pub(super) url: &'w Url,
     pub(super) headers: HeaderMap,
-    /// `Authorization` for a URL, which may be one that the server redirects to.
+    /// Returns the `Authorization` value for a URL. It is called again for each redirect target.
     pub(super) authorization: &'w (dyn Fn(&Url) -> Option<String> + Send + Sync),
     pub(super) limit: Limit,
 }
 
-/// Bytes that are taken, and the limit that says so.
+/// The maximum size of a response body, and the name of that limit for error messages.
 #[derive(Clone, Copy)]
 pub(super) struct Limit {
     pub(super) name: &'static str,
     pub(super) bytes: u64,
 }
 
-/// A server's answer; the content only of one that is a success.
+/// An HTTP response. `content` is empty unless the status is 2xx.
 pub(super) struct Answer {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) content: Vec<u8>,
-    /// Where it came from in the end.
+    /// The final URL, after redirects.
     pub(super) url: Url,
 }
 
@@ -53,7 +54,8 @@ impl Transfer<'_> {
             let target = response.headers().get(header::LOCATION).and_then(|target| target.to_str().ok());
             if status.is_redirection() && status != StatusCode::NOT_MODIFIED {
                 let next = target.and_then(|target| url.join(target).ok());
-                let next = next.ok_or_else(|| self.refuse("the server redirects to nowhere"))?;
+                let next =
+                    next.ok_or_else(|| self.refuse("the server sent a redirect without a valid Location header"))?;
                 let is_weaker = url.scheme() == "https" && next.scheme() != "https";
                 if is_weaker || !matches!(next.scheme(), "http" | "https") {
                     return Err(self.refuse("the server redirects to an insecure address"));
@@ -65,7 +67,7 @@ impl Transfer<'_> {
             let content = if status.is_success() { self.receive(response, wish.limit).await? } else { Vec::new() };
             return Ok(Answer { status, headers, content, url });
         }
-        Err(self.refuse("the server redirects too often"))
+        Err(self.refuse("the server sent too many redirects"))
     }
 
     async fn ask(&self, url: &Url, wish: &Wish<'_>) -> Result<Response, SourceError> {
@@ -75,7 +77,7 @@ impl Transfer<'_> {
         if let Some(value) = (wish.authorization)(url) {
             let mut value = HeaderValue::from_str(&value).map_err(|_| SourceError::Unauthorized {
                 repository: self.label.to_owned(),
-                reason: "the credentials hold characters that no HTTP header can carry".to_owned(),
+                reason: "the credentials contain characters that are not allowed in an HTTP header".to_owned(),
             })?;
             value.set_sensitive(true);
             request = request.header(header::AUTHORIZATION, value);
@@ -85,12 +87,14 @@ impl Transfer<'_> {
         sent.map_err(|error| {
             let reason = describe(&error);
             let speaks_http = url.scheme() == "https" && reason.contains("InvalidContentType");
-            let tip = "; a registry that speaks http needs insecureOCIForceHttp in its repository (`windlass repo add --insecure-oci-force-http`)";
+            let tip = "; if the registry uses plain HTTP, set insecureOCIForceHttp on the repository (`windlass repo \
+                 add --insecure-oci-force-http`)";
             self.unreachable(if speaks_http { reason + tip } else { reason })
         })
     }
 
-    /// Of each window of time, a part of the content has to come.
+    /// Reads a response body. Fails if it exceeds `limit`, or if fewer than `stall_min_bytes` arrive in one
+    /// `stall_window`.
     async fn receive(&self, mut response: Response, limit: Limit) -> Result<Vec<u8>, SourceError> {
         let mut content = Vec::new();
         let (mut window, mut before) = (Instant::now() + self.config.stall_window, 0);
@@ -127,7 +131,7 @@ impl Transfer<'_> {
     }
 }
 
-/// One header.
+/// Returns a header map that contains only the given header.
 pub(super) fn with_header(name: HeaderName, value: &'static str) -> HeaderMap {
     HeaderMap::from_iter([(name, HeaderValue::from_static(value))])
 }

@@ -1,4 +1,4 @@
-//! How a repository's server is reached and believed, and what is shown to it besides a password.
+//! Connection settings of a repository: TLS, proxy, SSH keys, GitHub App and Git LFS.
 
 use std::{fmt, sync::Arc};
 
@@ -7,30 +7,31 @@ use windlass_generate::provider::GithubApp;
 
 use crate::TlsOptions;
 
-/// What Secrets and ConfigMaps say of one repository. Texts are empty where nothing is said. `Debug` shows nothing.
+/// The connection settings of one repository, from its Secret and Argo CD's ConfigMaps. Unset strings are empty.
+/// `Debug` prints no fields, because some are secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// `is_unverified` holds for the host key of ssh, too.
+    /// The TLS settings. `is_unverified` also disables SSH host key verification.
     pub tls: TlsOptions,
-    /// Authorities that are trusted for this server beside those of the system (PEM).
+    /// CA certificates (PEM) that are trusted for this server in addition to the system's.
     pub roots: Arc<str>,
-    /// Instead of the environment's; may hold a password.
+    /// A proxy URL that overrides the proxy from the environment. It can contain a password.
     pub proxy: String,
     pub no_proxy: String,
     pub ssh_key: Arc<str>,
     pub known_hosts: Arc<str>,
     pub installation: Option<Arc<Installation>>,
-    /// Pointers of Git LFS read as what they point to.
+    /// Whether Git LFS is enabled. If so, reading an LFS pointer file returns the content that it points to.
     pub has_lfs: bool,
 }
 
-/// A GitHub App where it is installed.
+/// A GitHub App installation that is used to authenticate to a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Installation {
     pub app: GithubApp,
-    /// GitHub is asked for it where it is empty.
+    /// The installation ID. If it is empty, it is looked up through GitHub's API.
     pub id: String,
-    /// URL of GitHub's API.
+    /// The base URL of GitHub's API.
     pub api: String,
 }
 
@@ -41,7 +42,8 @@ impl fmt::Debug for Access {
 }
 
 impl Access {
-    /// For servers that the repository's own sends to: the same way there, and nothing else.
+    /// Returns the settings for other servers that the repository redirects to: the same proxy, but no credentials or
+    /// TLS settings.
     pub(crate) fn for_others(&self) -> Self {
         Self { proxy: self.proxy.clone(), no_proxy: self.no_proxy.clone(), ..Self::default() }
     }
@@ -53,10 +55,11 @@ impl Access {
         let scheme = if self.proxy.contains("://") { "" } else { "http://" };
         let url = Url::parse(&format!("{scheme}{}", self.proxy)).ok();
         let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
-        url.map(Some).ok_or_else(|| "its proxy must be a URL with http:// or https://".to_owned())
+        url.map(Some).ok_or_else(|| "the repository's proxy must be an http:// or https:// URL".to_owned())
     }
 
-    /// Of all that it says: what one was let in with must not open a mirror to another.
+    /// Returns a hash of all settings. It is part of cache keys, so that access granted with one set of keys is never
+    /// reused for another.
     pub(crate) fn digest(&self) -> [u8; 32] {
         let Self { tls, roots, proxy, no_proxy, ssh_key, known_hosts, installation, has_lfs } = self;
         let mut parts: Vec<&str> = vec![roots, proxy, no_proxy, ssh_key, known_hosts];

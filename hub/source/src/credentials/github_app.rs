@@ -1,4 +1,4 @@
-//! Signs as a GitHub App: a JSON web token (RS256) that is good for ten minutes.
+//! Creates the short-lived JSON Web Token (RS256) that authenticates a GitHub App.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,25 +11,25 @@ use serde_json::json;
 use windlass_generate::provider::GithubApp;
 use windlass_protocol::time::Millis;
 
-/// GitHub's clock may be behind ours, as its documentation advises.
+/// How far the token's issue time is backdated. GitHub recommends this to allow for clock drift.
 const CLOCK_SKEW_SECONDS: u64 = 60;
-/// GitHub takes no more than 600 from the time of issue.
+/// The token's lifetime from its issue time. GitHub accepts at most 600 seconds.
 const LIFE_SECONDS: u64 = 540;
 
-/// The value of `Authorization`, or what is wrong with the key.
+/// Returns the `Authorization` header value for a GitHub App, or an error message if its private key is unusable.
 pub(crate) fn bearer(app: &GithubApp, now: Millis) -> Result<String, String> {
-    let key = key(&app.private_key).ok_or("githubAppPrivateKey is no RSA private key in PEM form")?;
+    let key = key(&app.private_key).ok_or("githubAppPrivateKey is not an RSA private key in PEM format")?;
     let issued = (now.0 / 1000).saturating_sub(CLOCK_SKEW_SECONDS);
     let claims = json!({"iat": issued, "exp": issued + LIFE_SECONDS, "iss": app.id});
     let part = |value: serde_json::Value| URL_SAFE_NO_PAD.encode(value.to_string());
     let text = format!("{}.{}", part(json!({"alg": "RS256", "typ": "JWT"})), part(claims));
     let mut signed = vec![0; key.public().modulus_len()];
     key.sign(&signature::RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signed)
-        .map_err(|_| "the token cannot be signed".to_owned())?;
+        .map_err(|_| "failed to sign the GitHub App token with githubAppPrivateKey".to_owned())?;
     Ok(format!("Bearer {text}.{}", URL_SAFE_NO_PAD.encode(signed)))
 }
 
-/// PKCS #1, as GitHub gives it out, or PKCS #8.
+/// Parses a PEM-encoded RSA key in PKCS #1 format, which GitHub issues, or in PKCS #8 format.
 fn key(pem: &str) -> Option<signature::RsaKeyPair> {
     let body: String = pem.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
     let der = STANDARD.decode(body).ok()?;
@@ -46,7 +46,7 @@ mod tests {
 
     use super::*;
 
-    /// Made for this test (PKCS #1).
+    /// An RSA key (PKCS #1) that was generated for this test.
     const KEY: &str = "MIIEogIBAAKCAQEA3Lypy8tTfmp7jNqdq5bPb9DCV8q+jMH+XyrLwlU9TCOh17WwJDcqfkdZUSGYleC7XNEl4qvZXs/CBtfmjw0Lu26DAQuE+z\
         CqkcSg3DWgoChQ/MWOGQeKqI3mSnkpbLo2Fttxz7kshkHepy5PqxV7+7nhqks2hiHiZJ4lyZDfXA4AAQ1U5QVrBYNoa4bIW8jb/snpy0Bo71X2\
         U9Gm2l73ALFuFlhF4Va4Bomm+7LokmFFevosihrdMQn8O+qIhyV0T09Fq+hib0DrzdfxYSLBVku6LcnrlNUErGPBL8680wn2e9jAjLbe3DDoug\
@@ -78,6 +78,6 @@ mod tests {
         let claims: Value = serde_json::from_slice(&claims).unwrap();
         assert_eq!(claims, json!({"iat": 999_940, "exp": 1_000_480, "iss": "12"}));
         let broken = GithubApp { private_key: "KEY".to_owned(), ..app };
-        assert!(bearer(&broken, Millis(0)).unwrap_err().contains("no RSA private key"));
+        assert!(bearer(&broken, Millis(0)).unwrap_err().contains("githubAppPrivateKey is not an RSA"));
     }
 }

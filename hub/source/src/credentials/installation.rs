@@ -1,4 +1,4 @@
-//! The tokens with which a GitHub App reads repositories.
+//! Requests and caches the installation access tokens with which a GitHub App reads repositories.
 
 use std::{
     collections::BTreeMap,
@@ -14,13 +14,15 @@ use windlass_protocol::{json, percent};
 use super::github_app;
 use crate::{Credentials, Installation, SourceError, git::fetch::Server, normalize_url};
 
-/// They last an hour, and a fetch that begins with one must be able to end.
+/// How long an installation token is reused. Tokens expire after an hour, and the remainder lets a running fetch
+/// finish.
 const KEPT: Duration = Duration::from_secs(45 * 60);
 
-/// By the digest of the access, the app's key included, and the owner of the repository.
+/// The cache key of a token: the hash of the connection settings (including the app's key), and the URL of the
+/// repository's owner.
 type Key = ([u8; 32], String);
 
-/// Those that were made lately.
+/// A cache of GitHub App installation tokens, each with the time at which it was issued.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens(Mutex<BTreeMap<Key, (Instant, Credentials)>>);
 
@@ -33,7 +35,8 @@ impl Tokens {
 }
 
 impl Server<'_> {
-    /// What is shown to the server over HTTP.
+    /// Returns the credentials for HTTP requests: the repository's own, or else a GitHub App installation token if an
+    /// app is configured.
     pub(crate) fn credentials(self) -> Result<Option<Credentials>, SourceError> {
         let (None, Some(installation)) = (&self.remote.credentials, &self.remote.access.installation) else {
             return Ok(self.remote.credentials.clone());
@@ -46,19 +49,22 @@ impl Server<'_> {
             let url = normalize_url(&self.remote.label);
             let name = url.split_once('/').unwrap_or_default().1;
             let found = self.ask_github(installation, Method::GET, &format!("repos/{name}/installation"))?;
-            id = found.get("id").ok_or_else(|| self.strange("GitHub names no installation of the app"))?.to_string();
+            id = found
+                .get("id")
+                .ok_or_else(|| self.strange("GitHub's API returned no installation ID for the GitHub App"))?
+                .to_string();
         }
         let path = format!("app/installations/{}/access_tokens", percent::encode(&id));
         let password = json::text(&self.ask_github(installation, Method::POST, &path)?, &["token"]).to_owned();
         if password.is_empty() {
-            return Err(self.strange("GitHub's answer to the app holds no token"));
+            return Err(self.strange("GitHub's API returned no installation token for the GitHub App"));
         }
         let credentials = Credentials::Basic { username: "x-access-token".to_owned(), password };
         self.client.tokens.fresh().insert(self.token_key(), (Instant::now(), credentials.clone()));
         Ok(Some(credentials))
     }
 
-    /// It was refused.
+    /// Removes the cached installation token after the server has rejected it.
     pub(crate) fn forget_token(self) {
         self.client.tokens.fresh().remove(&self.token_key());
     }
@@ -70,16 +76,18 @@ impl Server<'_> {
     fn ask_github(self, installation: &Installation, method: Method, path: &str) -> Result<Value, SourceError> {
         let Installation { app, api, .. } = installation;
         let url = Url::parse(&format!("{}/{path}", api.trim_end_matches('/')));
-        let url = url.map_err(|error| self.refused(format!("githubAppEnterpriseBaseUrl: {error}")))?;
+        let url =
+            url.map_err(|error| self.refused(format!("githubAppEnterpriseBaseUrl is not a valid URL: {error}")))?;
         let now = github_app::now();
         let bearer = github_app::bearer(app, now).map_err(|reason| self.refused(reason))?;
         let request = self.request(method, &url)?.header(header::AUTHORIZATION, bearer);
         let response = self.send(request.header(header::ACCEPT, "application/vnd.github+json").body(""))?;
         match response.status() {
             status if status.is_success() => self.json(response),
-            status if status.is_server_error() => Err(self.unreachable(format!("GitHub's API answered {status}"))),
+            status if status.is_server_error() => Err(self.unreachable(format!("GitHub's API returned HTTP {status}"))),
             status => Err(self.refused(format!(
-                "GitHub gives app {} no token ({status}): check githubAppID, githubAppPrivateKey and where it is installed",
+                "GitHub refused a token for app {} ({status}); check githubAppID and githubAppPrivateKey, and \
+                 that the app is installed for this repository",
                 app.id
             ))),
         }

@@ -1,5 +1,5 @@
-//! A repository's URL and credentials. Parsing takes the credentials out of the URL, so that no message, file name or
-//! log line can carry them.
+//! A repository's URL and credentials. Parsing removes credentials from the URL, so that they cannot appear in a
+//! message, file name or log line.
 
 use std::{fmt, path::PathBuf};
 
@@ -8,35 +8,37 @@ use windlass_protocol::{percent, resource::ApplicationSource};
 
 use crate::{Access, SourceError, network::ssh};
 
-/// What a server asks for. `Debug` never shows a secret.
+/// The HTTP credentials for a repository. `Debug` never prints the password or token.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// HTTP basic authentication. GitHub, GitLab and Gitea take a token as the password.
+    /// HTTP basic authentication. GitHub, GitLab and Gitea accept a token as the password.
     Basic { username: String, password: String },
-    /// A token, sent as `Bearer` and, if the server refuses that, as the password of `x-access-token`.
+    /// A token. It is sent as a `Bearer` token first and, if the server rejects that, as the password of user
+    /// `x-access-token`.
     Token(String),
 }
 
-/// A Helm repository's chart, and how its server is to be asked.
+/// A chart in a Helm repository or an OCI registry, with the settings for connecting to the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chart {
-    /// Empty where only the repository matters, and for an OCI artifact.
+    /// The chart's name. It is empty for an OCI artifact, and when only the repository is checked.
     pub name: String,
-    /// It is in an OCI registry; `oci://` and a URL without a scheme say so as well.
+    /// Whether the repository is an OCI registry. An `oci://` URL or a URL without a scheme implies this.
     pub is_oci: bool,
-    /// The registry speaks http.
+    /// Whether the OCI registry uses plain HTTP instead of HTTPS.
     pub is_plain: bool,
-    /// Credentials go to other servers, too, if the repository names them for its archives.
+    /// Whether credentials are also sent to other servers that host the repository's archives (Helm's
+    /// `passCredentials`).
     pub passes_credentials: bool,
     pub tls: TlsOptions,
 }
 
-/// What differs from how every server is asked.
+/// The TLS settings of one repository.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// Of the client, with its key, both as PEM.
+    /// The client certificate and its private key, both in PEM format.
     pub certificate: Option<(String, String)>,
-    /// The server's certificate is not looked at.
+    /// Whether verification of the server's certificate is skipped.
     pub is_unverified: bool,
 }
 
@@ -50,22 +52,23 @@ impl fmt::Debug for TlsOptions {
     }
 }
 
-/// What an Application's source says about the place of its files.
+/// Identifies the repository or chart that an Application source reads, and the scope of its credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
     pub url: String,
-    /// Empty for Git and for OCI artifacts.
+    /// The chart's name. It is empty for Git repositories and OCI artifacts.
     pub chart: String,
     pub passes_credentials: bool,
     pub scope: Scope,
 }
 
-/// Whose credentials a repository is read with.
+/// The scope that decides which credentials may be used for a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
-    /// The project that has Secrets of its own for it, if any.
+    /// The project that has its own credential Secrets for the repository. It is empty if there is none.
     pub project: String,
-    /// No `sourceRepos` list it: it gets no common credentials, and may be anywhere but on the hub's own disk.
+    /// Whether the repository is not permitted by `sourceRepos`. Such a repository gets no shared credentials and must
+    /// not be on the hub's own disk.
     pub is_unlisted: bool,
 }
 
@@ -76,33 +79,34 @@ impl Origin {
         Self { passes_credentials: pass && !chart.is_empty(), url, chart, scope: Scope::default() }
     }
 
-    /// Whether it is neither a chart nor an OCI artifact.
+    /// Returns whether the source is a Git repository, as opposed to a Helm chart or an OCI artifact.
     pub fn is_git(&self) -> bool {
         self.chart.is_empty() && !self.url.starts_with("oci://")
     }
 }
 
-/// A Git repository or a chart as an Application names it.
+/// A Git repository or Helm chart that an Application refers to, with its credentials and connection settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Repository {
-    /// `https://`, `http://`, ssh, `file://` or an absolute path; of a chart, that of its repository. May hold `user:password@`, which
-    /// counts as [`Credentials::Basic`] unless `credentials` is set.
+    /// An `https://`, `http://`, SSH or `file://` URL, or an absolute path. For a chart, this is the URL of its Helm
+    /// repository. A `user:password@` part is used as [`Credentials::Basic`] unless `credentials` is set.
     pub url: String,
-    /// Set for a chart of a Helm repository.
+    /// The chart, if the source is a Helm chart or an OCI artifact. `None` for Git.
     pub chart: Option<Chart>,
-    /// Sent only to the server that the URL names.
+    /// The HTTP credentials. They are sent only to the server in `url`.
     pub credentials: Option<Credentials>,
     pub access: Access,
     pub(crate) scope: Scope,
 }
 
 impl Repository {
-    /// A repository that needs no credentials.
+    /// Returns a repository without credentials.
     pub fn new(url: impl Into<String>) -> Self {
         Self { url: url.into(), chart: None, credentials: None, access: Access::default(), scope: Scope::default() }
     }
 
-    /// One that a project names without permitting it: what everybody can read, and nothing of the hub's own disk.
+    /// Returns a repository that the project's `sourceRepos` does not permit. It is read without credentials and must
+    /// not be on the hub's own disk.
     pub fn foreign(url: impl Into<String>) -> Self {
         Self::new(url).within(Scope { is_unlisted: true, ..Scope::default() })
     }
@@ -112,14 +116,14 @@ impl Repository {
         Self { scope, ..self }
     }
 
-    /// A chart of the Helm repository at this URL.
+    /// Marks the URL as a Helm repository and selects `chart` from it.
     #[must_use]
     pub fn with_chart(mut self, chart: Chart) -> Self {
         self.chart = Some(chart);
         self
     }
 
-    /// What tells it apart from others that Applications name.
+    /// Returns the key that identifies this repository or chart among the sources of Applications.
     pub fn origin(&self) -> Origin {
         let (chart, passes_credentials) = match &self.chart {
             Some(chart) => (chart.name.clone(), chart.passes_credentials),
@@ -128,7 +132,7 @@ impl Repository {
         Origin { url: self.url.clone(), chart, passes_credentials, scope: self.scope.clone() }
     }
 
-    /// The same repository with credentials.
+    /// Sets the HTTP credentials.
     #[must_use]
     pub fn with_credentials(mut self, credentials: Credentials) -> Self {
         self.credentials = Some(credentials);
@@ -160,7 +164,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The `Authorization` values to try, in order.
+    /// Returns the `Authorization` header values to try, in order.
     pub(crate) fn authorizations(&self) -> Vec<String> {
         let basic = |user: &str, password: &str| format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
         match self {
@@ -169,7 +173,7 @@ impl Credentials {
         }
     }
 
-    /// Who the credentials speak for, for messages.
+    /// Describes the credentials for error messages, without revealing the secret.
     pub(crate) fn subject(&self) -> String {
         match self {
             Self::Basic { username, .. } => format!("user {username:?}"),
@@ -178,12 +182,12 @@ impl Credentials {
     }
 }
 
-/// Where a repository is.
+/// The location of a repository: a local path, an HTTP URL or an SSH address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// A directory of this machine.
+    /// A directory on the hub's own disk.
     Local(PathBuf),
-    /// A server; the URL carries no credentials.
+    /// An HTTP or HTTPS URL, with any credentials removed.
     Http(reqwest::Url),
     Ssh(ssh::Address),
 }
@@ -198,23 +202,24 @@ impl Place {
     }
 }
 
-/// A parsed repository: place and credentials apart.
+/// A parsed [`Repository`], with the credentials separated from the location.
 #[derive(Debug, Clone)]
 pub(crate) struct Remote {
     pub(crate) place: Place,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) access: Access,
-    /// The URL for messages and for naming the mirror.
+    /// The URL without a password. It is shown in messages and determines the mirror's directory name.
     pub(crate) label: String,
     pub(crate) chart: Option<Chart>,
 }
 
-/// Tells apart the credentials of two tenants that name one URL, without keeping them.
+/// A hash of a repository's credentials and connection settings. It distinguishes tenants that use the same URL,
+/// without storing their secrets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Fingerprint([u8; 32]);
 
 impl Remote {
-    /// Longest URL accepted; servers and proxies refuse longer ones.
+    /// The maximum length of a URL. Servers and proxies reject longer ones.
     const MAX_URL: usize = 4096;
 
     fn parse(repository: &Repository) -> Result<Self, SourceError> {
@@ -223,7 +228,7 @@ impl Remote {
             remote.access.tls = chart.tls.clone();
         }
         if repository.scope.is_unlisted && matches!(remote.place, Place::Local(_)) {
-            let reason = "it is on the hub's own disk, and the project does not permit it (sourceRepos)".to_owned();
+            let reason = "it is on the hub's own disk, and the project does not permit it in sourceRepos".to_owned();
             return Err(SourceError::Url { repository: remote.label, reason });
         }
         Ok(remote)
@@ -236,7 +241,7 @@ impl Remote {
             return Err(refuse("the URL is empty"));
         }
         if url.len() > Self::MAX_URL || url.chars().any(char::is_control) {
-            return Err(refuse("the URL is too long or holds control characters"));
+            return Err(refuse("the URL is too long or contains control characters"));
         }
         if let Some(chart) = &repository.chart {
             return Self::charts(url, chart, repository.credentials.clone(), refuse);
@@ -245,7 +250,7 @@ impl Remote {
             return Self::local(url, PathBuf::from(url), refuse);
         }
         let Some((scheme, rest)) = url.split_once("://") else {
-            // `git@host:path`, the short form of ssh.
+            // `git@host:path` is the scp-like form of an SSH URL.
             return match url.split_once(':') {
                 Some((host, _)) if !host.contains('/') => Self::ssh(url, refuse),
                 _ => Err(refuse("it is neither a URL nor an absolute path")),
@@ -266,7 +271,7 @@ impl Remote {
 
     fn ssh(url: &str, refuse: impl Fn(&str) -> SourceError) -> Result<Self, SourceError> {
         let place = Place::Ssh(ssh::Address::parse(url).map_err(refuse)?);
-        // With its user: the same path is another repository in another home.
+        // The label keeps the user name, because a relative path resolves in that user's home directory.
         Ok(Self { place, credentials: None, access: Access::default(), label: url.to_owned(), chart: None })
     }
 
@@ -283,7 +288,8 @@ impl Remote {
         })
     }
 
-    /// A Helm repository: a web server with an index, or a part of an OCI registry.
+    /// Parses the URL of a Helm repository, which is either a web server with an `index.yaml` or a path in an OCI
+    /// registry.
     fn charts(
         url: &str,
         chart: &Chart,
@@ -296,7 +302,8 @@ impl Remote {
             "oci" => true,
             "http" | "https" => chart.is_oci,
             other => {
-                let reason = format!("charts come from https://, http:// and oci://, not from {other}://");
+                let reason =
+                    format!("a Helm repository URL must start with https://, http:// or oci://, not {other}://");
                 return Err(refuse(&reason));
             }
         };
@@ -318,10 +325,10 @@ impl Remote {
     ) -> Result<Self, SourceError> {
         let mut parsed = reqwest::Url::parse(url).map_err(|error| refuse(&error.to_string()))?;
         if parsed.host_str().is_none_or(str::is_empty) {
-            return Err(refuse("the URL names no host"));
+            return Err(refuse("the URL has no host"));
         }
         if parsed.query().is_some() || parsed.fragment().is_some() {
-            return Err(refuse("the URL of a repository has no query and no fragment"));
+            return Err(refuse("a repository URL must have no query (?) and no fragment (#)"));
         }
         let embedded = match (parsed.username(), parsed.password()) {
             ("", None) => None,
@@ -330,10 +337,7 @@ impl Remote {
                 Some(Credentials::Basic { username: percent::decode(username), password: percent::decode(password) })
             }
         };
-        parsed
-            .set_username("")
-            .and_then(|()| parsed.set_password(None))
-            .map_err(|()| refuse("the URL names no host"))?;
+        parsed.set_username("").and_then(|()| parsed.set_password(None)).map_err(|()| refuse("the URL has no host"))?;
         let label = parsed.as_str().trim_end_matches('/').to_owned();
         Ok(Self {
             place: Place::Http(parsed),
@@ -344,12 +348,15 @@ impl Remote {
         })
     }
 
-    /// The mirror's directory name: one per URL and proxy, whatever the credentials. Charts have none on the disk: those of one index, or the
-    /// versions of one chart in a registry, are listed together.
+    /// Returns the name of the mirror's directory, which depends on the URL and the proxy but not on the credentials.
+    ///
+    /// Charts have no mirror on disk. For them, the name groups the pollers that share a listing: all charts of one
+    /// index, or all versions of one chart in a registry.
     pub(crate) fn directory(&self) -> String {
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.label.as_bytes());
-        // A proxy may lead to another server of the same name, and what that lets in must not read what the real one gave.
+        // A proxy can route the same host name to another server. Credentials that only this other server accepts must
+        // not give access to the real server's mirror.
         if !self.access.proxy.is_empty() {
             hasher.update(b"\nproxy\n").update(self.access.proxy.as_bytes());
         }
@@ -360,7 +367,7 @@ impl Remote {
         hasher.finalize().to_hex().chars().take(32).collect()
     }
 
-    /// Identifies the credentials, and how the server is asked, in memory; never stored.
+    /// Returns a hash of the credentials and connection settings. It is only used in memory and never stored.
     pub(crate) fn fingerprint(&self) -> Fingerprint {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.access.digest());
@@ -380,9 +387,10 @@ impl Remote {
     }
 }
 
-/// The form in which two spellings of one repository are equal: no scheme, user, port 22/80/443, `.git` or trailing
-/// slash; the host in lower case. As Argo CD matches webhooks, so `git@GitHub.com:a/b.git` equals
-/// `https://github.com/a/b`.
+/// Normalizes a repository URL so that different spellings compare equal. Removes the scheme, the user, the ports 22,
+/// 80 and 443, `.git` and trailing slashes, and converts the host to lower case.
+///
+/// This is how Argo CD matches webhooks: `git@GitHub.com:a/b.git` equals `https://github.com/a/b`.
 pub fn normalize_url(url: &str) -> String {
     let url = url.trim();
     let (scheme, rest) = match url.split_once("://") {
@@ -409,12 +417,12 @@ pub fn normalize_url(url: &str) -> String {
     trim(&format!("{host}/{path}"))
 }
 
-/// The URL without what stands before `@` in its authority. Works on text that is no valid URL too.
+/// Removes the `user:password@` part from a URL. Also works on strings that are not valid URLs.
 pub(crate) fn redact(url: &str) -> String {
     let start = url.find("://").map_or(0, |at| at + 3);
     let (head, rest) = url.split_at(start);
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    // A password may itself hold a slash in a malformed URL; cut at the last `@` of the whole text then.
+    // In a malformed URL, the password can contain a slash. In that case, cut at the last `@` of the whole string.
     let cut = match rest.get(..end).and_then(|authority| authority.rfind('@')) {
         Some(at) => Some(at),
         None if start > 0 => rest.rfind('@').filter(|at| rest.get(..*at).is_some_and(|text| text.contains(':'))),

@@ -1,4 +1,4 @@
-//! Who made a commit, when, and why.
+//! Reads the author, date and message of a commit.
 
 use std::sync::Arc;
 
@@ -8,20 +8,20 @@ use windlass_protocol::time::Millis;
 use super::fetch::describe;
 use crate::{CommitId, Repository, SourceError, Sources};
 
-/// Of an author or a message; the rest is left out.
+/// The length at which an author name, email address or commit message is truncated.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
-/// As the commit says of itself; nobody has checked it.
+/// The author, date and message that a commit records. They are not verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Authorship {
-    /// `Name <address>`
+    /// The author, in the form `Name <email>`.
     pub author: String,
     pub at: Option<Millis>,
     pub message: String,
 }
 
 impl Sources {
-    /// Of a commit of Git, which is fetched if it is not here yet.
+    /// Returns the author, date and message of a Git commit. Fetches the commit if it is not in the mirror.
     pub async fn authorship(&self, repository: &Repository, commit: &CommitId) -> Result<Authorship, SourceError> {
         let remote = Arc::new(self.backend().admit(repository)?);
         let (tree, id) = (self.backend().tree(&remote, commit).await?, commit.object_id());
@@ -33,7 +33,7 @@ impl Sources {
 
 fn read(repository: &gix::Repository, id: gix::ObjectId) -> Result<Authorship, String> {
     let commit = repository.find_commit(id).map_err(|error| describe(&error))?;
-    // Old tools have written authors that cannot be read.
+    // Some old tools wrote author lines that cannot be parsed.
     let author = commit.author().ok();
     let seconds = author.and_then(|author| u64::try_from(author.time().ok()?.seconds).ok());
     Ok(Authorship {

@@ -1,6 +1,6 @@
-//! Runs operations on mirrors: who waits for whom, on which threads, and for how long at most.
+//! Runs operations on Git mirrors, with locking, concurrency limits, blocking threads and timeouts.
 //!
-//! It decides nothing about references; that is [`resolve`](super::resolve)'s.
+//! References are resolved in [`resolve`](super::resolve), not here.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +30,7 @@ use crate::{
     },
 };
 
-/// Mirrors, limits and threads; shared by pollers and readers.
+/// The mirrors, caches, HTTP clients and concurrency limits that all pollers and readers share.
 #[derive(Debug)]
 pub(crate) struct Backend {
     config: Arc<SourceConfig>,
@@ -40,15 +40,15 @@ pub(crate) struct Backend {
     probe: Probe,
     pub(crate) errands: Errands,
     charts: Arc<Charts>,
-    /// Set when unused mirrors were removed, which must come before the first mirror is opened.
+    /// Set once unused mirrors have been deleted at startup. That must happen before the first mirror is opened.
     swept: OnceCell<()>,
     shutdown: CancellationToken,
 }
 
 impl Backend {
-    /// Time a stopped operation gets to leave its thread before the caller stops waiting for it.
+    /// How long the caller waits for the thread of a timed-out operation to finish.
     const GRACE: Duration = Duration::from_secs(5);
-    /// Between two looks for idle mirrors.
+    /// The interval between two checks for idle mirrors.
     const TIDY_EVERY: Duration = Duration::from_secs(3600);
 
     pub(crate) fn new(config: SourceConfig, shutdown: CancellationToken) -> Self {
@@ -82,17 +82,17 @@ impl Backend {
         &self.probe
     }
 
-    /// Room at the server and at the hub for one operation.
+    /// Waits until the per-server and hub-wide concurrency limits allow one more operation.
     pub(crate) async fn permits(&self, remote: &Remote) -> Result<Permit, SourceError> {
         self.permits.acquire(remote.place.host(), &remote.label).await.map_err(|_| SourceError::Closed)
     }
 
-    /// Cancelled when the last handle to the sources goes.
+    /// Returns the token that is cancelled when the last `Sources` handle is dropped.
     pub(crate) fn shutdown(&self) -> &CancellationToken {
         &self.shutdown
     }
 
-    /// Parses a repository and refuses what the configuration refuses.
+    /// Parses a repository's URL. Rejects a local repository if the configuration does not allow those.
     pub(crate) fn admit(&self, repository: &Repository) -> Result<Remote, SourceError> {
         let remote = repository.parse()?;
         if self.config.local == LocalAccess::Refused && matches!(remote.place, Place::Local(_)) {
@@ -108,7 +108,7 @@ impl Backend {
         Arc::clone(mirror)
     }
 
-    /// Removes idle mirrors now and then, until the last handle goes.
+    /// Periodically deletes idle mirrors until shutdown.
     pub(crate) async fn keep_tidy(self: Arc<Self>) {
         let period = Self::TIDY_EVERY.min(self.config.idle_mirror_age);
         loop {
@@ -126,7 +126,7 @@ impl Backend {
                 |mirror: &Arc<Mirror>| Arc::strong_count(mirror) == 1 && mirror.is_idle(self.config.idle_mirror_age);
             let idle: Vec<String> =
                 mirrors.iter().filter(|(_, mirror)| is_idle(mirror)).map(|(name, _)| name.clone()).collect();
-            // Out of the way before anybody can ask for it again.
+            // Rename the directory while the lock is held, so that a new request for the mirror cannot open it.
             idle.iter().filter_map(|name| mirrors.remove(name)?.retire()).collect()
         };
         let removing = tokio::task::spawn_blocking(move || {
@@ -145,17 +145,17 @@ impl Backend {
     async fn sweep(&self) {
         let config = Arc::clone(&self.config);
         if let Err(error) = tokio::task::spawn_blocking(move || remove_unused(&config)).await {
-            tracing::warn!(%error, "cannot look for unused mirrors");
+            tracing::warn!(%error, "failed to check for unused Git mirrors");
         }
     }
 
-    /// Resolves a reference as it is now.
+    /// Resolves a reference to its current commit or chart version.
     pub(crate) async fn resolve(&self, remote: &Arc<Remote>, wanted: &Wanted) -> Result<Resolved, SourceError> {
         self.resolve_since(remote, wanted, Instant::now()).await
     }
 
-    /// Runs one poll on a blocking thread, bounded in time, when the mirror, the server and the hub have room for it. A listing that
-    /// another poll began since then will do.
+    /// Resolves a reference on a blocking thread, subject to the timeout and the concurrency limits. Reuses a reference
+    /// listing that another poll started at or after `since`.
     pub(crate) async fn resolve_since(
         &self,
         remote: &Arc<Remote>,
@@ -169,7 +169,7 @@ impl Backend {
         let mirror = self.mirror(remote);
         let together = mirror.fetches_together();
         match self.attempt(remote, wanted, since).await {
-            // What another follower wants may be at fault.
+            // A combined fetch can fail because of another poller's reference, so retry with this reference alone.
             Err(_) if together && !mirror.fetches_together() => self.attempt(remote, wanted, since).await,
             outcome => outcome,
         }
@@ -180,7 +180,7 @@ impl Backend {
         self.work(remote, since, move |job| job.resolve(&wanted)).await
     }
 
-    /// Runs one operation that has the mirror for itself.
+    /// Runs `operation` on a blocking thread with exclusive access to the repository's mirror.
     pub(crate) async fn work<T: Send + 'static>(
         &self,
         remote: &Arc<Remote>,
@@ -189,7 +189,7 @@ impl Backend {
     ) -> Result<T, SourceError> {
         let mirror = self.mirror(remote);
         let closed = |_| SourceError::Closed;
-        // The mirror first: who waits for it must hold no permit that others could use.
+        // Lock the mirror first, so that a caller that waits for it does not use up a permit.
         let exclusive = Arc::clone(&mirror.exclusive).acquire_owned().await.map_err(closed)?;
         let mut permits = self.permits(remote).await?;
         let guard = Guard::new(&remote.label, &self.config, self.shutdown.clone());
@@ -203,7 +203,7 @@ impl Backend {
         };
         let mut work = tokio::task::spawn_blocking(move || {
             let outcome = operation(&job).inspect(|_| permits.succeeded());
-            // Held until the thread is done, not until the caller gives up.
+            // Release the lock and permits when the thread finishes, even if the caller has timed out earlier.
             drop((exclusive, permits));
             outcome
         });
@@ -223,7 +223,8 @@ impl Backend {
         })?
     }
 
-    /// The tree of a commit; fetches it, or clones a damaged mirror again, if it must.
+    /// Returns the files of a commit. Fetches the commit if it is missing, and clones the mirror again if it is
+    /// damaged.
     pub(crate) async fn tree(&self, remote: &Arc<Remote>, commit: &CommitId) -> Result<Arc<CommitTree>, SourceError> {
         let mirror = self.mirror(remote);
         let wanted = Wanted::Commit(commit.clone());
@@ -239,7 +240,7 @@ impl Backend {
         self.open_tree(remote, commit, mirror).await
     }
 
-    /// Whether the files of a commit are here, and may be read with these credentials without asking anybody.
+    /// Returns whether a commit is in the mirror and these credentials may read it without contacting the server.
     pub(crate) async fn has(&self, remote: &Arc<Remote>, commit: &CommitId) -> bool {
         let mirror = self.mirror(remote);
         let is_known = self.is_local(remote) || mirror.admitted(remote.fingerprint());
@@ -273,7 +274,7 @@ impl Backend {
         });
         opened.await.map_err(|error| SourceError::Disk {
             repository: remote.label.clone(),
-            reason: format!("the tree cannot be opened: {error}"),
+            reason: format!("failed to open the commit's files: {error}"),
         })?
     }
 

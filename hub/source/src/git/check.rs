@@ -1,7 +1,7 @@
-//! Whether a repository answers, and takes the credentials: its references are listed, nothing is fetched and no mirror
-//! is made.
+//! Checks that a repository is reachable and accepts the credentials. The check lists references; it fetches no objects
+//! and creates no mirror.
 //!
-//! Bounded in time, and by the same permits as polls, so that checking cannot crowd out delivery.
+//! Checks have a timeout and share the concurrency limits of polls, so they cannot starve deployments.
 
 use std::{
     fs,
@@ -21,15 +21,16 @@ use crate::{
     network::guard::Guard,
 };
 
-/// Someone waits for the answer: longer than an honest server needs to list its references.
+/// The timeout of a connection check. A user waits for the result, and a working server lists its references sooner.
 const CHECK_TIME: Duration = Duration::from_secs(20);
 
-/// The empty repository that gix wants for a listing; made at the first check.
+/// The empty local repository that gix needs in order to list remote references. It is created by the first check.
 #[derive(Debug, Default)]
 pub(crate) struct Probe(Mutex<Option<gix::ThreadSafeRepository>>);
 
 impl Probe {
-    /// Made at the first call. Works on the disk: not for async threads.
+    /// Returns the empty repository, creating it on the first call. Blocks on disk I/O, so do not call it on an async
+    /// thread.
     fn repository(&self, config: &SourceConfig, label: &str) -> Result<gix::Repository, SourceError> {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(repository) = held.as_ref() {
@@ -55,11 +56,12 @@ fn make(path: &Path) -> Result<gix::ThreadSafeRepository, String> {
 }
 
 impl Sources {
-    /// Asks the server for its references and throws them away. A Helm repository is asked for its index, a registry whether it lets
-    /// these credentials in.
+    /// Checks the connection to a repository. Lists the references of a Git repository, downloads the index of a Helm
+    /// repository, or authenticates to an OCI registry.
     ///
     /// # Errors
-    /// Why the repository cannot be used: URL, network, credentials, or no answer within 20 s.
+    /// Fails if the URL is invalid, the server is unreachable or rejects the credentials, or the check takes longer
+    /// than 20 s.
     pub async fn check(&self, repository: &Repository) -> Result<(), SourceError> {
         let backend = Arc::clone(self.backend());
         let remote = backend.admit(repository)?;
@@ -68,7 +70,7 @@ impl Sources {
         if let Some(chart) = &remote.chart {
             return tokio::time::timeout(CHECK_TIME, backend.check_charts(&remote, chart)).await.map_err(|_| late())?;
         }
-        // The guard ends the work itself; this bounds the wait for permits too.
+        // The guard already limits the operation itself. This timeout also covers the wait for permits.
         tokio::time::timeout(CHECK_TIME, run(backend, remote)).await.map_err(|_| late())?
     }
 }

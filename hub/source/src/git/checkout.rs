@@ -1,6 +1,7 @@
-//! A commit as a working tree would show it: with the files of its submodules, and the content of those in Git LFS.
+//! Presents a commit like a working tree, including the files of submodules and the content of Git LFS files.
 //!
-//! Both are fetched when they are first read, so that a submodule or a film beside the manifests costs nothing and cannot stop them.
+//! Both are fetched on first read. A submodule or large file that no manifest uses therefore costs nothing and cannot
+//! fail a render.
 
 use std::{
     collections::BTreeMap,
@@ -17,16 +18,16 @@ use windlass_render::{Entry, EntryKind, Tree, TreeError};
 use super::{lfs::Pointer, reference::Wanted, submodule::Submodule};
 use crate::{CommitId, CommitTree, Repository, SourceError, Sources, credentials::repository::Remote};
 
-/// Submodules inside of one another.
+/// The maximum nesting depth of submodules.
 const DEPTH_MAX: usize = 4;
-/// Submodules of one commit; each becomes a mirror once it is read.
+/// The maximum number of submodules in one commit. Each submodule that is read gets its own mirror.
 const SUBMODULES_MAX: usize = 256;
 
-/// Opens commits for somebody.
+/// Opens commits as trees that include submodules and Git LFS content, using one caller's credentials.
 pub struct Checkouts {
     sources: Sources,
     runtime: Handle,
-    /// Gives the URL of a submodule the credentials that may be used.
+    /// Returns the repository for a submodule's URL, with the credentials that the caller may use.
     repository: Box<dyn Fn(&str) -> Repository + Send + Sync>,
     is_incomplete: AtomicBool,
 }
@@ -47,7 +48,7 @@ impl Checkouts {
         })
     }
 
-    /// Reading the tree blocks, also on the network.
+    /// Returns the files of a commit or chart version. Reads from the returned tree block on disk and network I/O.
     pub async fn open(
         self: &Arc<Self>,
         repository: &Repository,
@@ -61,7 +62,8 @@ impl Checkouts {
         Ok(Arc::new(Checkout { of: Arc::clone(self), remote, tree, depth: 0, submodules: OnceLock::new() }))
     }
 
-    /// Whether something could not be read that may be there soon.
+    /// Returns whether a submodule or LFS file could not be read because of a transient error, so that a retry may
+    /// succeed.
     pub fn is_incomplete(&self) -> bool {
         self.is_incomplete.load(Relaxed)
     }
@@ -81,7 +83,7 @@ impl Checkouts {
 }
 
 type Once<T> = OnceLock<Result<T, TreeError>>;
-/// By path.
+/// The submodules of a commit by path, each opened on first use.
 type Submodules = BTreeMap<String, (Submodule, Once<Checkout>)>;
 
 struct Checkout {
@@ -92,7 +94,7 @@ struct Checkout {
     submodules: Once<Submodules>,
 }
 
-/// A path in a submodule.
+/// A path inside a submodule, split into the submodule's path (`root`) and the remainder (`rest`).
 struct Inside<'a> {
     checkout: &'a Checkout,
     root: String,
@@ -104,8 +106,10 @@ impl Checkout {
         let read = || {
             let all = self.tree.submodules()?;
             if all.len() > SUBMODULES_MAX || self.depth == DEPTH_MAX {
-                let message =
-                    format!("more than {SUBMODULES_MAX} submodules, or more than {DEPTH_MAX} inside of one another");
+                let message = format!(
+                    "the commit has more than {SUBMODULES_MAX} submodules, or submodules are nested more than \
+                         {DEPTH_MAX} levels deep"
+                );
                 return Err(unreadable(".gitmodules", message));
             }
             Ok(all.into_iter().map(|one| (one.path.clone(), (one, OnceLock::new()))).collect())
@@ -144,12 +148,12 @@ impl Checkout {
         if let Some(content) = pointer.kept(&directory) {
             return Ok(content);
         }
-        let (what, wanted) = (format!("object {} of Git LFS", pointer.oid), pointer.clone());
+        let (what, wanted) = (format!("Git LFS object {}", pointer.oid), pointer.clone());
         self.of
             .wait(path, async move { backend.errand(&remote, what, move |job| job.bring_large_file(&wanted)).await })?;
         pointer
             .kept(&directory)
-            .ok_or_else(|| unreadable(path, "what Git LFS gave is gone from the hub's disk".to_owned()))
+            .ok_or_else(|| unreadable(path, "the downloaded Git LFS object is missing from the hub's disk".to_owned()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Listing and fetching over HTTP and ssh with gix.
+//! Lists references and fetches objects over HTTP and SSH, using gix.
 
 use std::{cell::Cell, num::NonZeroU32, sync::Arc};
 
@@ -34,7 +34,7 @@ use crate::{
     },
 };
 
-/// One repository on a server, for one operation.
+/// A client for one remote Git repository. It is used for a single operation.
 #[derive(Clone, Copy)]
 pub(crate) struct Server<'a> {
     pub(crate) client: &'a Arc<Client>,
@@ -42,12 +42,13 @@ pub(crate) struct Server<'a> {
     pub(crate) guard: &'a Guard,
 }
 
-/// How much of the history is fetched.
+/// How much history a fetch downloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// The commit itself with its files: all that is ever rendered.
+    /// Only the commit and its files, which is all that rendering needs.
     Newest,
-    /// Everything behind it, to find a commit that the server gives out in no other way.
+    /// The full history. It is needed to find a commit that the server does not serve directly, or to verify the
+    /// history's signatures.
     Whole,
 }
 
@@ -61,8 +62,8 @@ impl Depth {
     }
 }
 
-/// Where a fetched reference is kept in the mirror. Hashed, because names of a server may collide in time as files do:
-/// a branch `a` that becomes `a/b`.
+/// Returns the name under which a fetched reference is stored in the mirror. The name is hashed to avoid file and
+/// directory conflicts, as when branch `a` is replaced by `a/b`.
 pub(crate) fn tracking_ref(name: &str) -> String {
     let hash = blake3::hash(name.as_bytes()).to_hex();
     let hash: String = hash.chars().take(32).collect();
@@ -70,14 +71,14 @@ pub(crate) fn tracking_ref(name: &str) -> String {
 }
 
 impl Server<'_> {
-    /// Branches, tags and `HEAD`, without objects. `mirror` is needed by gix but not changed.
+    /// Lists the branches, tags and `HEAD` without fetching objects. gix requires `mirror` but does not change it.
     pub(crate) fn list(self, mirror: &gix::Repository) -> Result<Vec<ListedRef>, SourceError> {
-        // Nothing is stored under the right sides: patterns must have one.
+        // A refspec with a pattern must have a destination, but nothing is stored there.
         let specs = ["HEAD", "refs/heads/*:refs/listed/heads/*", "refs/tags/*:refs/listed/tags/*"];
         self.list_only(mirror, &specs)
     }
 
-    /// At least the references that `specs` name.
+    /// Lists the references that match `specs`. The server may return others as well.
     pub(crate) fn list_only(self, mirror: &gix::Repository, specs: &[&str]) -> Result<Vec<ListedRef>, SourceError> {
         let refs = self.run(mirror, specs, |remote, transport| {
             let (map, _) = remote
@@ -89,7 +90,7 @@ impl Server<'_> {
         Ok(convert(&refs))
     }
 
-    /// Fetches `specs` into `mirror`; gives the references as they were at that moment.
+    /// Fetches `specs` into `mirror`. Returns the references that the server advertised for this fetch.
     pub(crate) fn fetch(
         self,
         mirror: &gix::Repository,
@@ -162,7 +163,9 @@ impl Server<'_> {
                     false,
                 )))
             }
-            Place::Local(_) => Err(self.strange("it is on the hub's disk, and has no server to fetch from")),
+            Place::Local(_) => {
+                Err(self.strange("cannot fetch over the network from a repository on the hub's own disk"))
+            }
         }
     }
 
@@ -170,7 +173,7 @@ impl Server<'_> {
         gix::url::parse(self.remote.label.as_bytes().as_bstr()).map_err(|error| self.cause(&error))
     }
 
-    /// What the guard saw comes first; gix only saw a read fail.
+    /// Converts a gix error. An error that the guard recorded takes precedence, because gix only sees a failed read.
     fn cause(self, error: &gix::Error) -> SourceError {
         self.guard.fault().unwrap_or_else(|| self.strange(describe(error)))
     }
@@ -194,7 +197,7 @@ fn convert(refs: &[Ref]) -> Vec<ListedRef> {
         .collect()
 }
 
-/// gix's error with its causes on one line, bounded.
+/// Formats a gix error and its causes as one line of at most 600 characters.
 pub(crate) fn describe(error: &gix::Error) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);

@@ -1,4 +1,5 @@
-//! Fetches that turn out to be needed while a commit is read. Thousands of readers share one attempt, one wait and one failure.
+//! On-demand fetches of submodules, LFS objects and history that are needed while a commit is read. Concurrent readers
+//! share one attempt and its result.
 
 use std::{
     collections::BTreeMap,
@@ -14,18 +15,22 @@ use crate::{
     credentials::repository::{Fingerprint, Remote},
 };
 
-/// From its beginning. One that takes longer goes on by itself, and a later look finds what it brought.
+/// How long readers wait for an on-demand fetch, measured from its start. A slower fetch continues in the background,
+/// and a later read finds its result.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Repository, credentials, and what is fetched.
+/// Identifies an on-demand fetch: the mirror's directory, the credentials fingerprint, and a description of the fetched
+/// object.
 type Key = (String, Fingerprint, String);
 type Outcome = watch::Receiver<Option<Result<(), SourceError>>>;
 
-/// Those that run, or have failed lately, with their beginning.
+/// The on-demand fetches that are running or have recently failed, each with its start time.
 #[derive(Debug, Default)]
 pub(crate) struct Errands(Mutex<BTreeMap<Key, (Instant, Outcome)>>);
 
 impl Backend {
+    /// Runs `work` as an on-demand fetch, or joins an identical one, and waits up to 10 s from its start. `what`
+    /// describes the fetched object and is part of the fetch's identity.
     pub(crate) async fn errand(
         self: &Arc<Self>,
         remote: &Arc<Remote>,
@@ -45,7 +50,7 @@ impl Backend {
                     .map(|error| if error.is_transient() { config.retry_delay } else { config.poll_period });
                 tell.send_replace(Some(result));
                 if let Some(pause) = pause {
-                    // The failure stays the answer meanwhile, or each reader would ask the server again.
+                    // Keep the failure cached for a while. Otherwise every reader would contact the server again.
                     backend.shutdown().run_until_cancelled(tokio::time::sleep(pause)).await;
                 }
                 backend.errands.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);

@@ -1,4 +1,4 @@
-//! Git LFS: what a pointer stands for is downloaded when it is read, and kept beside the mirror of its repository.
+//! Git LFS: downloads the object behind a pointer file when the file is read, and caches it in the mirror's directory.
 
 use std::{
     collections::BTreeMap,
@@ -20,21 +20,21 @@ use crate::{
     network::{http::refusal, request::ANSWER_BYTES_MAX},
 };
 
-/// As the specification says.
+/// The size limit of a pointer file, from the Git LFS specification.
 const POINTER_BYTES_MAX: usize = 1024;
-/// As for Git.
+/// The maximum number of redirects to follow. Git requests have the same limit.
 const REDIRECTS_MAX: usize = 5;
 const MEDIA_TYPE: &str = "application/vnd.git-lfs+json";
 
-/// What a commit holds in place of a file.
+/// A Git LFS pointer, which a commit stores in place of a large file.
 #[derive(Clone, Debug)]
 pub(crate) struct Pointer {
-    /// SHA-256 in hex.
+    /// The SHA-256 of the file's content, in hexadecimal.
     pub(crate) oid: String,
     pub(crate) size: u64,
 }
 
-/// Where a server sends to.
+/// A URL on a Git LFS server, with the headers to send to it.
 #[derive(Deserialize)]
 struct Link {
     href: String,
@@ -57,7 +57,7 @@ impl Pointer {
         Some(Self { oid: oid.to_owned(), size: field("size ")?.parse().ok()? })
     }
 
-    /// Its content, if that is in a directory and whole.
+    /// Returns the object's content if it is cached in `directory` and its checksum matches.
     pub(crate) fn kept(&self, directory: &Path) -> Option<Vec<u8>> {
         fs::read(directory.join(&self.oid)).ok().filter(|content| self.names(content))
     }
@@ -70,7 +70,7 @@ impl Pointer {
 impl Job {
     pub(crate) fn bring_large_file(&self, pointer: &Pointer) -> Result<(), SourceError> {
         let (server, directory) = (self.server(), self.mirror.large_files());
-        let disk = |error: io::Error| self.mirror.disk("cannot keep a file of Git LFS", &error);
+        let disk = |error: io::Error| self.mirror.disk("failed to store a Git LFS object", &error);
         let used: u64 = mirror::entries(&directory).filter_map(|file| Some(file.metadata().ok()?.len())).sum();
         if used.saturating_add(pointer.size) > self.config.max_repository_bytes {
             mirror::remove(&directory).map_err(disk)?;
@@ -78,20 +78,24 @@ impl Job {
         self.guard.allow(self.allowance(0)?);
         let content = server.download(&server.locate(pointer)?, pointer.size)?;
         if !pointer.names(&content) {
-            return Err(server.strange(format!("what Git LFS gives for {} has another checksum", pointer.oid)));
+            return Err(
+                server.strange(format!("the downloaded Git LFS object {} does not match its checksum", pointer.oid))
+            );
         }
         fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(&pointer.oid), content)).map_err(disk)
     }
 }
 
 impl Server<'_> {
-    /// The repository's LFS server, with each form of the credentials.
+    /// Returns the repository's LFS endpoint, once for each form of the credentials to try.
     fn endpoints(self) -> Result<Vec<Link>, SourceError> {
         if let Place::Ssh(address) = &self.remote.place {
             let pipe = self.execute(address, &format!("git-lfs-authenticate {} download", address.quoted_path()))?;
             let link = Link::deserialize(&mut serde_json::Deserializer::from_reader(pipe.take(ANSWER_BYTES_MAX)));
             self.guard.check()?;
-            return Ok(vec![link.map_err(|_| self.strange("git-lfs-authenticate names no server"))?]);
+            return Ok(vec![
+                link.map_err(|_| self.strange("git-lfs-authenticate did not return the URL of an LFS server"))?,
+            ]);
         }
         let url = &self.remote.label;
         let href = format!("{}.git/info/lfs", url.strip_suffix(".git").unwrap_or(url));
@@ -112,20 +116,23 @@ impl Server<'_> {
                 self.send(request.header(header::ACCEPT, MEDIA_TYPE).header(header::CONTENT_TYPE, MEDIA_TYPE))?;
             match response.status() {
                 StatusCode::UNAUTHORIZED => continue,
-                status if !status.is_success() => return Err(self.unreachable(format!("Git LFS answered {status}"))),
+                status if !status.is_success() => {
+                    return Err(self.unreachable(format!("the Git LFS server returned HTTP {status}")));
+                }
                 _ => {}
             }
             let answer: Value = self.json(response)?;
             let link = answer.pointer("/objects/0/actions/download").and_then(|link| Link::deserialize(link).ok());
-            let mut link =
-                link.ok_or_else(|| self.strange(format!("Git LFS has no object {oid}: push it with `git lfs push`")))?;
+            let mut link = link.ok_or_else(|| {
+                self.strange(format!("the Git LFS server has no object {oid}; push it with `git lfs push`"))
+            })?;
             let is_own = self.address(Some(&url), &link.href)?.origin() == url.origin();
             if is_own && link.header.as_ref().is_none_or(BTreeMap::is_empty) {
                 link.header = endpoint.header;
             }
             return Ok(link);
         }
-        Err(refusal(&self.remote.label, Some("the repository for Git LFS"), StatusCode::UNAUTHORIZED))
+        Err(refusal(&self.remote.label, Some("this repository for Git LFS"), StatusCode::UNAUTHORIZED))
     }
 
     fn download(self, link: &Link, size: u64) -> Result<Vec<u8>, SourceError> {
@@ -138,17 +145,18 @@ impl Server<'_> {
             match (response.status(), target) {
                 (status, _) if status.is_success() => return self.content(response, size),
                 (status, Some(target)) if status.is_redirection() => url = self.address(Some(&url), target)?,
-                (status, _) => return Err(self.unreachable(format!("Git LFS answered {status}"))),
+                (status, _) => return Err(self.unreachable(format!("the Git LFS server returned HTTP {status}"))),
             }
         }
-        Err(self.strange(format!("Git LFS redirects more than {REDIRECTS_MAX} times")))
+        Err(self.strange(format!("the Git LFS server sent more than {REDIRECTS_MAX} redirects")))
     }
 
-    /// Never from https to http. Messages do not show it: such URLs carry tokens.
+    /// Resolves `target` against `from`, and rejects a downgrade from HTTPS to HTTP. The error omits the URL, which can
+    /// contain a token.
     fn address(self, from: Option<&Url>, target: &str) -> Result<Url, SourceError> {
         let may_be_plain = from.is_none_or(|from| from.scheme() == "http");
         let url = Url::options().base_url(from).parse(target).ok();
         let url = url.filter(|url| url.scheme() == "https" || url.scheme() == "http" && may_be_plain);
-        url.ok_or_else(|| self.strange("Git LFS sends to an address that is insecure or none"))
+        url.ok_or_else(|| self.strange("the Git LFS server returned an invalid or insecure URL"))
     }
 }

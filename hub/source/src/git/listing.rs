@@ -1,5 +1,5 @@
-//! One listing of a repository serves all of its references that are followed: a thousand branches cost a server what one does, and
-//! who is asked to look at one sees the others, too.
+//! Shares one reference listing among all pollers of a repository. Polling a thousand branches then costs the server
+//! the same as polling one, and refreshing one branch also updates the others.
 
 use std::{
     collections::BTreeMap,
@@ -11,11 +11,11 @@ use tokio::{sync::Notify, time::Instant};
 use super::reference::{ListedRef, Selected, Wanted};
 use crate::credentials::repository::Fingerprint;
 
-/// What pollers of one repository share.
+/// The registered pollers of one repository and the latest reference listing, which they share.
 #[derive(Debug, Default)]
 pub(crate) struct Listings {
     shared: Mutex<Shared>,
-    /// Wakes the others when one has listed.
+    /// Wakes the other pollers when a new listing is available.
     pub(crate) news: Notify,
 }
 
@@ -31,11 +31,11 @@ struct Listing {
     who: Fingerprint,
     began: Instant,
     refs: Arc<Vec<ListedRef>>,
-    /// Followers that have not read it yet; the last one drops it.
+    /// The number of pollers that have not read this listing yet. The last reader drops it.
     unread: usize,
 }
 
-/// Somebody who polls a reference of the repository, until it is dropped.
+/// A poller's registration for one reference of the repository. Dropping it unregisters the poller.
 #[derive(Debug)]
 pub(crate) struct Follower {
     listings: Arc<Listings>,
@@ -57,7 +57,7 @@ impl Listings {
         Follower { listings: Arc::clone(self), number }
     }
 
-    /// What everybody with these credentials follows, as it is listed now.
+    /// Returns the references in `listed` that are polled with these credentials.
     pub(crate) fn followed(&self, who: Fingerprint, listed: &[ListedRef]) -> Vec<ListedRef> {
         let wanted: Vec<Wanted> =
             self.shared().followers.values().filter(|(of, _)| *of == who).map(|(_, wanted)| wanted.clone()).collect();
@@ -68,7 +68,7 @@ impl Listings {
         selected.collect()
     }
 
-    /// Gives a new listing to the other followers.
+    /// Stores a new listing for the other pollers and wakes them.
     pub(crate) fn share(&self, who: Fingerprint, began: Instant, refs: &Arc<Vec<ListedRef>>) {
         let mut shared = self.shared();
         let unread = shared.followers.len().saturating_sub(1);
@@ -77,7 +77,8 @@ impl Listings {
         self.news.notify_waiters();
     }
 
-    /// What these credentials were listed and when, if that began no earlier.
+    /// Returns the latest listing and its start time, if it was made with these credentials and started at or after
+    /// `since`.
     pub(crate) fn read(&self, who: Fingerprint, since: Instant) -> Option<(Instant, Arc<Vec<ListedRef>>)> {
         let mut shared = self.shared();
         let listing = shared.newest.as_mut().filter(|listing| listing.who == who && listing.began >= since)?;
@@ -89,7 +90,8 @@ impl Listings {
         Some((began, refs))
     }
 
-    /// When the newest listing began, if these credentials made it: others have to show the server their own.
+    /// Returns the start time of the latest listing if it was made with these credentials. Pollers with other
+    /// credentials must contact the server themselves.
     pub(crate) fn newest(&self, who: Fingerprint) -> Option<Instant> {
         self.shared().newest.as_ref().filter(|listing| listing.who == who).map(|listing| listing.began)
     }

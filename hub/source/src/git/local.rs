@@ -1,8 +1,8 @@
-//! Repositories on this machine's disk, bare or with a working tree, opened with gix and without the `git` program.
+//! Reads bare and non-bare repositories on the hub's own disk with gix, without running `git`.
 //!
-//! A commit that is wanted is copied into the mirror: the commit, its trees and its files, not its history. So a forced
-//! push with garbage collection, or the removal of the repository, takes nothing away that was already resolved. Nothing
-//! is written to the repository, no hook or filter runs, and its configuration is not trusted.
+//! A requested commit is copied into the mirror with its trees and files, but without its history. A resolved commit
+//! therefore stays readable after a force push with garbage collection, or after the repository is deleted. The
+//! repository is never written to, no hook or filter runs, and its configuration is not trusted.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use crate::{
     network::guard::{Allowance, Guard},
 };
 
-/// An opened local repository, for one operation.
+/// An open repository on the hub's own disk. It is used for a single operation.
 pub(crate) struct LocalRepository<'a> {
     repository: gix::Repository,
     guard: &'a Guard,
@@ -26,7 +26,7 @@ pub(crate) struct LocalRepository<'a> {
 impl<'a> LocalRepository<'a> {
     pub(crate) fn open(path: &Path, config: &SourceConfig, guard: &'a Guard) -> Result<Self, SourceError> {
         let options = gix::open::Options::isolated()
-            // Opens repositories of other users, but believes nothing of their configuration.
+            // Reduced trust allows repositories that other users own, without trusting their configuration.
             .with(Trust::Reduced)
             .config_overrides([format!("gitoxide.objects.allocLimit={}", config.max_object_bytes)]);
         let repository = gix::open_opts(path, options).map_err(|error| {
@@ -39,7 +39,7 @@ impl<'a> LocalRepository<'a> {
         Ok(Self { repository, guard })
     }
 
-    /// All references and `HEAD`, peeled. References that lead nowhere are left out.
+    /// Returns all references and `HEAD`, with annotated tags resolved to their commits. Broken references are skipped.
     pub(crate) fn list(&self) -> Result<Vec<ListedRef>, SourceError> {
         let mut listed = Vec::new();
         if let Ok(id) = self.repository.head_id() {
@@ -88,7 +88,7 @@ impl<'a> LocalRepository<'a> {
         let tree = object.tree_id().map_err(|error| self.unreadable(&error))?.detach();
         let mut copy = Copy { source: self, mirror, entries: 0, max_entries };
         copy.tree(tree, 0)?;
-        // Last, so that a commit in the mirror is a whole commit.
+        // Write the commit last, so that every commit in the mirror has all its files.
         copy.write(gix::objs::Kind::Commit, &object.data)
     }
 
@@ -108,17 +108,18 @@ struct Copy<'a> {
 }
 
 impl Copy<'_> {
-    /// Deeper trees are no work of people.
+    /// The maximum directory depth. Real repositories are not nested this deeply.
     const MAX_DEPTH: usize = 128;
 
-    /// Writes children before the tree, so that a tree in the mirror is a whole tree and need not be walked again.
+    /// Copies a Git tree. Children are written first, so a tree that is already in the mirror is complete and can be
+    /// skipped.
     fn tree(&mut self, id: gix::ObjectId, depth: usize) -> Result<(), SourceError> {
         if self.mirror.has_object(id) {
             return Ok(());
         }
         self.source.guard.check()?;
         if depth > Self::MAX_DEPTH {
-            return Err(self.too_large("depth of directories", Self::MAX_DEPTH));
+            return Err(self.too_large("the depth of directories", Self::MAX_DEPTH));
         }
         let tree = self.source.repository.find_tree(id).map_err(|error| self.source.unreadable(&error))?;
         for entry in tree.iter() {

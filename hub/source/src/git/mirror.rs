@@ -1,15 +1,15 @@
-//! The bare repository of one URL on the hub's disk, in editions.
+//! The mirror of one repository URL: a bare Git repository on the hub's disk, kept in numbered generations.
 //!
 //! ```text
 //! <data>/git/<hash of URL>/gen-1      the mirror; fetches add packs to it
-//!                          tmp-2      a new clone in the making; worthless until renamed
-//!                          lfs        files of Git LFS, by checksum
+//!                          tmp-2      a clone in progress; not used until it is renamed
+//!                          lfs        Git LFS objects, by checksum
 //!                          used       touched when the mirror is opened
 //! ```
 //!
-//! A mirror that is damaged, too large or in too many packs is never repaired in place: a new edition is cloned
-//! beside it and takes over only when complete. The previous one stays readable until the next change, so a failed
-//! clone harms nothing and open trees stay whole.
+//! A mirror that is damaged, too large or has too many packs is never repaired in place. A new generation is cloned
+//! next to it and replaces it when complete. The previous generation stays readable until the next replacement, so a
+//! failed clone does no harm and open trees remain valid.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,18 +37,18 @@ use crate::{
     credentials::repository::{Fingerprint, Remote},
 };
 
-/// Packs that an open mirror can hold, more than `max_packs`, so that a handle opened early still finds packs that came later. Each
-/// place costs time whenever a mirror is opened or closed, and a hub has thousands of them.
+/// The number of pack slots in an open mirror. It exceeds `max_packs` so that an old handle still finds packs that were
+/// added later. It is not larger because each slot slows down opening and closing, and a hub has thousands of mirrors.
 pub(crate) const PACKS_MAX: u16 = 512;
-/// Of a clone in the making, which is one pack.
+/// The number of pack slots in a clone in progress, which produces a single pack.
 const DRAFT_PACKS_MAX: u16 = 32;
 
-/// Annotated tags that are remembered: as many as references may be followed.
+/// The maximum number of cached annotated tags. It equals the default limit on polled references.
 const TAGS_MAX: usize = 20_000;
-/// Of a tag with its message; the signature of a longer one is not looked for.
+/// The maximum size of an annotated tag, including its message. A larger tag is treated as unsigned.
 const TAG_BYTES_MAX: usize = 256 << 10;
 
-/// All that is known of one URL.
+/// The local mirror of one repository URL, with the locks and caches that its users share.
 #[derive(Debug)]
 pub(crate) struct Mirror {
     directory: PathBuf,
@@ -56,9 +56,9 @@ pub(crate) struct Mirror {
     max_object_bytes: u64,
     rebuild_interval: Duration,
     state: Mutex<State>,
-    /// One operation at a time on a mirror.
+    /// A lock that allows one operation on the mirror at a time.
     pub(crate) exclusive: Arc<Semaphore>,
-    /// Wakes the pollers when a reader finds damage.
+    /// Wakes the pollers when a reader finds that the mirror is damaged.
     pub(crate) damage: Arc<Notify>,
     pub(crate) listings: Arc<Listings>,
     pub(crate) verdicts: Arc<tokio::sync::Mutex<Verdicts>>,
@@ -69,22 +69,23 @@ struct State {
     current: Option<Arc<Edition>>,
     previous: Option<Arc<Edition>>,
     last_rebuild: Option<Instant>,
-    /// Trees that someone holds, so that a thousand renders of one commit share one cache of directories.
+    /// The commit trees that are in use. All renders of one commit share a tree, and so its directory cache.
     trees: BTreeMap<CommitId, Weak<CommitTree>>,
-    /// Credentials that listed the repository since the hub started. One mirror serves all credentials of a URL, so
-    /// whoever reads from it must first have shown the server its own.
+    /// The credentials that have listed the repository since the hub started. One mirror serves all credentials for a
+    /// URL, so the server must accept a reader's credentials before the reader may use the mirror.
     admitted: BTreeSet<Fingerprint>,
-    /// The annotated tag that a revision was last resolved through, with its commit.
+    /// For each revision that last resolved through an annotated tag, the commit and the raw tag object.
     tags: BTreeMap<String, (CommitId, Arc<[u8]>)>,
-    /// The server failed to give a commit without its history.
+    /// Whether a shallow fetch has failed, so that later fetches download the full history.
     all_or_nothing: bool,
-    /// When a fetch for several followers failed: one reference that is too large must not hold up the others.
+    /// The time at which a combined fetch for several pollers last failed. Pollers then fetch separately, so that one
+    /// oversized reference does not block the others.
     apart_since: Option<Instant>,
-    /// When somebody last asked for the mirror.
+    /// The time at which the mirror was last requested.
     used_at: Option<Instant>,
 }
 
-/// One directory with a bare repository.
+/// One generation of a mirror: a `gen-N` directory with a bare repository.
 #[derive(Debug)]
 pub(crate) struct Edition {
     path: PathBuf,
@@ -118,7 +119,8 @@ impl Mirror {
         self.directory.join("lfs")
     }
 
-    /// Remembers the tag of what was chosen for a revision, or that it has none.
+    /// Caches the annotated tag that `revision` resolved through, for signature verification. Clears the entry if
+    /// `chosen` is not an annotated tag.
     pub(crate) fn note_tag(&self, revision: &str, chosen: &ListedRef, from: &gix::Repository) {
         let read = |id| from.find_tag(id).ok().map(|tag| tag.detach().data).filter(|tag| tag.len() <= TAG_BYTES_MAX);
         let tag = chosen.tag.map(|id| read(id).unwrap_or_default());
@@ -134,19 +136,20 @@ impl Mirror {
         self.state().tags.get(revision).filter(|(target, _)| target == commit).map(|(_, tag)| Arc::clone(tag))
     }
 
-    /// Somebody is about to use it.
+    /// Records that the mirror is being used now, so that it is not deleted as idle.
     pub(crate) fn touch(&self) {
         self.state().used_at = Some(Instant::now());
     }
 
-    /// Whether nobody has asked for it for so long, and nobody reads from it.
+    /// Returns whether the mirror has not been requested for `age` and none of its trees is in use.
     pub(crate) fn is_idle(&self, age: Duration) -> bool {
         let state = self.state();
         let is_read = state.trees.values().any(|tree| tree.strong_count() > 0);
         !is_read && state.used_at.is_some_and(|used| used.elapsed() >= age)
     }
 
-    /// Takes its directory out of the way; gives what is left to delete.
+    /// Renames the mirror's directory so that it cannot be opened again. Returns the new path, which the caller must
+    /// delete.
     pub(crate) fn retire(&self) -> Option<PathBuf> {
         let place = self.directory.with_extension("idle");
         match fs::rename(&self.directory, &place) {
@@ -171,12 +174,13 @@ impl Mirror {
         self.state().admitted.contains(&who)
     }
 
-    /// The mirror as it is, opened or made at the first call. Blocking; call under the `exclusive` permit.
+    /// Returns the mirror's current generation, opening or creating it on the first call. Blocks on disk I/O; the
+    /// caller must hold the `exclusive` lock.
     pub(crate) fn edition(&self) -> Result<Arc<Edition>, SourceError> {
         if let Some(current) = self.state().current.clone() {
             return Ok(current);
         }
-        // What lies in private repositories is nobody else's business.
+        // Mirrors can contain private repositories, so only the hub's user may read them.
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
         made.map_err(|error| self.disk("cannot create its directory", &error))?;
         fs::write(self.directory.join("used"), self.label.as_bytes())
@@ -190,26 +194,27 @@ impl Mirror {
         Ok(edition)
     }
 
-    /// The editions to read from, newest first. Does not touch the disk.
+    /// Returns the current and the previous generation, newest first. Does no disk I/O.
     pub(crate) fn readable(&self) -> Vec<Arc<Edition>> {
         let state = self.state();
         state.current.iter().chain(&state.previous).cloned().collect()
     }
 
-    /// The tree of a commit if someone holds it and its mirror is whole.
+    /// Returns the tree of a commit if another reader has it open and its mirror is not damaged.
     pub(crate) fn held_tree(&self, commit: &CommitId) -> Option<Arc<CommitTree>> {
         let tree = self.state().trees.get(commit)?.upgrade()?;
         (!tree.is_damaged()).then_some(tree)
     }
 
-    /// Shares a tree with who asks for it next.
+    /// Registers an open tree so that later readers of the same commit share it.
     pub(crate) fn hold_tree(&self, commit: &CommitId, tree: &Arc<CommitTree>) {
         let trees = &mut self.state().trees;
         trees.retain(|_, tree| tree.strong_count() > 0);
         trees.insert(commit.clone(), Arc::downgrade(tree));
     }
 
-    /// Whether a damaged mirror may be cloned again now; counts as doing so.
+    /// Returns whether `rebuild_interval` has passed since the mirror was last cloned again. If so, starts a new
+    /// interval.
     pub(crate) fn may_rebuild(&self) -> bool {
         let mut state = self.state();
         let allowed = state.last_rebuild.is_none_or(|last| last.elapsed() >= self.rebuild_interval);
@@ -219,27 +224,27 @@ impl Mirror {
         allowed
     }
 
-    /// Whether the server cannot give a commit without its history.
+    /// Returns whether the server is known not to support shallow fetches.
     pub(crate) fn gives_all_or_nothing(&self) -> bool {
         self.state().all_or_nothing
     }
 
-    /// Holds until the hub starts again.
+    /// Records that the server does not support shallow fetches. This is remembered in memory only.
     pub(crate) fn note_all_or_nothing(&self) {
         self.state().all_or_nothing = true;
     }
 
-    /// Whether one fetch brings what all followers lack.
+    /// Returns whether one fetch should download the missing references of all pollers.
     pub(crate) fn fetches_together(&self) -> bool {
         self.state().apart_since.is_none_or(|since| since.elapsed() >= self.rebuild_interval)
     }
 
-    /// Each follower fetches for itself for a while.
+    /// Makes each poller fetch only its own reference for the next `rebuild_interval`.
     pub(crate) fn fetch_apart(&self) {
         self.state().apart_since = Some(Instant::now());
     }
 
-    /// An empty repository that nobody sees until [`Draft::finish`].
+    /// Creates an empty repository for a new generation. Readers do not see it until [`Draft::finish`].
     pub(crate) fn start_edition(&self) -> Result<Draft<'_>, SourceError> {
         let current = self.state().current.as_ref().map_or(0, |edition| edition.number);
         let number = current + 1;
@@ -255,7 +260,7 @@ impl Mirror {
         Ok(Draft { mirror: self, number, path, repository })
     }
 
-    /// Makes a finished draft the mirror.
+    /// Makes a completed clone the mirror's current generation.
     pub(crate) fn replace(&self, draft: Draft<'_>) -> Result<Arc<Edition>, SourceError> {
         let next = draft.finish()?;
         let mut state = self.state();
@@ -278,7 +283,7 @@ impl Mirror {
             if let Some(number) = name.strip_prefix("gen-").and_then(|number| number.parse::<u64>().ok()) {
                 numbers.push(number);
             } else if name.starts_with("tmp-") {
-                // Left by a clone that the end of the process cut short.
+                // A clone that was interrupted when the process exited.
                 remove(&entry.path()).map_err(|error| self.disk("cannot remove an unfinished clone", &error))?;
             }
         }
@@ -320,7 +325,7 @@ impl Mirror {
             "committer.name=windlass".to_owned(),
             "committer.email=windlass@localhost".to_owned(),
             "core.logAllRefUpdates=false".to_owned(),
-            // Indexing a large pack must not take the cores that consensus and agents need.
+            // Limit the threads that index a pack, so that Raft and agent connections still get CPU time.
             "pack.threads=2".to_owned(),
         ])
     }
@@ -338,7 +343,7 @@ impl Mirror {
     }
 }
 
-/// An edition in the making; removed from the disk unless it is finished.
+/// A mirror generation that is still being cloned. Its directory is deleted on drop unless the clone was finished.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     mirror: &'a Mirror,
@@ -374,7 +379,7 @@ impl Edition {
         self.repository.to_thread_local()
     }
 
-    /// Whether the object is a commit that is here. Looks at the pack index and the object's header only.
+    /// Returns whether this generation contains the commit. Reads only the pack index and the object's header.
     pub(crate) fn contains(&self, commit: &CommitId) -> bool {
         matches!(
             self.repository().try_find_header(commit.object_id()),
@@ -382,15 +387,15 @@ impl Edition {
         )
     }
 
-    /// Whether its commit is here, and its tag.
+    /// Returns whether this generation contains the reference's commit and, if it has one, its annotated tag.
     pub(crate) fn holds(&self, listed: &ListedRef) -> bool {
         self.contains(&listed.target) && listed.tag.is_none_or(|tag| self.repository().has_object(tag))
     }
 
-    /// Tells that an object could not be read; the pollers clone the mirror again.
+    /// Marks this generation as damaged and wakes the pollers, which clone the mirror again.
     pub(crate) fn report_damage(&self) {
         if !self.damaged.swap(true, Ordering::Relaxed) {
-            tracing::warn!(mirror = %self.path.display(), "an object of the mirror cannot be read");
+            tracing::warn!(mirror = %self.path.display(), "a Git mirror is damaged: one of its objects cannot be read");
         }
         self.damage.notify_waiters();
     }
@@ -399,7 +404,7 @@ impl Edition {
         self.damaged.load(Ordering::Relaxed)
     }
 
-    /// Number of packs, and bytes of all objects.
+    /// Returns the number of pack files and the total size of all objects.
     pub(crate) fn usage(&self) -> Usage {
         let mut usage = Usage { packs: 0, bytes: 0 };
         let objects = self.path.join("objects");
@@ -423,14 +428,15 @@ impl Drop for Edition {
     }
 }
 
-/// What an edition takes on disk.
+/// The disk usage of one mirror generation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Usage {
     pub(crate) packs: usize,
     pub(crate) bytes: u64,
 }
 
-/// Removes mirrors that nobody opened for `age`. Called once at the start, before any mirror is open.
+/// Deletes mirrors that have not been opened for `unused_mirror_age`. Called once at startup, before any mirror is
+/// opened.
 pub(crate) fn remove_unused(config: &SourceConfig) {
     for entry in entries(&config.data_dir.join("git")) {
         let used = fs::metadata(entry.path().join("used")).and_then(|metadata| metadata.modified());
@@ -441,20 +447,20 @@ pub(crate) fn remove_unused(config: &SourceConfig) {
     }
 }
 
-/// Files of a fetch that was killed: packs that were never given their name, and the lock of where history ends.
+/// Deletes the files that an interrupted fetch leaves behind: temporary packs and `shallow.lock`.
 fn remove_leftovers(edition: &Path) {
     let lock = edition.join("shallow.lock");
     if let Err(error) = fs::remove_file(&lock)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::debug!(file = %lock.display(), %error, "cannot remove a leftover of a fetch");
+        tracing::debug!(file = %lock.display(), %error, "failed to remove the lock file of an interrupted fetch");
     }
     for entry in entries(&edition.join("objects/pack")) {
         let name = entry.file_name();
         let name = name.to_string_lossy();
         let named = name.starts_with("pack-") || name == "multi-pack-index";
         if !named && let Err(error) = fs::remove_file(entry.path()) {
-            tracing::debug!(file = %entry.path().display(), %error, "cannot remove a leftover of a fetch");
+            tracing::debug!(file = %entry.path().display(), %error, "failed to remove a temporary file of an interrupted fetch");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Servers that speak only version 0 or 1 of Git's protocol, made fit for gix.
+//! Lets gix fetch from servers that support only version 0 or 1 of the Git protocol.
 //!
-//! gix refuses one without `multi_ack_detailed`. That capability only changes the answers to `have`, so a fetch that sends none can do
-//! without: gix is told that it is there, and the server is not asked for it.
+//! gix rejects a server without the `multi_ack_detailed` capability. That capability only affects the responses to
+//! `have` lines, so a fetch that sends none does not need it. This adapter reports the capability to gix and removes it
+//! from the request.
 
 use std::{
     any::Any,
@@ -23,12 +24,13 @@ use gix::{
 
 const DETAILED: &str = "multi_ack_detailed";
 
-/// A transport to a server of any age.
+/// A Git transport wrapper that adapts the capabilities of protocol v0 and v1 servers for gix.
 pub(crate) struct Dialect<'a> {
     inner: Box<dyn Transport>,
-    /// Set by the handshake where the capability is missing. If it is set before, the caller has seen to it that no `have` is sent.
+    /// Set by the handshake if the server lacks `multi_ack_detailed`. If it is already set, this is a retry in which
+    /// the caller has disabled `have` lines.
     is_terse: &'a Cell<bool>,
-    /// What the next request asks for instead.
+    /// The string that replaces `multi_ack_detailed` in the next request.
     substitute: Option<&'static str>,
 }
 
@@ -62,7 +64,8 @@ impl Transport for Dialect<'_> {
         if answer.actual_protocol == Protocol::V2 {
             return Ok(answer);
         }
-        // gix asks for all that is offered, and with this one a depth of 1 means the whole history.
+        // gix requests every capability that is offered, and with `deepen-relative` a depth of 1 fetches the whole
+        // history.
         let offered = answer.capabilities.iter().filter(|one| one.name() != "deepen-relative");
         let mut words: Vec<String> = offered
             .map(|one| one.value().map_or_else(|| one.name().to_string(), |value| format!("{}={value}", one.name())))
@@ -92,10 +95,10 @@ impl Transport for Dialect<'_> {
     }
 }
 
-/// Rewrites the first packet of a request, which names the capabilities.
+/// A writer that rewrites the first packet of a request, which lists the client's capabilities.
 struct FirstWant<W> {
     to: W,
-    /// Until it is complete.
+    /// The buffered start of the first packet. `None` once that packet has been written.
     line: Option<Vec<u8>>,
     substitute: &'static str,
 }
@@ -104,7 +107,7 @@ impl<W: Write> Write for FirstWant<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(line) = &mut self.line else { return self.to.write(bytes) };
         line.extend_from_slice(bytes);
-        // Four digits say how long a packet is, with themselves.
+        // A packet starts with its length as four hex digits, which count towards the length.
         let length = line.get(..4).and_then(|digits| usize::from_str_radix(digits.to_str().ok()?, 16).ok());
         if let Some((packet, rest)) = length.and_then(|length| line.split_at_checked(length)) {
             if let Some(text) = packet.get(4..) {

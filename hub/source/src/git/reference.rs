@@ -1,8 +1,9 @@
-//! What a `targetRevision` means, decided on a list of references. Pure.
+//! Parses a `targetRevision` and selects the matching reference from a listing. Does no I/O.
 //!
-//! Order, after Argo CD's `LsRemote`: nothing is `HEAD`; a full SHA is itself; a version range takes the highest tag it
-//! matches; then a reference of that full name, the branch, the tag; then an abbreviated SHA. Argo takes whichever of a
-//! branch and a tag of one name its server listed first, which is not fixed; here the branch wins, always.
+//! The order follows Argo CD's `LsRemote`. An empty revision is `HEAD`, a full SHA is used as is, and a version range
+//! selects the highest matching tag. A name is tried as a full reference name, a branch, a tag, and finally an
+//! abbreviated SHA. If a branch and a tag have the same name, Argo CD uses whichever the server lists first; Windlass
+//! always uses the branch.
 
 use std::fmt;
 
@@ -13,17 +14,17 @@ use crate::{
     charts::{Archive, ArchiveDigest},
 };
 
-/// What a reference named when it was read: a full SHA-1 commit id in lower-case hex, the version of a chart, or the digest of an
-/// OCI artifact.
+/// A resolved revision: a full SHA-1 commit ID in lower-case hex, a chart version, or the digest of an OCI artifact.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommitId {
     text: String,
-    /// Of a chart: one that is published again under its version is another one.
+    /// The archive of a chart or artifact. It makes a chart that is republished under the same version compare as
+    /// different.
     archive: Option<Archive>,
 }
 
 impl CommitId {
-    /// Accepts exactly 40 hexadecimal digits of either case.
+    /// Parses a full commit ID: exactly 40 hexadecimal digits in either case.
     pub fn parse(text: &str) -> Option<Self> {
         let valid = text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         valid.then(|| Self { text: text.to_ascii_lowercase(), archive: None })
@@ -37,7 +38,7 @@ impl CommitId {
         Self { text: revision.to_owned(), archive: Some(archive) }
     }
 
-    /// The 40 digits, or the version.
+    /// Returns the commit ID, chart version or artifact digest.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -63,16 +64,16 @@ impl From<gix::ObjectId> for CommitId {
     }
 }
 
-/// A reference of a repository and the object it leads to, annotated tags peeled.
+/// A Git reference and the object that it points to, with annotated tags resolved to their targets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ListedRef {
     pub(crate) name: String,
     pub(crate) target: CommitId,
-    /// The annotated tag on the way.
+    /// The ID of the annotated tag object, if the reference points to one.
     pub(crate) tag: Option<gix::ObjectId>,
 }
 
-/// What someone asked for.
+/// A parsed `targetRevision`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Wanted {
     Head,
@@ -81,17 +82,18 @@ pub(crate) enum Wanted {
     Range { text: String, allowed: Constraint },
 }
 
-/// What a list of references makes of it.
+/// The result of looking up a `targetRevision` in a list of references.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Selected {
     Ref(ListedRef),
-    /// Looks like an abbreviated SHA; the object database decides.
+    /// No reference matches, but the revision looks like an abbreviated SHA. It must be looked up in the object
+    /// database.
     Abbreviated(String),
     Unknown,
 }
 
 impl Wanted {
-    /// Longest reference name accepted.
+    /// The maximum length of a reference name.
     const MAX_LENGTH: usize = 1024;
 
     pub(crate) fn parse(text: &str) -> Result<Self, SourceError> {
@@ -112,19 +114,20 @@ impl Wanted {
         if let Some(allowed) = text.rsplit_once(AFTER_PREFIX).and_then(|(_, range)| Constraint::parse(range).ok()) {
             return Ok(Self::Range { text: text.to_owned(), allowed });
         }
-        // `v1.2` is a constraint as well, but it is the name of a tag before that.
+        // `v1.2` also parses as a version constraint, but it is treated as a tag name.
         if Version::parse(text).is_err()
             && let Ok(allowed) = Constraint::parse(text)
         {
             return Ok(Self::Range { text: text.to_owned(), allowed });
         }
         if !is_ref_name(text) {
-            return Err(refuse("git allows no reference of that name"));
+            return Err(refuse("it is not a valid Git reference name"));
         }
         Ok(Self::Name(text.to_owned()))
     }
 
-    /// What is asked for of a chart: nothing is the newest release.
+    /// Parses the `targetRevision` of a chart. `HEAD` or an empty string selects the newest version that is not a
+    /// pre-release.
     pub(crate) fn parse_version(text: &str) -> Result<Self, SourceError> {
         let text = text.trim();
         if text.is_empty() || text == "HEAD" {
@@ -138,7 +141,9 @@ impl Wanted {
             Ok(allowed) => Ok(Self::Range { text: text.to_owned(), allowed }),
             Err(error) => Err(SourceError::Reference {
                 reference: text.chars().take(200).collect(),
-                reason: format!("charts have versions, such as 1.2.3 or >=1.2 <2 ({error})"),
+                reason: format!(
+                    "a chart revision must be a version or a version range, such as 1.2.3 or >=1.2 <2 ({error})"
+                ),
             }),
         }
     }
@@ -151,14 +156,15 @@ impl Wanted {
         }
     }
 
-    /// The full name that it would have as a reference that is neither a branch nor a tag, such as `refs/pull/12/head`.
+    /// Returns the full reference name if the revision could name a reference other than a branch or tag, such as
+    /// `refs/pull/12/head`.
     pub(crate) fn other_name(&self) -> Option<String> {
         let Self::Name(text) = self else { return None };
         let name = text.strip_prefix("refs/").or_else(|| text.contains('/').then_some(text.as_str()))?;
         (!name.starts_with("heads/") && !name.starts_with("tags/")).then(|| format!("refs/{name}"))
     }
 
-    /// Finds it among the references of a repository.
+    /// Finds the reference in `refs` that this revision selects.
     pub(crate) fn select(&self, refs: &[ListedRef]) -> Selected {
         let named = |name: &str| refs.iter().find(|listed| listed.name == name).cloned();
         let by_name = |text: &str| {
@@ -188,7 +194,7 @@ impl Wanted {
         }
     }
 
-    /// Finds it among the versions of a chart, as Helm does: the very text first, then the highest one that fits.
+    /// Selects a chart version as Helm does: an exact string match first, otherwise the highest matching version.
     pub(crate) fn select_version<'v>(&self, versions: impl Iterator<Item = &'v str> + Clone) -> Option<&'v str> {
         let any = || Constraint::parse("*").ok();
         let allowed = match self {
@@ -204,29 +210,31 @@ impl Wanted {
         highest(&allowed, versions)
     }
 
-    /// Whether a push to `pushed` (`refs/heads/main`, `refs/tags/v1`, or a short name) can move it.
+    /// Returns whether a push to `pushed` (`refs/heads/main`, `refs/tags/v1` or a short name) can change the commit
+    /// that this revision resolves to.
     pub(crate) fn affected_by(&self, pushed: &str) -> bool {
         match self {
-            // Which branch HEAD is cannot be known without asking.
+            // Only the server knows which branch HEAD points to.
             Self::Head => !pushed.starts_with("refs/tags/"),
             Self::Commit(_) => false,
-            // What HEAD means for an artifact.
+            // For an OCI artifact, HEAD means the tag `latest`.
             Self::Name(text) => same_name(text, pushed) || text == "latest" && pushed == "HEAD",
             Self::Range { text, .. } => !pushed.starts_with("refs/heads/") || same_name(text, pushed),
         }
     }
 }
 
-/// Between `tagPrefix` and a range. No name of a reference holds a colon, and no range.
+/// The separator between a `tagPrefix` and a version range. Neither reference names nor ranges can contain a colon.
 const AFTER_PREFIX: &str = ": ";
 
-/// What to ask for so that a version or a range counts only among tags with a prefix; any other revision as it is.
+/// Returns a revision string that matches a version or range only against tags that start with `prefix`. Any other
+/// revision is returned unchanged.
 pub fn among_tags(prefix: &str, revision: &str) -> String {
     let is_version = !prefix.is_empty() && !is_abbreviated(revision) && Constraint::parse(revision).is_ok();
     if is_version { format!("{prefix}{AFTER_PREFIX}{revision}") } else { revision.to_owned() }
 }
 
-/// The tag with the highest version that is allowed; of equal versions the first.
+/// Returns the tag with the highest version that satisfies `allowed`. Among equal versions, the first tag wins.
 fn highest<'t>(allowed: &Constraint, tags: impl Iterator<Item = &'t str>) -> Option<&'t str> {
     let mut best: Option<(Version, &str)> = None;
     for tag in tags {
@@ -238,7 +246,7 @@ fn highest<'t>(allowed: &Constraint, tags: impl Iterator<Item = &'t str>) -> Opt
     best.map(|(_, tag)| tag)
 }
 
-/// Whether two names, each full or short, can mean one reference.
+/// Returns whether two reference names, each full or short, can refer to the same reference.
 fn same_name(one: &str, other: &str) -> bool {
     let short = |name: &str| {
         let name = name.strip_prefix("refs/").unwrap_or(name);
@@ -249,12 +257,12 @@ fn same_name(one: &str, other: &str) -> bool {
     if both_full { one == other } else { short(one) == short(other) }
 }
 
-/// 7 to 39 hexadecimal digits, as Argo CD takes them.
+/// Returns whether `text` is an abbreviated commit ID: 7 to 39 hexadecimal digits, as in Argo CD.
 fn is_abbreviated(text: &str) -> bool {
     (7..40).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The rules of `git check-ref-format --allow-onelevel`.
+/// Returns whether `text` is a valid reference name under the rules of `git check-ref-format --allow-onelevel`.
 fn is_ref_name(text: &str) -> bool {
     let bad = |c: char| c.is_control() || " ~^:?*[\\\u{7f}".contains(c);
     !text.chars().any(bad)

@@ -1,7 +1,7 @@
-//! The blocking work of one poll: list, choose, fetch what is missing, and clone again what is broken.
+//! The blocking part of a poll: lists references, selects one, fetches missing objects, and replaces a damaged mirror.
 //!
-//! Runs on a blocking thread under the mirror's permit. References are listed first; objects are fetched only when the
-//! chosen commit is not in the mirror.
+//! This code runs on a blocking thread that holds the mirror's lock. Objects are fetched only if the selected commit is
+//! not in the mirror.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -27,29 +27,30 @@ use crate::{
     },
 };
 
-/// Everything one operation needs.
+/// The context of one blocking operation on a mirror.
 pub(crate) struct Job {
     pub(crate) config: Arc<SourceConfig>,
     pub(crate) client: Arc<Client>,
     pub(crate) mirror: Arc<Mirror>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) guard: Guard,
-    /// A listing that began no earlier answers it.
+    /// The earliest start time of a shared reference listing that this operation may reuse.
     pub(crate) since: Instant,
 }
 
-/// What a reference names now.
+/// The result of resolving a `targetRevision`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Resolved {
     pub(crate) commit: CommitId,
-    /// Full name of the branch or tag that was chosen; `None` for a commit id.
+    /// The full name of the selected branch or tag, or the selected chart version or OCI tag. `None` if the revision is
+    /// immutable, such as a commit ID.
     pub(crate) name: Option<String>,
-    /// When the listing began that it was chosen from.
+    /// The start time of the listing from which the reference was selected.
     pub(crate) listed_at: Option<Instant>,
 }
 
 impl Job {
-    /// Finds the commit and brings it into the mirror.
+    /// Resolves a revision to a commit and makes sure that the commit is in the mirror.
     pub(crate) fn resolve(&self, wanted: &Wanted) -> Result<Resolved, SourceError> {
         let outcome = match &self.remote.place {
             Place::Local(path) => self.resolve_local(path, wanted),
@@ -65,7 +66,7 @@ impl Job {
         Server { client: &self.client, remote: &self.remote, guard: &self.guard }
     }
 
-    /// Brings all commits behind `head`, of which one is `missing`.
+    /// Fetches the full history of `head`. Fails if the commit `missing` is still not in the mirror afterwards.
     pub(crate) fn bring_history(&self, head: &CommitId, missing: &CommitId) -> Result<(), SourceError> {
         let server = self.server();
         let spec = format!("{head}:{}", tracking_ref(head.as_str()));
@@ -108,7 +109,8 @@ impl Job {
         Ok(Resolved { listed_at: Some(began), ..found })
     }
 
-    /// A reference that listings leave out: a forge keeps one for every pull request that there ever was.
+    /// Resolves and fetches a reference that is neither a branch nor a tag. The usual listing omits these, because Git
+    /// providers keep one for every pull request ever opened.
     fn bring_other(&self, server: Server<'_>, wanted: &Wanted) -> Result<Resolved, SourceError> {
         let name = wanted.other_name().ok_or_else(|| self.unknown(wanted.text()))?;
         let listed = server.list_only(&self.mirror.edition()?.repository(), &[&name])?;
@@ -147,8 +149,8 @@ impl Job {
         Ok(self.resolved(wanted, chosen, &self.mirror.edition()?.repository()))
     }
 
-    /// The reference that is asked for, and what others follow and is not here either: a thousand branches come in one pack, where
-    /// a pack for each would fill the mirror.
+    /// Returns the refspecs to fetch: `chosen`, and the missing references of other pollers. Fetching them together
+    /// creates one pack instead of one per branch, which would fill the mirror.
     fn missing(&self, edition: &Edition, chosen: &ListedRef, listed: &[ListedRef]) -> Vec<String> {
         let spec = |name: &str| format!("+{name}:{}", tracking_ref(name));
         let mut specs = vec![spec(&chosen.name)];
@@ -178,7 +180,7 @@ impl Job {
             return Ok(found);
         }
         self.guard.check()?;
-        // Some servers give out only what a reference names; the commit is then in the history of one of them.
+        // Some servers only serve commits that a reference points to, so fetch the history of all references.
         if direct.is_err() {
             self.fetch_all(server, listed)?;
         }
@@ -207,7 +209,8 @@ impl Job {
         Ok(Resolved { commit, name: None, listed_at: None })
     }
 
-    /// References that one fetch of everything asks for; repositories beyond this need a full commit id.
+    /// The maximum number of references in one fetch. A repository with more cannot be searched for a commit, so it
+    /// requires full commit IDs.
     const MAX_REFS: usize = 5_000;
 
     fn fetch_all(&self, server: Server<'_>, listed: &[ListedRef]) -> Result<(), SourceError> {
@@ -219,7 +222,7 @@ impl Job {
         if specs.len() > Self::MAX_REFS {
             return Err(SourceError::TooLarge {
                 repository: self.guard.label().to_owned(),
-                limit: "references of a repository that is searched for a commit",
+                limit: "the number of references that are searched for a commit",
                 allowed: u64::try_from(Self::MAX_REFS).unwrap_or(u64::MAX),
             });
         }
@@ -229,14 +232,14 @@ impl Job {
         self.fetch(server, &specs, Depth::Whole).map(|_| ())
     }
 
-    /// Fetches into the mirror, or into a new one if this one is damaged, too large, or fails for no reason that the
-    /// network explains.
+    /// Fetches `specs` into the mirror. Clones a new generation instead if the mirror is damaged or too large, or if
+    /// the fetch fails for a reason other than the network.
     fn fetch(&self, server: Server<'_>, specs: &[String], depth: Depth) -> Result<Vec<ListedRef>, SourceError> {
         let edition = self.mirror.edition()?;
         let usage = edition.usage();
         let depth = if self.mirror.gives_all_or_nothing() { Depth::Whole } else { depth };
         let full = usage.packs > self.config.max_packs || usage.bytes >= self.config.max_repository_bytes;
-        // One that has no place for another pack cannot wait until it may be cloned again.
+        // A mirror without a free pack slot must be cloned again now, regardless of `rebuild_interval`.
         let crowded = usage.packs + 1 >= usize::from(PACKS_MAX);
         if crowded || (edition.is_damaged() || full) && self.mirror.may_rebuild() {
             return self.clone_again(server, specs, depth);
@@ -246,7 +249,7 @@ impl Job {
                 if self.guard.fault().is_none() && specs_name_refs(specs) && self.mirror.may_rebuild() =>
             {
                 tracing::warn!(repository = self.mirror.label(), %error, "fetch failed, cloning the mirror again");
-                // A whole clone is what every server knows how to give.
+                // Every server supports a full clone.
                 let listed = self.clone_again(server, specs, Depth::Whole)?;
                 self.mirror.note_all_or_nothing();
                 Ok(listed)
@@ -262,7 +265,7 @@ impl Job {
         Ok(listed)
     }
 
-    /// What may be added to a mirror that has `used` bytes.
+    /// Returns how many bytes may be added to a mirror of `used` bytes, given the size limit and the free disk space.
     pub(crate) fn allowance(&self, used: u64) -> Result<Allowance, SourceError> {
         let room = disk::room(&self.config.data_dir).map_err(|error| SourceError::Disk {
             repository: self.guard.label().to_owned(),
@@ -270,7 +273,7 @@ impl Job {
         })?;
         let left = self.config.max_repository_bytes.saturating_sub(used);
         Ok(if room < left {
-            Allowance { limit: "free space of the hub's disk", bytes: room }
+            Allowance { limit: "the free space on the hub's disk in bytes", bytes: room }
         } else {
             Allowance { limit: "max_repository_bytes", bytes: left }
         })
@@ -324,13 +327,13 @@ impl Job {
         self.mirror.readable().iter().any(|edition| edition.contains(commit))
     }
 
-    /// The only commit whose id starts so.
+    /// Returns the commit whose ID starts with `prefix`, if there is one. Fails if there are several.
     fn lookup(&self, repository: &gix::Repository, prefix: &str) -> Result<Option<CommitId>, SourceError> {
         let Ok(hash_prefix) = gix::hash::Prefix::from_hex(prefix) else {
             return Ok(None);
         };
         let mut candidates = HashSet::default();
-        // A failure to look is taken for not being there; the fetch that follows then says what is wrong.
+        // A failed lookup is treated as "not found". The fetch that follows reports the real problem.
         let _ = repository.objects.lookup_prefix(hash_prefix, Some(&mut candidates));
         let mut commits = candidates.into_iter().filter(|id| {
             matches!(repository.try_find_header(*id), Ok(Some(header)) if header.kind() == gix::objs::Kind::Commit)
@@ -354,12 +357,14 @@ impl Job {
     }
 }
 
-/// Whether what was asked for may be at fault, not the way to it.
+/// Returns whether the error may be caused by the requested references, as opposed to the connection or the
+/// credentials.
 fn blames_content(error: &SourceError) -> bool {
     matches!(error, SourceError::TooLarge { .. } | SourceError::TimedOut { .. } | SourceError::Protocol { .. })
 }
 
-/// A commit id that the server refuses says nothing about the mirror.
+/// Returns whether all refspecs name references, not commit IDs. A server's refusal of a commit ID is no sign of a
+/// broken mirror.
 fn specs_name_refs(specs: &[String]) -> bool {
     specs.iter().all(|spec| spec.starts_with('+'))
 }

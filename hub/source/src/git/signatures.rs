@@ -1,5 +1,5 @@
-//! Whether a commit is signed as a project demands. A verdict is remembered under all that it depends on, so that ten thousand
-//! Applications cost one verification, and other keys or rules another.
+//! Verifies that a commit is signed as its project requires. Results are cached by commit, tag, policy and keyring, so
+//! any number of Applications with the same inputs need one verification.
 
 mod history;
 mod openpgp;
@@ -27,10 +27,12 @@ use crate::{
 
 pub use self::openpgp::{GpgKey, GpgKeyError};
 
-/// Of one repository: more than it has references that are followed.
+/// The maximum number of cached verification results per repository. It is no lower than the default limit on polled
+/// references.
 const VERDICTS_MAX: usize = 20_000;
 
-/// The public keys that the hub knows; parsed only where no verdict is remembered.
+/// The OpenPGP public keys that are configured on the hub. They are only parsed when a verification result is not
+/// cached.
 #[derive(Debug)]
 pub struct Keyring {
     armored: Vec<String>,
@@ -46,13 +48,14 @@ impl Keyring {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Question {
     commit: ObjectId,
-    /// The annotated tag that leads to it.
+    /// The raw annotated tag that points to the commit, if the revision resolved through one.
     tag: Option<Arc<[u8]>>,
     demand: Demand,
     keyring: Digest,
 }
 
-/// Until when something is good, or why it is not.
+/// A cache of signature verification results. Each is the Unix time at which a successful result expires, or the reason
+/// for the failure.
 #[derive(Debug, Default)]
 pub(crate) struct Verdicts(BTreeMap<Question, Result<u64, String>>);
 
@@ -84,7 +87,8 @@ impl Verdicts {
 }
 
 impl Sources {
-    /// Verifies a commit that was opened with these credentials; `reference` is what was resolved to it.
+    /// Verifies that `commit` is signed as `demand` requires. The commit must already have been opened with these
+    /// credentials. `reference` is the revision that resolved to it, which identifies an annotated tag.
     pub async fn verify(
         &self,
         repository: &Repository,
@@ -112,7 +116,7 @@ impl Sources {
 }
 
 impl Backend {
-    /// Asks no server, and waits for no fetch.
+    /// Verifies signatures using only local data. Returns the Unix time at which the result expires.
     async fn judge(
         self: &Arc<Self>,
         remote: &Arc<Remote>,
@@ -130,7 +134,7 @@ impl Backend {
         let judging = tokio::task::spawn_blocking(move || {
             let editions = mirror.readable();
             let mut repositories: Vec<_> = editions.iter().map(|edition| edition.repository()).collect();
-            // Its mirror never has a history.
+            // The mirror of a local repository has no history, so read the history from the repository itself.
             if let (Place::Local(path), true) = (&remote.place, question.demand.is_strict) {
                 let local = LocalRepository::open(path, backend.config(), &guard).map_err(Doubt::Failed)?;
                 repositories.push(local.repository().clone());

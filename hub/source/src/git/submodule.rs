@@ -1,4 +1,4 @@
-//! Submodules: which repositories a commit holds at which of its paths.
+//! Reads a commit's submodules from `.gitmodules` and resolves their URLs.
 
 use gix::{
     bstr::ByteSlice,
@@ -11,15 +11,16 @@ use crate::{CommitId, CommitTree};
 /// One submodule of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Submodule {
-    /// From the root of the repository.
+    /// The submodule's path, relative to the repository root.
     pub(crate) path: String,
-    /// As `.gitmodules` has it; may start with `./` or `../`.
+    /// The URL from `.gitmodules`. It can be relative, starting with `./` or `../`.
     pub(crate) url: String,
     pub(crate) commit: CommitId,
 }
 
 impl Submodule {
-    /// The URL, taken from that of the repository around it where it is relative, as git does.
+    /// Returns the submodule's URL. As in Git, a relative URL is resolved against `around`, the URL of the parent
+    /// repository.
     pub(crate) fn url_beside(&self, around: &str) -> String {
         if !self.url.starts_with("./") && !self.url.starts_with("../") {
             return self.url.clone();
@@ -30,7 +31,7 @@ impl Submodule {
                 rest = tail;
             } else if let Some(tail) = rest.strip_prefix("../") {
                 rest = tail;
-                // The host stays, however many steps a hostile file asks for.
+                // Never remove the host, however many `../` a malicious file contains.
                 base = match base.rsplit_once('/') {
                     Some((head, _)) if !head.ends_with('/') => head,
                     // `git@host:path`
@@ -45,7 +46,7 @@ impl Submodule {
 }
 
 impl CommitTree {
-    /// The submodules that `.gitmodules` names and the commit holds. Blocks on the disk.
+    /// Returns the submodules that are both listed in `.gitmodules` and present in the commit. Blocks on disk I/O.
     pub(crate) fn submodules(&self) -> Result<Vec<Submodule>, TreeError> {
         const FILE: &str = ".gitmodules";
 

@@ -1,8 +1,9 @@
-//! The files of one commit, read from the mirror's object database: no checkout, no lock for readers of other trees.
+//! Reads the files of one commit from the mirror's object database, without a checkout and without blocking other
+//! readers.
 //!
-//! Symbolic links are followed inside the tree only. A link to nothing reads as absent; one that is absolute or leaves
-//! the repository, or a chain of more than 40, is an error that names the path. Submodules are listed and read as
-//! absent. Names that are not UTF-8 cannot be addressed and are left out of listings.
+//! Symbolic links are followed only within the tree. A dangling link reads as a missing file. An absolute link, a link
+//! that leaves the repository, or a chain of more than 40 links is an error that names the path. Submodules appear in
+//! listings but read as missing. Names that are not UTF-8 are omitted from listings.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +23,8 @@ use windlass_render::{Entry, EntryKind, Tree, TreeError};
 use super::{mirror::Edition, reference::CommitId};
 use crate::{SourceConfig, SourceError};
 
-/// An immutable set of files. Cheap to share; keeps its mirror edition on disk while it lives.
+/// The immutable files of one Git commit. It is cheap to share, and keeps its mirror generation on disk until it is
+/// dropped.
 pub struct CommitTree {
     edition: Arc<Edition>,
     root: ObjectId,
@@ -31,7 +33,8 @@ pub struct CommitTree {
     handles: Mutex<Vec<gix::OdbHandle>>,
     directories: Mutex<Directories>,
     files: Mutex<Files>,
-    /// A path led through a symbolic link: what it gave may change without the path itself.
+    /// Whether any read has followed a symbolic link. The result of such a read can change even if the path itself does
+    /// not.
     followed_links: AtomicBool,
 }
 
@@ -41,14 +44,14 @@ impl std::fmt::Debug for CommitTree {
     }
 }
 
-/// Decoded directories, bounded by the limit on entries.
+/// A cache of decoded directories. Its total number of entries is limited by `max_entries`.
 #[derive(Default)]
 struct Directories {
     decoded: BTreeMap<ObjectId, Arc<Directory>>,
     entries: usize,
 }
 
-/// Small files that were read: thousands of renderings of one commit read the same bases.
+/// A cache of small files. Thousands of renders of one commit often read the same Kustomize bases.
 #[derive(Default)]
 struct Files {
     read: BTreeMap<ObjectId, Arc<[u8]>>,
@@ -63,12 +66,12 @@ struct Node {
     id: ObjectId,
 }
 
-/// How far a path leads.
+/// The result of walking a path from the root of the tree.
 struct Walk {
-    /// From the root, with their names.
+    /// The names and nodes along the resolved path, starting at the root.
     stack: Vec<(String, Node)>,
     has_links: bool,
-    /// What is left of it inside of a submodule, last first.
+    /// The remaining path components, in reverse order, if the walk stopped at a submodule.
     rest: Vec<String>,
 }
 
@@ -79,15 +82,15 @@ impl Walk {
 }
 
 impl CommitTree {
-    /// Reader threads beyond this make their own handle each time.
+    /// The maximum number of pooled object database handles. Additional reader threads open a new handle for each read.
     const MAX_HANDLES: usize = 8;
-    /// As Linux.
+    /// The maximum number of symbolic links in one path, the same as on Linux.
     const MAX_LINKS: usize = 40;
-    /// Larger files are read each time.
+    /// The maximum size of a file that is cached.
     const KEPT_FILE_BYTES: usize = 64 << 10;
-    /// Beyond this, what was read is forgotten.
+    /// The size of the file cache. The cache is cleared when it would exceed this.
     const KEPT_BYTES: usize = 4 << 20;
-    /// As Linux' PATH_MAX.
+    /// The maximum length of a symbolic link's target, the same as `PATH_MAX` on Linux.
     const MAX_LINK_BYTES: u64 = 4096;
 
     pub(crate) fn open(
@@ -125,7 +128,7 @@ impl CommitTree {
         }
     }
 
-    /// The mirror that has its commit.
+    /// Returns the Git repository of the mirror that contains this commit.
     pub(crate) fn repository(&self) -> gix::Repository {
         self.edition.repository()
     }
@@ -134,9 +137,11 @@ impl CommitTree {
         self.edition.is_damaged()
     }
 
-    /// The paths of files and directories that differ from another tree, those that are only in one of them included: whoever read
-    /// none of them from `old` reads the same here. `None` when a path of `old` was read through a symbolic link, or a
-    /// submodule differs.
+    /// Returns the paths of the files and directories that were added, removed or changed since `old`. A render that
+    /// read none of these paths is unaffected.
+    ///
+    /// Returns `None` if that cannot be guaranteed, because a read of `old` followed a symbolic link or a submodule
+    /// changed.
     pub(crate) fn changes_since(&self, old: &Self) -> Result<Option<BTreeSet<String>>, TreeError> {
         let mut changed = BTreeSet::new();
         let mut open = vec![(String::new(), Some(self.root), Some(old.root))];
@@ -168,7 +173,7 @@ impl CommitTree {
         Ok((!old.followed_links.load(Relaxed)).then_some(changed))
     }
 
-    /// Kind and object of what is at a path.
+    /// Returns the kind and object ID of the entry at `path`.
     pub(crate) fn entry(&self, path: &str) -> Result<Option<(EntryKind, ObjectId)>, TreeError> {
         Ok(self.resolve(path)?.map(|node| (node.kind, node.id)))
     }
@@ -177,13 +182,14 @@ impl CommitTree {
         Ok(self.follow(path)?.map(|(node, _)| node))
     }
 
-    /// Follows `path` from the root; `None` if there is nothing. Gives the path of the same thing, too, if links were on the way.
+    /// Returns the node at `path`, or `None` if there is none. If symbolic links were followed, also returns the
+    /// resolved path.
     fn follow(&self, path: &str) -> Result<Option<(Node, Option<String>)>, TreeError> {
         let Some(walk) = self.walk(path)?.filter(|walk| walk.rest.is_empty()) else { return Ok(None) };
         Ok(walk.stack.last().map(|(_, node)| (*node, walk.has_links.then(|| walk.path()))))
     }
 
-    /// The submodule that a path leads to or into, and the path from there.
+    /// If `path` is a submodule or lies inside one, returns the submodule's path and the remainder of `path`.
     pub(crate) fn submodule_of(&self, path: &str) -> Result<Option<(String, String)>, TreeError> {
         let walk = self
             .walk(path)?
@@ -194,12 +200,12 @@ impl CommitTree {
     fn walk(&self, path: &str) -> Result<Option<Walk>, TreeError> {
         let mut todo: Vec<String> = components(path)?.into_iter().rev().collect();
         let root = Node { kind: EntryKind::Directory, id: self.root };
-        // The directories from the root to where we are, with their names.
+        // The directories from the root to the current position, with their names.
         let mut stack = vec![(String::new(), root)];
         let mut links = 0;
         while let Some(name) = todo.pop() {
             if name == ".." {
-                // Only links bring these; the root itself is never popped.
+                // Only link targets can contain `..`. The root is never popped.
                 if stack.len() < 2 {
                     return Err(link(path, "a symbolic link leaves the repository"));
                 }
@@ -234,7 +240,7 @@ impl CommitTree {
         Ok(Some(Walk { stack, has_links: links > 0, rest: todo }))
     }
 
-    /// The components of a link's target, last first.
+    /// Returns the components of a symbolic link's target, in reverse order.
     fn link(&self, path: &str, id: ObjectId) -> Result<Vec<String>, TreeError> {
         let target = self.blob(path, id, Self::MAX_LINK_BYTES)?;
         let target = std::str::from_utf8(&target).map_err(|_| io(path, "a symbolic link's target is not UTF-8"))?;
@@ -269,7 +275,7 @@ impl CommitTree {
         }
         let directory = Arc::new(directory);
         let mut directories = self.directories();
-        // Two readers may decode the same directory; it counts once.
+        // Two readers can decode the same directory concurrently. Count its entries only once.
         if directories.decoded.insert(id, Arc::clone(&directory)).is_none() {
             directories.entries += directory.len();
         }
@@ -305,7 +311,7 @@ impl CommitTree {
         self.object(path, id, gix::objs::Kind::Blob, limit)
     }
 
-    /// Reads an object after its header said that it is small enough.
+    /// Reads a Git object, after checking in its header that its size is within `limit`.
     fn object(&self, path: &str, id: ObjectId, kind: gix::objs::Kind, limit: u64) -> Result<Vec<u8>, TreeError> {
         let handle = self.handle();
         let header = match handle.try_header(&id) {
@@ -323,7 +329,7 @@ impl CommitTree {
         };
         self.give_back(handle);
         if found != kind {
-            return Err(io(path, "an object is not of the kind its directory says"));
+            return Err(io(path, "a Git object does not have the type that its directory entry declares"));
         }
         Ok(buffer)
     }
@@ -372,7 +378,7 @@ impl Tree for CommitTree {
     fn object_id(&self, path: &str) -> Result<Option<String>, TreeError> {
         let found = self.follow(path)?;
         let object = found.filter(|(node, _)| matches!(node.kind, EntryKind::File | EntryKind::Directory));
-        // What stands beside the same content may differ from place to place.
+        // Include the resolved path: identical content can have different neighbouring files in another location.
         Ok(object.map(|(node, real)| match real {
             None => node.id.to_hex().to_string(),
             Some(real) => format!("{} {real}", node.id.to_hex()),
@@ -384,13 +390,13 @@ impl Tree for CommitTree {
     }
 }
 
-/// Splits a path and refuses what does not name something in a tree.
+/// Splits a path into components. Rejects absolute paths, NUL characters, and empty, `.` or `..` components.
 fn components(path: &str) -> Result<Vec<String>, TreeError> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
     if path.contains('\0') {
-        return Err(io(path, "the path holds a NUL character"));
+        return Err(io(path, "the path contains a NUL character"));
     }
     if path.starts_with('/') {
         return Err(io(path, "the path is absolute"));

@@ -1,6 +1,6 @@
-//! Bounds one remote operation in time, rate and size, and carries the reason when it ends early.
+//! Enforces the time, rate and size limits of one remote operation, and records why the operation was stopped.
 //!
-//! gix sees only an interrupt flag and failing reads; the first fault recorded here is what the caller reports.
+//! gix only sees an interrupt flag and failed reads. The caller reports the first error that was recorded here.
 
 use std::{
     future::Future,
@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{SourceConfig, SourceError};
 
-/// Shared by the task that waits and the thread that works.
+/// Enforces the limits of one remote operation. It is shared by the blocking thread that does the work and the task
+/// that waits for it.
 #[derive(Debug, Clone)]
 pub(crate) struct Guard {
     inner: Arc<Inner>,
@@ -25,7 +26,7 @@ pub(crate) struct Guard {
 #[derive(Debug)]
 struct Inner {
     label: String,
-    /// gix looks at this between objects.
+    /// The interrupt flag that gix checks between objects.
     interrupt: AtomicBool,
     cancelled: CancellationToken,
     deadline: Instant,
@@ -45,7 +46,7 @@ struct Progress {
     allowance: Allowance,
 }
 
-/// Bytes that may still arrive, and the limit they come from.
+/// The number of bytes that an operation may receive, and the name of that limit for error messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     pub(crate) limit: &'static str,
@@ -53,7 +54,8 @@ pub(crate) struct Allowance {
 }
 
 impl Guard {
-    /// Must be called inside the tokio runtime; `cancelled` is the sources' shutdown token.
+    /// Creates a guard whose timeout starts now. Must be called inside the tokio runtime. `cancelled` is the shutdown
+    /// token.
     pub(crate) fn new(label: &str, config: &SourceConfig, cancelled: CancellationToken) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -80,7 +82,7 @@ impl Guard {
         &self.inner.label
     }
 
-    /// The flag for gix.
+    /// Returns the interrupt flag to pass to gix.
     pub(crate) fn interrupt(&self) -> &AtomicBool {
         &self.inner.interrupt
     }
@@ -89,30 +91,31 @@ impl Guard {
         self.inner.deadline
     }
 
-    /// From now on so much may arrive.
+    /// Resets the count of received bytes and sets a new size limit.
     pub(crate) fn allow(&self, allowance: Allowance) {
         let mut progress = self.progress();
         progress.total = 0;
         progress.allowance = allowance;
     }
 
-    /// Records why the operation ends and stops it. The first reason stands.
+    /// Stops the operation and records `fault` unless an error is already recorded. Returns the first recorded error.
     pub(crate) fn fail(&self, fault: SourceError) -> SourceError {
         self.inner.interrupt.store(true, Ordering::Relaxed);
         self.progress().fault.get_or_insert(fault).clone()
     }
 
-    /// The recorded reason.
+    /// Returns the error that stopped the operation, if any.
     pub(crate) fn fault(&self) -> Option<SourceError> {
         self.progress().fault.clone()
     }
 
-    /// Stops an operation that ran past its deadline.
+    /// Stops the operation with a timeout error.
     pub(crate) fn expire(&self) -> SourceError {
         self.fail(SourceError::TimedOut { repository: self.inner.label.clone(), seconds: self.inner.timeout.as_secs() })
     }
 
-    /// Fails if the operation was stopped; for loops that do not wait.
+    /// Fails if the operation was stopped, cancelled or has timed out. Call this in loops that do not wait on the
+    /// network.
     pub(crate) fn check(&self) -> Result<(), SourceError> {
         if let Some(fault) = self.fault() {
             return Err(fault);
@@ -126,7 +129,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Counts bytes that arrived.
+    /// Adds `bytes` to the received total. Fails if the total exceeds the size limit.
     pub(crate) fn received(&self, bytes: usize) -> Result<(), SourceError> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let mut progress = self.progress();
@@ -141,35 +144,36 @@ impl Guard {
         Ok(())
     }
 
-    /// Waits on the network from a blocking thread. Only time spent waiting counts for the stall window.
+    /// Blocks the current thread on a network future while enforcing the limits. Only time spent waiting counts towards
+    /// the stall window.
     pub(crate) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, SourceError> {
         self.check()?;
         let started = Instant::now();
-        let patience = self.inner.window.saturating_sub(self.progress().waited);
+        let window_left = self.inner.window.saturating_sub(self.progress().waited);
         let inner = &self.inner;
         let outcome = inner.runtime.block_on(async {
             let mut work = std::pin::pin!(work);
-            let mut patience = patience;
+            let mut window_left = window_left;
             loop {
                 tokio::select! {
                     biased;
                     () = inner.cancelled.cancelled() => return Err(self.fail(SourceError::Closed)),
                     value = &mut work => return Ok(value),
                     () = tokio::time::sleep_until(inner.deadline) => return Err(self.expire()),
-                    () = tokio::time::sleep(patience) => {
+                    () = tokio::time::sleep(window_left) => {
                         self.end_window()?;
-                        patience = inner.window;
+                        window_left = inner.window;
                     }
                 }
             }
         })?;
         let elapsed = started.elapsed();
         let mut progress = self.progress();
-        // A window that ended inside the wait has been judged; what is left of the wait is less than one window.
-        progress.waited += if elapsed > patience { Duration::ZERO } else { elapsed };
-        let judged = progress.waited >= inner.window;
+        // A window that ended during the wait was already checked, and the rest of the wait is shorter than a window.
+        progress.waited += if elapsed > window_left { Duration::ZERO } else { elapsed };
+        let is_window_complete = progress.waited >= inner.window;
         drop(progress);
-        if judged {
+        if is_window_complete {
             self.end_window()?;
         }
         Ok(outcome)

@@ -1,8 +1,8 @@
-//! The HTTP under gix's protocol code: our own client, so that every read is bounded by a [`Guard`] and credentials go
-//! only to the server they belong to. gix's own backend can neither cut a slow server nor keep a secret out of its URL.
+//! The HTTP client for gix's protocol code. Every read is limited by a [`Guard`], and credentials are sent only to
+//! their own server. gix's own HTTP backend can neither abort a slow transfer nor keep a secret out of its URL.
 //!
-//! Redirects are followed for the first request only, at most five, never from https to http, and only where the end of
-//! the path stays the same, as git does.
+//! As in Git, redirects are followed only for the first request, at most five times, never from HTTPS to HTTP, and only
+//! if the end of the path stays the same.
 
 use std::{
     any::Any,
@@ -27,10 +27,11 @@ use crate::{
     },
 };
 
-/// Clients with settings of their own; each keeps connections.
+/// The maximum number of cached HTTP clients. Each has its own settings and connection pool.
 const CLIENTS_MAX: usize = 64;
 
-/// One connection pool for all repositories that are reached in the same way; built at first use.
+/// A cache of HTTP clients, created on first use. Repositories with the same connection settings share a connection
+/// pool.
 #[derive(Debug)]
 pub(crate) struct Client {
     clients: Mutex<BTreeMap<[u8; 32], reqwest::Client>>,
@@ -43,7 +44,8 @@ impl Client {
         Self { clients: Mutex::default(), addresses, tokens: Tokens::default() }
     }
 
-    /// For a request on behalf of a repository: what it says of TLS holds for its own host alone.
+    /// Returns the client for a request to `url` on behalf of `remote`. The repository's TLS settings apply only to its
+    /// own host.
     pub(crate) fn to(&self, url: &Url, remote: &Remote) -> Result<reqwest::Client, SourceError> {
         let mut access = remote.access.for_others();
         if url.host_str() == Some(remote.place.host()) {
@@ -72,25 +74,32 @@ impl Client {
         let mut builder = self.builder().tls_danger_accept_invalid_certs(access.tls.is_unverified);
         if let Some((certificate, key)) = &access.tls.certificate {
             let identity = Identity::from_pem(format!("{certificate}\n{key}\n").as_bytes());
-            builder = builder.identity(identity.map_err(unusable("its TLS client certificate"))?);
+            builder = builder.identity(identity.map_err(unusable("the repository's TLS client certificate"))?);
         }
         if !access.tls.is_unverified && !access.roots.is_empty() {
             let own = access.tls.certificate.as_ref().map(|(chain, key)| (chain.as_str(), key.as_str()));
             let tls = servers::client(&access.roots, Others::System, own).map_err(|error| {
-                format!("{} or its TLS client certificate cannot be used: {error}", crate::TLS_CERTS_CONFIG_MAP)
+                format!(
+                    "the certificates in {} or the repository's TLS client certificate cannot be used: {error}",
+                    crate::TLS_CERTS_CONFIG_MAP
+                )
             })?;
             builder = builder.tls_backend_preconfigured(tls);
         }
         if let Some(url) = access.proxy_url()? {
-            self.addresses.check_host(&url).map_err(|reason| format!("its proxy: {reason}"))?;
+            self.addresses
+                .check_host(&url)
+                .map_err(|reason| format!("the repository's proxy cannot be used: {reason}"))?;
             builder = builder.proxy(
-                Proxy::all(url).map_err(unusable("its proxy"))?.no_proxy(NoProxy::from_string(&access.no_proxy)),
+                Proxy::all(url)
+                    .map_err(unusable("the repository's proxy"))?
+                    .no_proxy(NoProxy::from_string(&access.no_proxy)),
             );
         }
-        builder.build().map_err(unusable("its certificates"))
+        builder.build().map_err(unusable("the repository's TLS certificates"))
     }
 
-    /// What every client has in common.
+    /// Returns a builder with the settings that all clients share.
     fn builder(&self) -> reqwest::ClientBuilder {
         reqwest::Client::builder()
             .connect_timeout(Duration::from_secs(20))
@@ -100,7 +109,7 @@ impl Client {
             .dns_resolver(Arc::new(self.addresses.clone()))
     }
 
-    /// A transport's HTTP side for one operation on the repository at `origin`.
+    /// Returns the HTTP backend for one gix operation on the repository at `origin`.
     pub(crate) fn session(
         self: &Arc<Self>,
         remote: &Arc<Remote>,
@@ -123,7 +132,7 @@ impl Client {
     }
 }
 
-/// Why a server gives nothing; `subject` is whose credentials it was shown.
+/// Converts an unsuccessful HTTP status to an error. `subject` describes the credentials that were sent, if any.
 pub(crate) fn refusal(label: &str, subject: Option<&str>, status: StatusCode) -> SourceError {
     let repository = label.to_owned();
     match status {
@@ -131,22 +140,25 @@ pub(crate) fn refusal(label: &str, subject: Option<&str>, status: StatusCode) ->
             repository,
             reason: match subject {
                 Some(subject) => format!("the server refuses the credentials of {subject}"),
-                None => "the server asks for credentials and none are configured, or the project's sourceRepos do not list it; some servers say the same of a repository that does not exist".to_owned(),
+                None => "the server requires credentials, but none are configured for this repository, or the \
+                     project's sourceRepos does not permit it; some servers also respond this way if the \
+                     repository does not exist"
+                    .to_owned(),
             },
         },
         StatusCode::FORBIDDEN => SourceError::Unauthorized {
             repository,
             reason: match subject {
-                Some(subject) => format!("the server forbids {subject} to read it (403)"),
-                None => "the server forbids reading it without credentials (403)".to_owned(),
+                Some(subject) => format!("the server denied access to {subject} (HTTP 403)"),
+                None => "the server denied access without credentials (HTTP 403)".to_owned(),
             },
         },
         StatusCode::NOT_FOUND | StatusCode::GONE => SourceError::NotFound { repository },
-        other => SourceError::Unreachable { repository, reason: format!("the server answered {other}") },
+        other => SourceError::Unreachable { repository, reason: format!("the server returned HTTP {other}") },
     }
 }
 
-/// Implements gix's `Http`; requests are sent when their response is first read.
+/// The implementation of gix's `Http` trait. A request is sent when its response is first read.
 #[derive(Debug)]
 pub(crate) struct GitHttp {
     client: Arc<Client>,
@@ -155,7 +167,7 @@ pub(crate) struct GitHttp {
     session: Arc<Mutex<Session>>,
 }
 
-/// What one request teaches the next.
+/// The state that the requests of one Git operation share: the form of credentials in use, and the redirect target.
 struct Session {
     origin: Url,
     authorizations: Vec<String>,
@@ -171,7 +183,8 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    /// The `Authorization` for `url`: nothing for another server, and nothing in clear that was given for https.
+    /// Returns the `Authorization` value for `url`. Returns `None` for another server, and for HTTP if the repository
+    /// uses HTTPS.
     fn authorization(&self, url: &Url) -> Option<&str> {
         let same_host = url.host_str() == self.origin.host_str();
         let same_origin =
@@ -186,7 +199,7 @@ impl Session {
     }
 }
 
-/// One request and its response.
+/// One HTTP request and its response.
 struct Exchange {
     client: Arc<Client>,
     remote: Arc<Remote>,
@@ -194,7 +207,7 @@ struct Exchange {
     session: Arc<Mutex<Session>>,
     method: Method,
     url: String,
-    /// The part of `url` after the repository's base.
+    /// The part of `url` after the repository's base URL.
     tail: String,
     headers: HeaderMap,
     body: Vec<u8>,
@@ -209,10 +222,11 @@ enum State {
 
 impl Exchange {
     const MAX_REDIRECTS: usize = 5;
-    /// Wants and haves of one negotiation round; honest ones are far smaller.
+    /// The maximum size of a request body, which contains the `want` and `have` lines of one negotiation round. Normal
+    /// requests are far smaller.
     const MAX_REQUEST: usize = 64 << 20;
 
-    /// Sends the request once; gives the response's headers as `name: value` lines.
+    /// Sends the request unless it was already sent. Returns the response headers as `name: value` lines.
     fn send(&mut self) -> Result<Vec<u8>, SourceError> {
         if !matches!(self.state, State::Prepared) {
             return Ok(Vec::new());
@@ -266,7 +280,7 @@ impl Exchange {
             let mut value = HeaderValue::from_str(value).map_err(|_| {
                 self.guard.fail(SourceError::Unauthorized {
                     repository: self.guard.label().to_owned(),
-                    reason: "the credentials hold characters that no HTTP header can carry".to_owned(),
+                    reason: "the credentials contain characters that are not allowed in an HTTP header".to_owned(),
                 })
             })?;
             value.set_sensitive(true);
@@ -288,12 +302,12 @@ impl Exchange {
             .get(header::LOCATION)
             .and_then(|location| location.to_str().ok())
             .and_then(|location| from.join(location).ok())
-            .ok_or_else(|| refuse("the server redirects to nowhere"))?;
+            .ok_or_else(|| refuse("the server sent a redirect without a valid Location header"))?;
         if !matches!(target.scheme(), "http" | "https") || (from.scheme() == "https" && target.scheme() == "http") {
             return Err(refuse("the server redirects to an insecure address"));
         }
         if !target.username().is_empty() || target.password().is_some() || !target.as_str().ends_with(&self.tail) {
-            return Err(refuse("the server redirects to something that is not a Git repository"));
+            return Err(refuse("the server redirects to a URL that is not a Git repository"));
         }
         Ok(target)
     }
@@ -307,7 +321,7 @@ impl Exchange {
         more
     }
 
-    /// The next piece of the response's body; empty at its end.
+    /// Returns the next chunk of the response body, or an empty chunk at its end.
     fn read(&mut self) -> Result<Bytes, SourceError> {
         let State::Received(response) = &mut self.state else {
             return Ok(Bytes::new());
@@ -414,7 +428,7 @@ impl Http for GitHttp {
     }
 }
 
-/// The response's headers, line by line.
+/// A reader for the response headers, one per line.
 pub(crate) struct HeaderLines {
     exchange: Arc<Mutex<Exchange>>,
     lines: Option<io::Cursor<Vec<u8>>>,
@@ -452,7 +466,7 @@ impl BufRead for HeaderLines {
     }
 }
 
-/// The response's body.
+/// A reader for the response body.
 pub(crate) struct Body {
     exchange: Arc<Mutex<Exchange>>,
     buffer: Bytes,
@@ -488,7 +502,7 @@ impl BufRead for Body {
     }
 }
 
-/// The request's body, kept until the response is asked for.
+/// A writer for the request body, which is buffered until the response is first read.
 pub(crate) struct RequestBody(Arc<Mutex<Exchange>>);
 
 impl Write for RequestBody {
@@ -514,13 +528,13 @@ fn to_io(error: SourceError) -> io::Error {
     io::Error::other(error)
 }
 
-/// The innermost causes, without the URL: reqwest's own text says only "error sending request".
+/// Formats the causes of a reqwest error, without the URL. reqwest's own message is only "error sending request".
 pub(crate) fn describe(error: &reqwest::Error) -> String {
     let mut causes = Vec::new();
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source.filter(|_| causes.len() < 8) {
         let text = cause.to_string();
-        // Wrappers often repeat what they wrap.
+        // A wrapper's message often already includes its cause.
         if !causes.iter().any(|known: &String| known.contains(&text)) {
             causes.push(text);
         }

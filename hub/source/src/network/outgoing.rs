@@ -1,5 +1,7 @@
-//! Where the hub's requests may go that people's objects ask for: repositories, files, forges. Never to addresses of the machine's own
-//! link, because clouds give out their machines' credentials there; to private networks as the configuration says.
+//! Restricts the addresses that the hub connects to for user-supplied URLs of repositories, files and SCM providers.
+//!
+//! Link-local addresses are always blocked, because cloud metadata services provide instance credentials there. Private
+//! networks are allowed as configured.
 
 use std::{
     io,
@@ -20,13 +22,14 @@ use tokio::{
 use windlass_protocol::percent;
 use windlass_transport::outgoing;
 
-/// A status and a few headers.
+/// The maximum size of a proxy's response to `CONNECT`, which is a status line and a few headers.
 const PROXY_ANSWER_BYTES_MAX: usize = 16 << 10;
 
-/// The addresses that may be asked; resolves names as the system does, without the others.
+/// The IP addresses that the hub may connect to. As a DNS resolver, it uses the system's resolver and drops blocked
+/// addresses.
 #[derive(Clone, Debug, Default)]
 pub struct Addresses {
-    /// Parts of private networks; all of them when `None`.
+    /// The allowed private networks. `None` allows all of them.
     private: Option<Arc<[IpNet]>>,
 }
 
@@ -38,16 +41,16 @@ impl Resolve for Addresses {
 }
 
 impl Addresses {
-    /// Those of private networks only as far as these hold them.
+    /// Returns a filter that allows private addresses only within the given networks.
     #[must_use]
     pub fn within(private: Vec<IpNet>) -> Self {
         Self { private: Some(private.into()) }
     }
 
-    /// Checks a host that is written as an address: it is never resolved.
+    /// Checks a URL whose host is an IP address. Such a host bypasses the DNS resolver and its filter.
     ///
     /// # Errors
-    /// It may not be asked.
+    /// Returns a message if the address is not allowed.
     pub fn check_host(&self, url: &Url) -> Result<(), String> {
         let host = url.host_str().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
         match host.parse::<IpAddr>().ok().and_then(|address| self.refusal(address)) {
@@ -56,17 +59,17 @@ impl Addresses {
         }
     }
 
-    /// A connection for something else than HTTP.
+    /// Opens a TCP connection to an allowed address of `host`, for protocols other than HTTP.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = TcpStream::connect(self.lookup(host.trim_matches(['[', ']']), port).await?.as_slice()).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
 
-    /// The same through an HTTP proxy, which resolves the name.
+    /// Opens a TCP connection to `host` through an HTTP proxy, using `CONNECT`. The proxy resolves the host name.
     pub(crate) async fn tunnel(&self, proxy: &Url, host: &str, port: u16) -> io::Result<TcpStream> {
         if proxy.scheme() != "http" {
-            return Err(io::Error::other("ssh needs a proxy with http://"));
+            return Err(io::Error::other("the proxy for an SSH repository must be an http:// URL"));
         }
         self.check_host(&Url::parse(&format!("http://{host}")).map_err(io::Error::other)?).map_err(io::Error::other)?;
         let mut stream = self.connect(proxy.host_str().unwrap_or_default(), proxy.port().unwrap_or(80)).await?;
@@ -76,14 +79,15 @@ impl Addresses {
         stream
             .write_all(format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\n{login}\r\n").as_bytes())
             .await?;
-        // Byte by byte, unlike the tunnels of HTTP libraries: the server speaks first, right behind the proxy.
+        // Read one byte at a time: the SSH server's greeting directly follows the proxy's response and must not be
+        // consumed.
         let mut answer = Vec::new();
         while !answer.ends_with(b"\r\n\r\n") && answer.len() < PROXY_ANSWER_BYTES_MAX {
             answer.push(stream.read_u8().await?);
         }
         match String::from_utf8_lossy(&answer).split_whitespace().nth(1).unwrap_or_default() {
             "200" => Ok(stream),
-            status => Err(io::Error::other(format!("the proxy answered {status:.3}"))),
+            status => Err(io::Error::other(format!("the proxy returned HTTP {status:.3}"))),
         }
     }
 
@@ -96,7 +100,7 @@ impl Addresses {
         }
     }
 
-    /// Why an address may not be asked, if that is so.
+    /// Returns the reason why `address` is blocked, or `None` if it is allowed.
     fn refusal(&self, address: IpAddr) -> Option<String> {
         let address = address.to_canonical();
         if let Some(refusal) = outgoing::refusal(address) {
@@ -104,15 +108,20 @@ impl Addresses {
         }
         let known = self.private.as_ref().filter(|_| is_private(address))?;
         let is_known = known.iter().any(|network| network.contains(&address));
-        (!is_known).then(|| format!("{address} may not be asked: outgoing.private_networks does not hold it"))
+        (!is_known).then(|| {
+            format!(
+                "requests to {address} are not allowed: it is a private address that is not in \
+             outgoing.private_networks"
+            )
+        })
     }
 }
 
-/// Whether an address means something only inside of an organisation, or of this machine.
+/// Returns whether an address is a loopback address or belongs to a private network.
 fn is_private(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => {
-            // The second half: what carriers share among their customers.
+            // The last condition matches the carrier-grade NAT range, 100.64.0.0/10.
             let [first, second, ..] = address.octets();
             address.is_private() || address.is_loopback() || (first == 100 && second & 0xc0 == 64)
         }
@@ -125,18 +134,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_clouds_tell_only_their_machines_is_not_asked_for() {
-        let may_be_asked = |url: &str| Addresses::default().check_host(&Url::parse(url).unwrap()).is_ok();
+    fn link_local_and_unspecified_addresses_are_blocked() {
+        let is_allowed = |url: &str| Addresses::default().check_host(&Url::parse(url).unwrap()).is_ok();
         for address in ["169.254.169.254", "[fe80::1]", "[::ffff:169.254.169.254]", "2852039166", "0.0.0.0"] {
-            assert!(!may_be_asked(&format!("http://{address}/a")), "{address}");
+            assert!(!is_allowed(&format!("http://{address}/a")), "{address}");
         }
         for address in ["127.0.0.1:8080", "10.0.0.1", "git.example.com", "[2001:db8::1]"] {
-            assert!(may_be_asked(&format!("http://{address}/a")), "{address}");
+            assert!(is_allowed(&format!("http://{address}/a")), "{address}");
         }
     }
 
     #[test]
-    fn private_networks_are_asked_as_configured() {
+    fn private_networks_are_allowed_as_configured() {
         let addresses = Addresses::within(vec!["10.20.0.0/16".parse().unwrap(), "::1/128".parse().unwrap()]);
         let refusal = |url: &str| addresses.check_host(&Url::parse(url).unwrap()).err();
         for address in ["10.20.3.4", "[::ffff:10.20.3.4]", "[::1]", "192.0.2.1", "100.1.2.3", "[2001:db8::1]"] {

@@ -1,4 +1,5 @@
-//! Who may talk to a server now: one server gets half of the places, repositories that hang a quarter between them.
+//! Limits concurrent remote operations. One server can use half of the slots, and all repositories whose last operation
+//! hung can together use a quarter.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +12,7 @@ use tokio::{
     time::Instant,
 };
 
-/// A repository that hung and was not asked since is forgotten after this.
+/// How long a repository stays marked as hanging if no further operation runs on it.
 const REMEMBERED: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
@@ -20,12 +21,12 @@ pub(crate) struct Permits {
     hosts: Mutex<BTreeMap<String, Arc<Semaphore>>>,
     share_of_host: usize,
     for_hanging: Arc<Semaphore>,
-    /// Repositories whose last operation hung, and when it ended.
+    /// The repositories whose last operation hung, each with the time at which that operation ended.
     hanging: Mutex<BTreeMap<String, Instant>>,
     stall_window: Duration,
 }
 
-/// Room for one operation.
+/// Permission to run one remote operation. Dropping it frees the slot and records whether the operation hung.
 #[derive(Debug)]
 pub(crate) struct Permit {
     of: Arc<Permits>,
@@ -64,7 +65,7 @@ impl Permits {
 }
 
 impl Permit {
-    /// The time so far went into work: a large fetch does not hang.
+    /// Records that the operation succeeded, so that a long but successful fetch is not treated as hanging.
     pub(crate) fn succeeded(&mut self) {
         self.since = Instant::now();
     }
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn repositories_that_hang_leave_room_at_their_server() {
+    async fn hanging_repositories_do_not_use_all_slots_of_their_server() {
         let window = Duration::from_secs(60);
         let permits = Permits::new(8, window);
         let ask = async |name| tokio::time::timeout(Duration::from_secs(1), permits.acquire("git", name)).await.ok();
@@ -99,6 +100,9 @@ mod tests {
         let again = [ask("a").await, ask("b").await, ask("c").await, ask("large").await, ask("sound").await];
         assert_eq!(again.each_ref().map(Option::is_some), [true, true, false, true, true]);
         drop(again);
-        assert!([ask("a").await, ask("b").await, ask("c").await].iter().all(Option::is_some), "two have answered");
+        assert!(
+            [ask("a").await, ask("b").await, ask("c").await].iter().all(Option::is_some),
+            "two repositories are no longer marked as hanging"
+        );
     }
 }

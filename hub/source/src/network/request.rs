@@ -1,4 +1,5 @@
-//! Single requests beside Git's own protocol, from a blocking thread and within the bounds of its operation.
+//! Blocking HTTP requests outside the Git protocol, for Git LFS and GitHub App tokens. They share the limits of the
+//! current operation.
 
 use http::{Method, header};
 use reqwest::{RequestBuilder, Response, Url};
@@ -6,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{SourceError, describe, git::fetch::Server};
 
-/// A token or a link takes a few kilobytes.
+/// The maximum size of a JSON response. A token or a download link has only a few kilobytes.
 pub(crate) const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
 impl Server<'_> {
@@ -28,16 +29,16 @@ impl Server<'_> {
             self.guard.received(chunk.len())?;
             content.extend_from_slice(&chunk);
             if u64::try_from(content.len()).unwrap_or(u64::MAX) > most {
-                return Err(self.strange(format!("the server sends more than the {most} bytes that are expected")));
+                return Err(self.strange(format!("the server's response is larger than the expected {most} bytes")));
             }
         }
         Ok(content)
     }
 
     pub(crate) fn json<T: DeserializeOwned>(self, response: Response) -> Result<T, SourceError> {
-        // What the parser says may quote a token.
+        // Discard the parser's message, which could quote a token.
         serde_json::from_slice(&self.content(response, ANSWER_BYTES_MAX)?)
-            .map_err(|_| self.strange("the server's answer is not the JSON that is expected"))
+            .map_err(|_| self.strange("the server's response is not JSON in the expected format"))
     }
 
     pub(crate) fn unreachable(self, reason: impl Into<String>) -> SourceError {

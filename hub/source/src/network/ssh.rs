@@ -1,4 +1,5 @@
-//! Runs a command on a repository's ssh server, for a blocking thread. No `ssh` program, agent or file of the machine takes part.
+//! Runs a command on a repository's SSH server from a blocking thread. It uses no `ssh` binary, SSH agent or local SSH
+//! configuration.
 
 mod address;
 mod known_hosts;
@@ -25,7 +26,7 @@ use crate::{KNOWN_HOSTS_CONFIG_MAP, SourceError, git::fetch::Server};
 pub(crate) use self::address::Address;
 pub use self::known_hosts::KnownHost;
 
-/// Of what a command writes to its standard error: enough for a forge's explanation.
+/// How much of a remote command's standard error is kept. It is enough for a Git provider's error message.
 const COMPLAINT_BYTES_MAX: usize = 600;
 
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +39,7 @@ enum SshError {
     Refused(String),
 }
 
-/// Judges the key that a server shows.
+/// Verifies an SSH server's host key against the known hosts.
 struct HostCheck {
     name: String,
     keys: Vec<PublicKey>,
@@ -53,9 +54,10 @@ impl client::Handler for HostCheck {
         if self.is_unverified || self.keys.iter().any(|known| known.key_data() == key.key_data()) {
             return Ok(true);
         }
-        let problem = if self.keys.is_empty() { "is not in" } else { "differs from what is in" };
+        let problem = if self.keys.is_empty() { "is not in" } else { "differs from the key in" };
         Err(SshError::Refused(format!(
-            "the host key of {} ({} {}) {problem} {KNOWN_HOSTS_CONFIG_MAP}, or is revoked there; if it is the server's, add it with `windlass cert add-ssh`",
+            "the SSH host key of {} ({} {}) {problem} {KNOWN_HOSTS_CONFIG_MAP}, or is revoked there; if you trust \
+             this key, add it with `windlass cert add-ssh`",
             self.name,
             key.algorithm(),
             key.fingerprint(HashAlg::Sha256)
@@ -66,14 +68,15 @@ impl client::Handler for HostCheck {
 impl HostCheck {
     fn config(&self) -> Result<client::Config, russh::Error> {
         let mut preferred = Preferred::default();
-        // A server has several keys, and shows the kind that is asked for first.
+        // A server has several host keys and presents the type that the client lists first, so put the known types
+        // first.
         let is_known = |kind: &Algorithm| {
             self.keys.iter().any(|key| key.algorithm() == *kind || key.algorithm().is_rsa() && kind.clone().is_rsa())
         };
         preferred.key.to_mut().sort_by_key(|kind| !is_known(kind));
-        // Servers that follow FIPS may have no others.
+        // Servers in FIPS mode may support only these key exchanges.
         preferred.kex.to_mut().extend([kex::ECDH_SHA2_NISTP256, kex::ECDH_SHA2_NISTP384]);
-        // OpenSSH's bounds: some servers have no larger group than the smallest.
+        // Use OpenSSH's range of group sizes. Some servers only have 2048-bit groups.
         let gex = GexParams::new(2048, 3072, 8192)?;
         Ok(client::Config { preferred, gex, ..client::Config::default() })
     }
@@ -84,11 +87,12 @@ impl Server<'_> {
         let key = &self.remote.access.ssh_key;
         if key.is_empty() {
             return Err(self.refused(
-                "ssh needs a key: register it with `windlass repo add --ssh-private-key-path`, and permit it in the project",
+                "an SSH repository needs a key; add one with `windlass repo add --ssh-private-key-path`, and \
+                 permit the repository in the project's sourceRepos",
             ));
         }
         let key = russh::keys::decode_secret_key(key, None).map_err(|_| {
-            self.refused("sshPrivateKey must be a private key of Ed25519, ECDSA or RSA without a passphrase")
+            self.refused("sshPrivateKey must be an Ed25519, ECDSA or RSA private key without a passphrase")
         })?;
         match self.guard.wait(Box::pin(self.start(address, key, command)))? {
             Ok(running) => Ok(Pipe(Rc::new(RefCell::new(running)))),
@@ -119,7 +123,7 @@ impl Server<'_> {
             return Err(SshError::Refused(format!("the server refuses the key {fingerprint} for user {user:?}")));
         }
         let channel = session.channel_open_session().await?;
-        // A server that does not take it answers in version 0.
+        // A server that ignores this variable uses protocol version 0.
         channel.set_env(false, "GIT_PROTOCOL", "version=2").await?;
         channel.exec(true, command).await?;
         let (guard, _connection) = (self.guard.clone(), (session, socket));
@@ -135,12 +139,12 @@ impl Server<'_> {
     }
 }
 
-/// Ends the connection when it is dropped: russh's task would wait for a silent server for ever.
+/// A TCP socket that is shut down on drop. Otherwise russh's task would wait forever for an unresponsive server.
 struct Socket(TcpStream);
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // The server may have been first.
+        // The server may already have closed the connection.
         let _ = self.0.shutdown(Shutdown::Both);
     }
 }
@@ -148,7 +152,7 @@ impl Drop for Socket {
 struct Running {
     channel: Channel<Msg>,
     guard: Guard,
-    /// Sent when it is flushed or an answer is wanted: gix writes a few bytes at a time.
+    /// Buffered output, which is sent on flush or before a read. gix writes only a few bytes at a time.
     unsent: Vec<u8>,
     unread: Bytes,
     complaint: Vec<u8>,
@@ -171,7 +175,8 @@ impl Running {
             Some(ChannelMsg::Close | ChannelMsg::Failure) => return Err(self.ended()),
             Some(_) => {}
             None if self.complaint.is_empty() => {
-                let (repository, reason) = (self.guard.label().to_owned(), "the connection was cut".to_owned());
+                let (repository, reason) =
+                    (self.guard.label().to_owned(), "the SSH connection was closed unexpectedly".to_owned());
                 return Err(self.guard.fail(SourceError::Unreachable { repository, reason }));
             }
             None => return Err(self.ended()),
@@ -181,22 +186,24 @@ impl Running {
 
     fn ended(&self) -> SourceError {
         let repository = self.guard.label().to_owned();
-        let said = String::from_utf8_lossy(&self.complaint).split_whitespace().collect::<Vec<_>>().join(" ");
-        let reason = format!("the server ends with {said:?}");
+        let stderr = String::from_utf8_lossy(&self.complaint).split_whitespace().collect::<Vec<_>>().join(" ");
+        let reason = format!("the SSH server ended the command with the message {stderr:?}");
         if self.has_answered {
-            // It may refuse only what was asked for, and the operation can try something else.
+            // The server may have rejected only this request. Do not stop the guard, so that the operation can try
+            // another one.
             return SourceError::Protocol { repository, reason };
         }
-        // As Git, GitHub, GitLab and others say it.
+        // The messages of Git, GitHub, GitLab and others for a missing repository.
         let absent = ["not appear to be a git repository", "not found", "not be found", "not exist"];
-        self.guard.fail(match absent.iter().any(|words| said.contains(words)) && !said.contains("git-") {
+        self.guard.fail(match absent.iter().any(|words| stderr.contains(words)) && !stderr.contains("git-") {
             true => SourceError::NotFound { repository },
             false => SourceError::Unauthorized { repository, reason },
         })
     }
 }
 
-/// Input and output of the command. Its end is an error: every message says itself where it ends.
+/// The standard input and output of a remote SSH command. End of output is an error, because Git's messages carry their
+/// own length.
 #[derive(Clone)]
 pub(crate) struct Pipe(Rc<RefCell<Running>>);
 
@@ -220,7 +227,7 @@ impl Write for Pipe {
         let mut running = self.0.borrow_mut();
         let unsent = std::mem::take(&mut running.unsent);
         if !unsent.is_empty() {
-            // Why a command takes no more is found by reading.
+            // Ignore a failed send. The next read reports why the command stopped.
             let _ = running.guard.wait(running.channel.data_bytes(unsent)).map_err(io::Error::other)?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Single files of web servers.
+//! Downloads single files from web servers, for remote Kustomize resources.
 
 use http::{StatusCode, header};
 use reqwest::Url;
@@ -10,15 +10,15 @@ use crate::{
     git::backend::Backend,
 };
 
-/// Redirects that are followed, as for repositories.
+/// The maximum number of redirects to follow. Git requests have the same limit.
 const REDIRECTS_MAX: usize = 5;
 
 impl Backend {
-    /// The file at a URL; `None` when the server has none there, or a page for people.
+    /// Downloads the file at a URL. Returns `None` if the server has no such file or returns an HTML page.
     ///
-    /// Credentials go only to the server that the URL names; a file is no larger than one of a repository.
+    /// Credentials are sent only to the server in the URL. The size limit is the same as for a file in a repository.
     pub(crate) async fn read_file(&self, address: &Repository) -> Result<Option<Vec<u8>>, SourceError> {
-        // Its query is a file's own, and none of a repository.
+        // A file URL may have a query but a repository URL may not, so remove the query for parsing.
         let (base, query) =
             address.url.split_once('?').map_or((address.url.as_str(), None), |(base, query)| (base, Some(query)));
         let remote = self.admit(&Repository { url: base.to_owned(), ..address.clone() })?;
@@ -66,7 +66,7 @@ impl Backend {
             } else if status.is_success() {
                 return self.receive(label, response).await;
             } else if status.is_server_error() {
-                let reason = format!("the server answered {status}");
+                let reason = format!("the server returned HTTP {status}");
                 return Err(SourceError::Unreachable { repository: label.to_owned(), reason });
             } else {
                 return Ok(None);
@@ -91,7 +91,7 @@ impl Backend {
                 });
             }
         }
-        // A repository's page: no manifest starts so.
+        // No manifest starts with `<`, so this is an HTML page, such as a repository's home page.
         let is_page = content.trim_ascii_start().first() == Some(&b'<');
         Ok((!is_page).then_some(content))
     }

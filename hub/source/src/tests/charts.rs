@@ -1,4 +1,4 @@
-//! Charts of Helm repositories, from a web server: versions, polling, credentials, and whatever a server may answer.
+//! Tests of Helm repositories on a web server: versions, polling, credentials and invalid responses.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use super::fixture::{checked, config, start, start_in, until};
 use crate::{Chart, Credentials, Repository, SourceConfig, SourceError, Sources};
 
-/// A web server with files, and what it was asked for.
+/// A web server that serves files and records its requests.
 struct Server {
     state: Arc<Files>,
     address: std::net::SocketAddr,
@@ -29,9 +29,9 @@ struct Server {
 #[derive(Default)]
 struct Files {
     files: Mutex<BTreeMap<String, Answer>>,
-    /// Everything but this `Authorization` is refused.
+    /// The required `Authorization` value, if any. Other requests get a 401 response.
     wanted: Mutex<Option<String>>,
-    /// Path, status, and `Authorization` of each request.
+    /// The path, response status and `Authorization` value of each request.
     asked: Mutex<Vec<(String, u16, Option<String>)>>,
 }
 
@@ -67,7 +67,7 @@ impl Server {
         *self.state.wanted.lock().unwrap() = Some(authorization.to_owned());
     }
 
-    /// Statuses of the answers for a path.
+    /// Returns the statuses of all responses for `path`.
     fn answers(&self, path: &str) -> Vec<u16> {
         let asked = self.state.asked.lock().unwrap();
         asked.iter().filter(|(asked, ..)| asked == path).map(|(_, status, _)| *status).collect()
@@ -77,7 +77,8 @@ impl Server {
         self.state.asked.lock().unwrap().iter().any(|(.., authorization)| authorization.is_some())
     }
 
-    /// A repository at `/stable` with these versions of `web`, each with its archive beside the index.
+    /// Publishes a Helm repository at `/stable` with these versions of the chart `web`. The archives are next to the
+    /// index.
     fn publish(&self, versions: &[&str]) {
         let mut index = "apiVersion: v1\nentries:\n  web:\n".to_owned();
         for version in versions {
@@ -130,7 +131,7 @@ fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut builder = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
     for (path, content) in files {
         let mut header = tar::Header::new_gnu();
-        // As written: the builder itself refuses paths that lead out.
+        // Write the raw name, because the builder rejects paths that leave the archive.
         header.as_gnu_mut().unwrap().name[..path.len()].copy_from_slice(path.as_bytes());
         header.set_size(content.len() as u64);
         header.set_mode(0o644);
@@ -186,7 +187,7 @@ async fn versions_and_ranges_are_resolved_as_helm_does() {
 }
 
 #[tokio::test]
-async fn what_is_missing_is_named() {
+async fn errors_name_the_missing_chart_or_version() {
     let server = Server::start().await;
     server.publish(&["1.2.0"]);
     let (_dir, sources) = start();
@@ -195,10 +196,10 @@ async fn what_is_missing_is_named() {
     for (repository, revision, words) in [
         (&server.web(), "2.x", "chart \"web\" of repository"),
         (&server.web(), "9.9.9", "has no version \"9.9.9\""),
-        (&server.web(), "main branch", "charts have versions"),
+        (&server.web(), "main branch", "must be a version or a version range"),
         (&other, "1.2.0", "has no chart \"other\""),
         (&web(&server.url("/elsewhere")), "1.2.0", "does not exist"),
-        (&web("ftp://charts.example.com"), "1.2.0", "not from ftp://"),
+        (&web("ftp://charts.example.com"), "1.2.0", "not ftp://"),
     ] {
         let error = sources.resolve(repository, revision).await.unwrap_err().to_string();
         assert!(error.contains(words), "{error}");
@@ -214,7 +215,7 @@ async fn a_new_version_is_noticed_and_an_index_is_read_once_for_all() {
     let mut exact = sources.subscribe(&server.web(), "1.2.0").await;
     let (first, same) = (checked(&mut range).await, checked(&mut exact).await);
     assert_eq!((first.commit.as_ref(), first.error), (same.commit.as_ref(), None));
-    assert_eq!(server.answers("/stable/web-1.2.0.tgz"), [200], "the archive comes once");
+    assert_eq!(server.answers("/stable/web-1.2.0.tgz"), [200], "the archive is downloaded once");
 
     let read = server.answers("/stable/index.yaml").len();
     assert_eq!(sources.resolve(&server.web(), "1.x").await.ok(), first.commit);
@@ -231,7 +232,7 @@ async fn a_new_version_is_noticed_and_an_index_is_read_once_for_all() {
 }
 
 #[tokio::test]
-async fn a_version_that_is_published_again_is_another_one() {
+async fn a_republished_version_is_a_new_revision() {
     let server = Server::start().await;
     server.publish(&["1.2.0"]);
     let (_dir, sources) = start();
@@ -257,14 +258,14 @@ async fn archives_outlive_a_restart_and_an_outage() {
     drop(sources);
     let sources = start_in(config(dir.path()));
     assert_eq!(sources.resolve(&server.web(), "1.2.0").await.as_ref(), Ok(&version));
-    assert_eq!(server.answers("/stable/web-1.2.0.tgz"), [200], "it is on the disk");
+    assert_eq!(server.answers("/stable/web-1.2.0.tgz"), [200], "the archive is cached on disk");
     let repository = server.web();
     drop(server);
-    // Who goes back waits for no server.
+    // A rollback must not depend on the server.
     assert_eq!(sources.held(&repository, "1.2.0").await, Some(version));
     assert_eq!(sources.held(&repository, "1.3.0").await, None);
-    let stranger = repository.with_credentials(Credentials::Token("t".to_owned()));
-    assert_eq!(sources.held(&stranger, "1.2.0").await, None, "others have to show the server their own credentials");
+    let other = repository.with_credentials(Credentials::Token("t".to_owned()));
+    assert_eq!(sources.held(&other, "1.2.0").await, None, "the server has not accepted these credentials");
 }
 
 #[tokio::test]
@@ -293,13 +294,13 @@ async fn credentials_go_only_to_the_server_they_belong_to() {
     let passing = Chart { name: "web".to_owned(), passes_credentials: true, ..Chart::default() };
     let (_dir, sources) = start();
     let refused = sources.resolve(&own, "1.2.0").await.unwrap_err().to_string();
-    assert!(refused.contains("web.tgz answered 401"), "{refused}");
+    assert!(refused.contains("web.tgz returned HTTP 401"), "{refused}");
     assert_eq!(read(&sources, &own.clone().with_chart(passing), "1.2.0").await.unwrap().0, "1.2.0");
     assert!(other.saw_credentials());
 }
 
 #[tokio::test]
-async fn archives_are_found_from_the_repository_on() {
+async fn archive_urls_are_resolved_against_the_repository() {
     let server = Server::start().await;
     let content = chart("1.2.0");
     server.put("/a/b/charts/web.tgz", content.clone());
@@ -315,7 +316,7 @@ async fn archives_are_found_from_the_repository_on() {
 }
 
 #[tokio::test]
-async fn broken_answers_say_what_is_wrong() {
+async fn invalid_archives_and_indexes_report_the_cause() {
     let server = Server::start().await;
     let (good, zeros) = (chart("1.2.0"), vec![0; 17 << 20]);
     let mut bomb = GzEncoder::new(Vec::new(), Compression::fast());
@@ -323,14 +324,14 @@ async fn broken_answers_say_what_is_wrong() {
     let many: Vec<(&str, &[u8])> = many.iter().map(|(path, content)| (path.as_str(), *content)).collect();
     bomb.write_all(&zeros).unwrap();
     for (content, words) in [
-        (b"<html>".to_vec(), "it cannot be unpacked"),
-        (good[..good.len() / 2].to_vec(), "it cannot be unpacked"),
-        (bomb.finish().unwrap(), "it holds no Chart.yaml"),
-        (archive(&[("web/../../a", b"x")]), "leaves the chart"),
-        (archive(&[("Chart.yaml", b"x")]), "beside the chart's directory"),
-        (archive(&[("web/values.yaml", b"x")]), "it holds no Chart.yaml"),
+        (b"<html>".to_vec(), "cannot be unpacked"),
+        (good[..good.len() / 2].to_vec(), "cannot be unpacked"),
+        (bomb.finish().unwrap(), "no Chart.yaml"),
+        (archive(&[("web/../../a", b"x")]), "../a\" points outside the chart"),
+        (archive(&[("Chart.yaml", b"x")]), "\"Chart.yaml\" is outside"),
+        (archive(&[("web/values.yaml", b"x")]), "no Chart.yaml"),
         (archive(&[("web/large", &zeros)]), "limits.source_file_bytes"),
-        (archive(&many), "its files have more than"),
+        (archive(&many), "unpacked archive is larger than"),
     ] {
         server.put("/stable/index.yaml", format!("entries:\n  web:\n{}", entry("1.2.0", "web.tgz", &content)));
         server.put("/stable/web.tgz", content);
@@ -350,7 +351,7 @@ async fn broken_answers_say_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_large_index_is_read_and_one_without_end_is_not() {
+async fn a_large_index_is_read_unless_it_exceeds_the_limit() {
     let server = Server::start().await;
     let content = chart("1.2.0");
     let mut index = String::from("apiVersion: v1\nentries:\n");
@@ -388,7 +389,7 @@ async fn a_repository_is_checked_by_its_index() {
 }
 
 #[tokio::test]
-async fn a_server_that_falls_silent_is_given_up() {
+async fn an_unresponsive_server_is_reported_as_stalled() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/stable", listener.local_addr().unwrap());
     let dir = tempfile::tempdir().unwrap();

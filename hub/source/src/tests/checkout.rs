@@ -1,4 +1,4 @@
-//! Submodules and Git LFS.
+//! Tests of submodules and Git LFS.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{Checkouts, Credentials, Repository};
 
-/// The content, or the error.
+/// Returns the content of a file, or the error message.
 fn read(tree: &Arc<dyn Tree>, path: &str) -> String {
     tree.read(path).map_or_else(|error| error.to_string(), |content| String::from_utf8_lossy(&content.unwrap()).into())
 }
@@ -45,10 +45,10 @@ async fn submodules_are_fetched_when_they_are_read_with_the_credentials_of_the_r
     assert_eq!(tree.without_links("link/app.yaml").unwrap().unwrap(), "lib/x/app.yaml");
     assert_eq!(tree.list("lib/x").unwrap().unwrap()[0].name, "app.yaml");
 
-    let stranger = Checkouts::new(sources.clone(), |url| Repository::foreign(url));
-    let theirs = stranger.open(&work.local(), &first).await.unwrap();
-    assert!(read(&theirs, "lib/x/app.yaml").contains("asks for credentials"));
-    assert!(theirs.object_id("lib/x/app.yaml").is_err() && !stranger.is_incomplete());
+    let anonymous = Checkouts::new(sources.clone(), |url| Repository::foreign(url));
+    let theirs = anonymous.open(&work.local(), &first).await.unwrap();
+    assert!(read(&theirs, "lib/x/app.yaml").contains("requires credentials"));
+    assert!(theirs.object_id("lib/x/app.yaml").is_err() && !anonymous.is_incomplete());
 
     work.git(&["-C", "lib/x", "pull", "-q"]);
     let second = work.commit_all();
@@ -63,7 +63,7 @@ async fn submodules_are_fetched_when_they_are_read_with_the_credentials_of_the_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pointers_of_lfs_read_as_their_content() {
+async fn lfs_pointers_are_replaced_by_their_content() {
     let (work, (_dir, sources)) = (Work::new(), start());
     for (name, size) in [("large", 5), ("other", 5), ("lost", 4), ("huge", 1 << 30)] {
         let oid = Sha256::digest(name);
@@ -100,7 +100,7 @@ async fn pointers_of_lfs_read_as_their_content() {
     for repository in repositories {
         let tree = checkouts.open(&with(&repository, |access| access.has_lfs = true), &work.head()).await.unwrap();
         assert_eq!(read(&tree, "large"), "large");
-        for (path, words) in [("other", "another checksum"), ("lost", "git lfs push"), ("huge", "16777216")] {
+        for (path, words) in [("other", "checksum"), ("lost", "git lfs push"), ("huge", "16777216")] {
             assert!(read(&tree, path).contains(words), "{}", read(&tree, path));
         }
         let plain = checkouts.open(&repository, &work.head()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Repositories, a Git server, and sources with short times.
+//! Test fixtures: a Git HTTP server and a configuration for `Sources`.
 
 use std::{
     path::{Path, PathBuf},
@@ -22,7 +22,7 @@ use crate::{RefState, Repository, SourceConfig, Sources};
 
 pub(crate) use super::work::Work;
 
-/// Sources that poll only when told to.
+/// Returns a configuration whose intervals are so long that polls only run on a refresh.
 pub(crate) fn config(dir: &Path) -> SourceConfig {
     SourceConfig {
         poll_period: Duration::from_secs(3600),
@@ -42,12 +42,12 @@ pub(crate) fn start_in(config: SourceConfig) -> Sources {
     Sources::start(config)
 }
 
-/// Waits for the first state that fits. The bound only turns a hang into a failure.
+/// Waits for the first state that satisfies `fits`. The timeout only turns a hang into a failure.
 pub(crate) async fn until(receiver: &mut watch::Receiver<RefState>, fits: impl FnMut(&RefState) -> bool) -> RefState {
     tokio::time::timeout(Duration::from_secs(60), receiver.wait_for(fits))
         .await
-        .expect("the state arrives")
-        .expect("the poller lives")
+        .expect("the expected state is reached within 60 s")
+        .expect("the poller is still running")
         .clone()
 }
 
@@ -55,21 +55,21 @@ pub(crate) async fn checked(receiver: &mut watch::Receiver<RefState>) -> RefStat
     until(receiver, |state| state.read_at.is_some()).await
 }
 
-/// What the server does with requests.
+/// How the test server responds to requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Behaviour {
     Serve,
-    /// 401 unless `Authorization` is this.
+    /// Responds with 401 unless the `Authorization` header has this value.
     Demand(String),
-    /// One byte every 20 ms of a packet that takes minutes.
+    /// Sends one byte every 20 ms, so that a single packet takes minutes.
     Drip,
-    /// The same, but only in answer to a command.
+    /// Like `Drip`, but only for POST requests.
     DripAnswers,
-    /// Headers, then nothing.
+    /// Sends the headers and then never sends a body.
     Silence,
     Fail(u16),
     RedirectTo(String),
-    /// Version 0 of the protocol, without these capabilities.
+    /// Uses protocol version 0 and omits these capabilities.
     Without(&'static [&'static str]),
 }
 
@@ -120,7 +120,7 @@ impl Server {
         *self.state.behaviour.lock().unwrap() = behaviour;
     }
 
-    /// Requests for `info/refs`: one per poll.
+    /// Returns the number of requests for `info/refs`. Each listing or fetch makes one.
     pub(crate) fn listings(&self) -> usize {
         self.state.listings.load(Ordering::SeqCst)
     }
@@ -129,7 +129,7 @@ impl Server {
         self.state.requests.load(Ordering::SeqCst)
     }
 
-    /// Requests that carried `Authorization`.
+    /// Returns the number of requests that had an `Authorization` header.
     pub(crate) fn authorized(&self) -> usize {
         self.state.authorized.load(Ordering::SeqCst)
     }
@@ -180,7 +180,7 @@ async fn answer(State(state): State<Arc<ServerState>>, request: Request) -> Resp
     }
 }
 
-/// Serves until the test ends; gives the URL.
+/// Serves `router` on loopback until the test ends. Returns the base URL.
 pub(crate) async fn serve(router: Router) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -188,7 +188,7 @@ pub(crate) async fn serve(router: Router) -> String {
     url
 }
 
-/// Hides capabilities of the real server, and refuses who asks for them all the same.
+/// Hides capabilities of the real server, and rejects requests that use them anyway.
 async fn without(root: &Path, request: Request, capabilities: &[&str]) -> Response {
     use gix::bstr::ByteSlice as _;
 
@@ -206,7 +206,7 @@ async fn without(root: &Path, request: Request, capabilities: &[&str]) -> Respon
     )
 }
 
-/// The length of a packet of 32 KiB, then its content, a byte at a time.
+/// Returns a body that announces a 32 KiB packet and then sends it one byte at a time.
 fn drip() -> Body {
     let state = (tokio::time::interval(Duration::from_millis(20)), b"8000".iter());
     let bytes = futures::stream::unfold(state, |(mut ticks, mut length)| async {
@@ -217,13 +217,13 @@ fn drip() -> Body {
     Body::from_stream(bytes)
 }
 
-/// `git http-backend` as CGI.
+/// Handles a request by running `git http-backend` as a CGI script.
 async fn backend(root: &Path, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, 64 << 20).await.unwrap();
     let text =
         |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
-    // Through a path, since only then no copy of a large process is made first.
+    // With an absolute path, the child is spawned without first forking this large process.
     let mut child = tokio::process::Command::new("/usr/bin/env")
         .args(["git", "http-backend"])
         .env_clear()
@@ -244,11 +244,11 @@ async fn backend(root: &Path, request: Request) -> Response {
         .stderr(std::process::Stdio::null())
         .kill_on_drop(true)
         .spawn()
-        .expect("these tests need the git program");
+        .expect("these tests need git to be installed");
     let mut stdin = child.stdin.take().unwrap();
     tokio::spawn(async move {
         use tokio::io::AsyncWriteExt;
-        // git may end before it read everything.
+        // git can exit before it has read all input.
         let _ = stdin.write_all(&body).await;
     });
     let output = child.wait_with_output().await.unwrap().stdout;

@@ -1,4 +1,4 @@
-//! Repositories on a server: authentication, slow and broken servers, sharing, repair.
+//! Tests of Git over HTTP: authentication, slow and broken servers, shared polls and mirror repair.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -49,7 +49,7 @@ async fn branch_tag_sha_and_head_resolve_over_http() {
 }
 
 #[tokio::test]
-async fn a_commit_that_nobody_follows_is_fetched_for_its_tree() {
+async fn a_commit_without_a_poller_is_fetched_when_read() {
     let work = Work::new();
     let first = work.head();
     work.commit("app.yaml", "two");
@@ -60,7 +60,7 @@ async fn a_commit_that_nobody_follows_is_fetched_for_its_tree() {
 }
 
 #[tokio::test]
-async fn a_long_history_is_not_fetched_and_can_be_gone_back_to() {
+async fn history_is_fetched_only_when_an_old_commit_is_needed() {
     let work = Work::new();
     let first = work.head();
     let mut noise = blake3::Hasher::new().finalize_xof();
@@ -78,14 +78,18 @@ async fn a_long_history_is_not_fetched_and_can_be_gone_back_to() {
         String::from_utf8(files).unwrap().split_whitespace().next().unwrap().parse().unwrap()
     };
     let kib = used();
-    assert!(kib < 400, "{kib} KiB for one commit of 100 KB, of twenty");
+    assert!(kib < 400, "the mirror uses {kib} KiB, but should contain only one of twenty commits of 100 KB");
     let next = work.commit("app.yaml", "next");
     assert_eq!(sources.resolve(&repository, "main").await, Ok(next));
-    assert!(used() < kib + 60, "only what changed came");
+    assert!(used() < kib + 60, "only the changes are fetched");
     let tree = sources.tree(&repository, &first).await.unwrap();
     assert_eq!(tree.read("app.yaml").unwrap().as_deref(), Some(&b"one"[..]));
     let early = work.git(&["rev-parse", "HEAD~5"]).trim().to_owned();
-    assert_eq!(sources.resolve(&repository, &early[..10]).await.unwrap().as_str(), early, "it takes the whole history");
+    assert_eq!(
+        sources.resolve(&repository, &early[..10]).await.unwrap().as_str(),
+        early,
+        "an abbreviated ID fetches the whole history"
+    );
 }
 
 #[tokio::test]
@@ -96,7 +100,7 @@ async fn a_push_arrives_by_refresh_and_a_forced_push_too() {
     let mut state = sources.subscribe(&server.repository(), "main").await;
     checked(&mut state).await;
     let next = work.commit("app.yaml", "next");
-    // The spelling of the webhook need not be that of the Application.
+    // A webhook can spell the URL differently from the Application.
     let spelling = server.url("repo/.git/").replace("http://", "https://someone@");
     assert_eq!(sources.refresh(&spelling, Some("refs/heads/other")).await, 0);
     assert_eq!(sources.refresh(&spelling, Some("refs/heads/main")).await, 1);
@@ -142,14 +146,14 @@ async fn basic_authentication_and_tokens_are_understood() {
     server.behave(Behaviour::Demand("Bearer hunter3".to_owned()));
     let next = work.commit("app.yaml", "next");
     assert_eq!(sources.resolve(&repository, "main").await, Ok(next));
-    // As GitHub, which takes a token only as a password.
+    // Like GitHub, accept a token only as a password.
     server.behave(basic("x-access-token", "hunter3").1);
     let next = work.commit("app.yaml", "again");
     assert_eq!(sources.resolve(&repository, "main").await, Ok(next));
 }
 
 #[tokio::test]
-async fn wrong_credentials_get_a_sentence_without_a_secret() {
+async fn errors_for_wrong_credentials_contain_no_secret() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let (_dir, sources) = start();
@@ -175,14 +179,14 @@ async fn a_mirror_is_not_read_with_credentials_that_the_server_refuses() {
     let repository = server.repository().with_credentials(credentials);
     let commit = sources.resolve(&repository, "main").await.unwrap();
     assert!(sources.tree(&repository, &commit).await.is_ok());
-    for stranger in [server.repository(), server.repository().with_credentials(basic("eve", "x").0)] {
-        let refused = sources.tree(&stranger, &commit).await.err();
+    for other in [server.repository(), server.repository().with_credentials(basic("eve", "x").0)] {
+        let refused = sources.tree(&other, &commit).await.err();
         assert!(matches!(refused, Some(SourceError::Unauthorized { .. })), "{refused:?}");
     }
 }
 
 #[tokio::test]
-async fn what_the_server_lacks_is_named() {
+async fn missing_and_unreachable_repositories_have_distinct_errors() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let (_dir, sources) = start();
@@ -193,18 +197,18 @@ async fn what_the_server_lacks_is_named() {
     assert!(error.to_string().contains("503"), "{error}");
     let url = server.url("repo/.git");
     drop(server);
-    // Nobody listens on port 1 of loopback.
+    // No server listens on loopback port 1.
     let gone = Repository::new(format!("http://127.0.0.1:1/{}", url.len()));
     let error = sources.resolve(&gone, "main").await.unwrap_err();
     assert!(matches!(error, SourceError::Unreachable { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn slow_servers_are_cut_and_the_last_commit_stays() {
+async fn slow_transfers_are_aborted_and_the_last_commit_is_kept() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let dir = tempfile::tempdir().unwrap();
-    // A loaded machine may make an honest server look slow once; the retry makes up for it.
+    // Under load, a working server can appear to stall once. The short retry delay recovers from that.
     let sources = start_in(SourceConfig {
         stall_window: Duration::from_secs(1),
         retry_delay: Duration::from_millis(10),
@@ -227,14 +231,14 @@ async fn slow_servers_are_cut_and_the_last_commit_stays() {
 }
 
 #[tokio::test]
-async fn what_was_fetched_is_there_while_the_server_hangs() {
+async fn fetched_commits_are_available_while_the_server_hangs() {
     let work = Work::new();
     let older = work.head();
     let newer = work.commit("app.yaml", "two");
     let server = Server::start(work.dir.path()).await;
     let (_dir, sources) = start();
     let repository = server.repository();
-    assert!(sources.held(&repository, newer.as_str()).await.is_none(), "nobody has asked the server");
+    assert!(sources.held(&repository, newer.as_str()).await.is_none(), "the commit has not been fetched yet");
     assert_eq!(sources.resolve(&repository, "main").await, Ok(newer.clone()));
     server.behave(Behaviour::Silence);
     let hanging = sources.resolve(&repository, "main");
@@ -247,8 +251,8 @@ async fn what_was_fetched_is_there_while_the_server_hangs() {
         ended = hanging => panic!("{ended:?}"),
         found = looking => assert_eq!(found, (true, false)),
     }
-    let stranger = repository.with_credentials(basic("eve", "guess").0);
-    assert!(sources.held(&stranger, newer.as_str()).await.is_none(), "the server has not let these credentials in");
+    let other = repository.with_credentials(basic("eve", "guess").0);
+    assert!(sources.held(&other, newer.as_str()).await.is_none(), "the server has not accepted these credentials");
 }
 
 #[tokio::test]
@@ -276,7 +280,7 @@ async fn a_pack_over_the_limit_is_refused_and_the_last_commit_stays() {
     let mut state = sources.subscribe(&repository, "main").await;
     let good = checked(&mut state).await;
     assert_eq!(good.error, None);
-    // Does not compress.
+    // Random bytes do not compress.
     let mut noise = blake3::Hasher::new().finalize_xof();
     let mut bytes = vec![0; 100_000];
     noise.fill(&mut bytes);
@@ -294,7 +298,7 @@ async fn a_pack_over_the_limit_is_refused_and_the_last_commit_stays() {
 }
 
 #[tokio::test]
-async fn subscribers_share_one_poller_that_ends_with_the_last() {
+async fn subscribers_share_one_poller_until_the_last_is_dropped() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let (_dir, sources) = start();
@@ -341,7 +345,7 @@ async fn one_listing_serves_all_references_of_a_repository() {
     assert_eq!(server.listings() - before, 2, "one to list, one to fetch");
 }
 
-/// `count` branches `bN`, each with a commit of its own.
+/// Creates `count` branches named `bN`, each with its own commit.
 fn branches(work: &Work, count: usize, content: impl Fn(usize) -> Vec<u8>) -> Vec<CommitId> {
     let commit = |number: usize| {
         work.git(&["checkout", "-q", "-B", &format!("b{number}"), "main"]);
@@ -351,7 +355,7 @@ fn branches(work: &Work, count: usize, content: impl Fn(usize) -> Vec<u8>) -> Ve
 }
 
 #[tokio::test]
-async fn branches_that_are_followed_come_together() {
+async fn polled_branches_are_fetched_together() {
     let work = Work::new();
     let commits = branches(&work, 30, |number| format!("{number}").into());
     let server = Server::start(work.dir.path()).await;
@@ -377,7 +381,7 @@ async fn branches_that_are_followed_come_together() {
 }
 
 #[tokio::test]
-async fn a_branch_that_is_too_large_holds_up_no_other() {
+async fn an_oversized_branch_does_not_block_other_branches() {
     let work = Work::new();
     let mut noise = blake3::Hasher::new().finalize_xof();
     let mut large = vec![0; 300_000];
@@ -400,7 +404,7 @@ async fn a_branch_that_is_too_large_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn other_credentials_list_for_themselves_and_wake_nobody() {
+async fn a_listing_does_not_wake_pollers_with_other_credentials() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let (_dir, sources) = start();
@@ -432,7 +436,7 @@ async fn a_pinned_commit_is_not_polled_again_and_an_unchanged_branch_is_only_lis
 }
 
 #[tokio::test]
-async fn redirects_are_followed_and_take_no_credentials_along() {
+async fn redirects_to_another_server_are_followed_without_credentials() {
     let work = Work::new();
     let target = Server::start(work.dir.path()).await;
     let server = Server::start(work.dir.path()).await;
@@ -444,7 +448,7 @@ async fn redirects_are_followed_and_take_no_credentials_along() {
     assert_eq!(target.authorized(), 0);
 }
 
-/// Overwrites the middle of every pack of the only mirror below `data`.
+/// Overwrites every pack file under `data` with zeros. Returns the number of packs.
 fn damage(data: &std::path::Path) -> usize {
     let mut damaged = 0;
     let mut todo: Vec<PathBuf> = vec![data.join("git")];
@@ -483,7 +487,7 @@ async fn a_damaged_mirror_is_cloned_again() {
 }
 
 #[tokio::test]
-async fn too_many_packs_lead_to_a_new_clone_and_open_trees_stay_whole() {
+async fn too_many_packs_lead_to_a_new_clone_and_open_trees_stay_readable() {
     let work = Work::new();
     let first = work.head();
     let server = Server::start(work.dir.path()).await;
@@ -506,7 +510,7 @@ async fn too_many_packs_lead_to_a_new_clone_and_open_trees_stay_whole() {
 }
 
 #[tokio::test]
-async fn polls_come_by_themselves() {
+async fn references_are_polled_periodically() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let dir = tempfile::tempdir().unwrap();
@@ -535,7 +539,7 @@ async fn a_restart_keeps_the_mirror_and_removes_those_out_of_use() {
     let repository = server.repository();
     let commit = start_in(config(dir.path())).resolve(&repository, "main").await.unwrap();
     let mirrors = || std::fs::read_dir(dir.path().join("git")).unwrap().count();
-    // What a killed fetch leaves behind is no mirror.
+    // Directories that an interrupted clone leaves behind must not be used as a mirror.
     let mirror = std::fs::read_dir(dir.path().join("git")).unwrap().next().unwrap().unwrap().path();
     std::fs::create_dir(mirror.join("tmp-7")).unwrap();
     std::fs::create_dir(mirror.join("gen-9")).unwrap();
@@ -554,12 +558,12 @@ async fn a_restart_keeps_the_mirror_and_removes_those_out_of_use() {
     assert_eq!(mirrors(), 1);
     let sources = start_in(config(dir.path()));
     assert!(sources.resolve(&work.local(), "main").await.is_ok());
-    assert_eq!(mirrors(), 1, "the new one only");
+    assert_eq!(mirrors(), 1, "only the new mirror remains");
     assert!(!mirror.exists());
 }
 
 #[tokio::test]
-async fn idle_mirrors_go_while_the_hub_runs_and_come_back() {
+async fn idle_mirrors_are_deleted_and_cloned_again_on_demand() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let dir = tempfile::tempdir().unwrap();
@@ -567,7 +571,7 @@ async fn idle_mirrors_go_while_the_hub_runs_and_come_back() {
     let (repository, mirrors) = (server.repository(), dir.path().join("git"));
     let commit = sources.resolve(&repository, "main").await.unwrap();
     let count = || std::fs::read_dir(&mirrors).unwrap().count();
-    // Who holds a tree reads on.
+    // An open tree keeps its mirror on disk.
     let tree = sources.tree(&repository, &commit).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(count(), 1);
@@ -579,7 +583,7 @@ async fn idle_mirrors_go_while_the_hub_runs_and_come_back() {
 }
 
 #[tokio::test]
-async fn a_check_lists_and_keeps_nothing() {
+async fn a_connection_check_creates_no_mirror() {
     let work = Work::new();
     let (credentials, demand) = basic("u", "right");
     let server = Server::start(work.dir.path()).await;

@@ -1,4 +1,4 @@
-//! Repositories on disk, and trees.
+//! Tests of repositories on the local disk, and of reading commit trees.
 
 use std::{os::unix::fs::symlink, sync::Arc};
 
@@ -56,7 +56,7 @@ async fn bare_repositories_work_too() {
 }
 
 #[tokio::test]
-async fn what_does_not_exist_is_named() {
+async fn missing_and_invalid_revisions_have_distinct_errors() {
     let work = Work::new();
     let (dir, sources) = start();
     let error = sources.resolve(&work.local(), "nowhere").await.unwrap_err();
@@ -139,7 +139,7 @@ async fn trees_read_nested_files_and_follow_links_inside_only() {
     assert_eq!(tree.list("base/short"), Ok(Some(vec![file])));
     assert_eq!(tree.list("app.yaml"), Ok(None));
     let id = |path: &str| tree.object_id(path).unwrap().unwrap();
-    assert_eq!(id("base/short"), format!("{} base/deep/er", id("base/deep/er")), "it tells where the link leads");
+    assert_eq!(id("base/short"), format!("{} base/deep/er", id("base/deep/er")), "the ID includes the link's target");
     assert_eq!(tree.without_links("base/short/file.yaml").unwrap().as_deref(), Some("base/deep/er/file.yaml"));
     assert_eq!(tree.without_links("base/deep/er"), Ok(None));
     let id = work.git(&["rev-parse", "HEAD:base/deep/er/file.yaml"]);
@@ -164,7 +164,7 @@ async fn big_files_and_many_entries_are_refused_and_the_rest_is_read() {
     assert_eq!(tree.read("big.bin"), Err(too_large));
     assert_eq!(text(&tree, "app.yaml").as_deref(), Some("one"));
 
-    // The limit on reading is the tree's; the mirror was filled above with the larger one.
+    // The limit is enforced when the tree is read. The mirror was filled above, with the default limit.
     let narrow = start_in(SourceConfig { max_tree_entries: 20, ..config(dir.path()) });
     let tree = narrow.tree(&work.local(), &commit).await.unwrap();
     assert_eq!(text(&tree, "app.yaml").as_deref(), Some("one"));
@@ -182,15 +182,15 @@ async fn a_repository_over_the_limit_is_refused() {
 }
 
 #[tokio::test]
-async fn a_commit_tells_who_made_it_and_why() {
+async fn authorship_returns_the_author_date_and_message() {
     let work = Work::new();
     let (_dir, sources) = start();
-    for (message, told) in [("why\n\nmore", "why\n\nmore".to_owned()), (&"x".repeat(9_000), "x".repeat(8_192) + "…")]
+    for (message, expect) in [("why\n\nmore", "why\n\nmore".to_owned()), (&"x".repeat(9_000), "x".repeat(8_192) + "…")]
     {
         let by = ["--author=Zoë <z@windlass.invalid>", "--date=2026-01-02T04:04:05+01:00"];
         work.git(&["commit", "-q", "--allow-empty", by[0], by[1], "-m", message]);
-        let said = sources.authorship(&work.local(), &work.head()).await.unwrap();
-        assert_eq!((said.author.as_str(), said.message), ("Zoë <z@windlass.invalid>", told));
-        assert_eq!(said.at.unwrap().rfc3339(), "2026-01-02T03:04:05Z");
+        let found = sources.authorship(&work.local(), &work.head()).await.unwrap();
+        assert_eq!((found.author.as_str(), found.message), ("Zoë <z@windlass.invalid>", expect));
+        assert_eq!(found.at.unwrap().rfc3339(), "2026-01-02T03:04:05Z");
     }
 }

@@ -1,4 +1,4 @@
-//! URLs, secrets and the choice of references.
+//! Tests of URL parsing, secret redaction and reference selection.
 
 use crate::{
     CommitId, Credentials, Repository, SourceError,
@@ -68,7 +68,7 @@ fn names_that_git_forbids_are_refused() {
 }
 
 #[test]
-fn a_push_affects_what_it_can_move() {
+fn a_push_affects_only_revisions_that_it_can_change() {
     let affected = |wanted: &str, pushed: &str| Wanted::parse(wanted).unwrap().affected_by(pushed);
     assert!(affected("main", "refs/heads/main"));
     assert!(affected("refs/heads/main", "refs/heads/main"));
@@ -104,7 +104,7 @@ fn spellings_of_one_repository_are_equal() {
 }
 
 #[test]
-fn secrets_never_show() {
+fn secrets_are_redacted() {
     let url = "https://bob:hunter2@git.example.com/a/b.git";
     assert_eq!(redact(url), "https://git.example.com/a/b.git");
     assert_eq!(redact("https://bob:hun/ter2@host/a"), "https://host/a");
@@ -118,7 +118,7 @@ fn secrets_never_show() {
 }
 
 #[test]
-fn credentials_in_the_url_count_unless_others_are_given() {
+fn credentials_in_the_url_are_used_unless_others_are_set() {
     let embedded = Repository::new("https://b%40b:p%3Aw@h/a").parse().unwrap().credentials;
     let expect = Credentials::Basic { username: "b@b".to_owned(), password: "p:w".to_owned() };
     assert_eq!(embedded, Some(expect));
@@ -128,7 +128,7 @@ fn credentials_in_the_url_count_unless_others_are_given() {
 }
 
 #[test]
-fn unsupported_urls_say_so_without_secrets() {
+fn errors_for_invalid_urls_contain_no_secret() {
     for (url, part) in [
         ("git@host:--help", "may not begin with -"),
         ("ssh://git@host:team/a", "PORT"),

@@ -1,5 +1,5 @@
-//! Charts in a registry that wants a token, gives its tags page by page and keeps archives on another server. What a real one does is
-//! tried in `tests/it/charts.rs`.
+//! Tests with a mock OCI registry that requires a token, paginates its tags and redirects to another server for
+//! archives. The end-to-end chart tests use a real registry.
 
 use std::sync::{Arc, Mutex};
 
@@ -18,10 +18,10 @@ use super::{
 use crate::{Chart, Credentials, Repository, SourceError};
 
 struct Registry {
-    /// `host:port`, its own and that of the store.
+    /// The `host:port` of the registry and of the blob store.
     addresses: [String; 2],
     archive: Vec<u8>,
-    /// Requests to the store that carried credentials.
+    /// The number of requests to the blob store that carried credentials.
     leaked: Mutex<usize>,
 }
 
@@ -89,7 +89,7 @@ fn store(state: &Registry, request: &Request) -> Response {
 }
 
 #[tokio::test]
-async fn a_token_is_fetched_and_shown_to_nobody_else() {
+async fn the_registry_token_is_not_sent_to_other_servers() {
     let state = serve().await;
     let chart = Chart { name: "web".to_owned(), is_plain: true, ..Chart::default() };
     let repository = Repository::new(format!("oci://{}/team", state.addresses[0])).with_chart(chart);
@@ -104,5 +104,5 @@ async fn a_token_is_fetched_and_shown_to_nobody_else() {
     assert!(tree.read("Chart.yaml").unwrap().is_some());
     assert_eq!(*state.leaked.lock().unwrap(), 0);
     let other = sources.resolve(&repository, "1.0.0").await.unwrap_err();
-    assert!(other.to_string().contains("is no Helm chart"), "{other}");
+    assert!(other.to_string().contains("is not a Helm chart"), "{other}");
 }

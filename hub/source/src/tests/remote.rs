@@ -1,4 +1,4 @@
-//! What kustomizations name by URL, from a server.
+//! Tests of remote Kustomize resources.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ async fn a_directory_of_a_repository_is_mounted_at_its_reference() {
     let listings = server.listings();
     let url = server.url("repo/.git//base?ref=v1");
     remotes.mount(&url, &|url| Repository::new(url), &mut nothing()).await.unwrap();
-    assert_eq!(server.listings(), listings, "what is followed is not asked for again");
+    assert_eq!(server.listings(), listings, "a polled reference is not listed again");
     let url = server.url("repo/.git//base?ref=absent");
     let error = remotes.mount(&url, &|url| Repository::new(url), &mut mounted).await.unwrap_err();
     assert!(matches!(error, SourceError::UnknownReference { .. }), "{error}");
@@ -64,12 +64,12 @@ async fn submodules_are_mounted_in_their_places() {
 }
 
 #[tokio::test]
-async fn a_web_address_is_a_file_first() {
+async fn an_http_url_is_tried_as_a_file_first() {
     let work = Work::new();
     let server = Server::start(work.dir.path()).await;
     let (_dir, sources) = start();
     let (remotes, mut mounted) = (Remotes::new(sources), nothing());
-    // The one file that `git http-backend` gives out as it is.
+    // `HEAD` is a file that `git http-backend` serves unchanged.
     let url = server.url("repo/.git/HEAD");
     remotes.mount(&url, &|url| Repository::new(url), &mut mounted).await.unwrap();
     assert_eq!(read(&mounted, &url, "").as_deref(), Some("ref: refs/heads/main\n"));
@@ -95,13 +95,13 @@ async fn credentials_are_those_of_the_repository() {
     let mut mounted = nothing();
     remotes.mount(&url, &with_token, &mut mounted).await.unwrap();
     assert_eq!(read(&mounted, &url, "app.yaml").as_deref(), Some("one"));
-    // What one has fetched, another does not read without showing the server his own.
+    // Content that was fetched with credentials must not be served to a caller without them.
     let refused = remotes.mount(&url, &|url| Repository::new(url), &mut nothing()).await.unwrap_err();
     assert!(matches!(refused, SourceError::Unauthorized { .. }), "{refused}");
 }
 
 #[tokio::test]
-async fn repositories_of_the_disk_follow_the_configuration() {
+async fn local_repositories_are_allowed_as_configured() {
     let work = Work::new();
     let url = format!("file://{}", work.path().display());
     let (_dir, sources) = start();

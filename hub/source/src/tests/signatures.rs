@@ -1,4 +1,4 @@
-//! What Git and GnuPG have signed.
+//! Tests of signature verification, with commits and tags that Git and GnuPG have signed.
 
 use std::{fs, sync::Arc};
 
@@ -48,7 +48,7 @@ impl Signed {
 }
 
 #[tokio::test]
-async fn a_commit_needs_a_listed_key_that_is_in_force() {
+async fn a_commit_needs_a_listed_key_that_is_valid() {
     let it = Signed::new(false).await;
     for algorithm in ["ed25519", "rsa2048", "nistp256"] {
         let key = it.gpg.key(algorithm, &format!("{algorithm} sign 1y")).unwrap();
@@ -60,14 +60,14 @@ async fn a_commit_needs_a_listed_key_that_is_in_force() {
     it.gpg.run(&format!("--quick-add-key {ann} rsa2048 sign")).unwrap();
     it.configure("digest-algo SHA1");
     it.commit(&ann, "weak");
-    it.expect("main", &ann, "broken hash").await;
+    it.expect("main", &ann, "insecure hash").await;
     it.configure("");
     it.commit(&ann, "by a subkey");
     it.expect("main", &ann, "good").await;
 
     it.work.write("changed", it.work.git(&["cat-file", "commit", "HEAD"]).replace("a subkey", "another"));
     it.work.git(&["branch", "changed", it.work.git(&["hash-object", "-wt", "commit", "changed"]).trim()]);
-    it.expect("changed", &ann, "is not what was signed").await;
+    it.expect("changed", &ann, "does not match its content").await;
 
     let export = |it: &Signed| {
         GpgKey::parse(it.gpg.run(&format!("--armor --export {ann}")).unwrap().as_bytes()).unwrap().remove(0)
@@ -96,7 +96,7 @@ async fn a_commit_needs_a_listed_key_that_is_in_force() {
 }
 
 #[tokio::test]
-async fn an_annotated_tag_speaks_for_itself() {
+async fn an_annotated_tag_is_verified_by_its_own_signature() {
     let mut it = Signed::new(false).await;
     let (ann, unsigned) = (it.gpg.key("ann", "ed25519").unwrap(), it.work.head());
     it.work.git(&["tag", "-u", &ann, "-m", "signed", "v1.0.0"]);
@@ -120,7 +120,7 @@ async fn an_annotated_tag_speaks_for_itself() {
 }
 
 #[tokio::test]
-async fn strict_goes_back_to_the_seals() {
+async fn strict_mode_verifies_history_up_to_seal_commits() {
     for behaviour in [Some(Behaviour::Serve), Some(Behaviour::Without(&["multi_ack_detailed"])), None] {
         let mut it = Signed::new(true).await;
         match behaviour {
@@ -131,12 +131,12 @@ async fn strict_goes_back_to_the_seals() {
         let unsigned = it.work.head();
         it.commit(&ann, "Argocd-gpg-seal: only a subject");
         it.expect("main", &ann, &format!("commit {unsigned}, in the history")).await;
-        it.commit(&bob, "seal\n\nArgocd-gpg-seal: by a stranger");
+        it.commit(&bob, "seal\n\nArgocd-gpg-seal: by an unlisted key");
         it.commit(&ann, "more");
         it.expect("main", &ann, "does not list").await;
         it.commit(&ann, "seal\n\nArgocd-gpg-seal: reviewed");
         it.work.git(&["checkout", "-qb", "early", unsigned.as_str()]);
-        it.commit(&ann, "beside the seal");
+        it.commit(&ann, "on a branch that bypasses the seal");
         it.work.git(&["checkout", "-q", "main"]);
         it.work.git(&["merge", &format!("-S{ann}"), "-m", "merge", "early"]);
         it.expect("main", &ann, "good").await;
@@ -147,7 +147,7 @@ async fn strict_goes_back_to_the_seals() {
 }
 
 #[test]
-fn one_policy_holds_for_a_repository_and_an_unclear_one_refuses() {
+fn one_policy_applies_to_a_repository_and_ambiguity_is_an_error() {
     const KEY: &str = "4aee18f83afdeb23";
     let policy = |mode: &str, key: &str, urls: &[&str]| json!({"repos": urls.iter().map(|url| json!({"url": url})).collect::<Value>(), "gpg": {"mode": mode, "keys": [key]}});
     let project = |policies: &[Value]| json!({"spec": {"sourceIntegrity": {"git": {"policies": policies}}}});

@@ -1,4 +1,4 @@
-//! Ways to a repository: OpenSSH's server, old versions of the protocol, proxies, GitHub Apps.
+//! Tests of transports: OpenSSH's server, old Git protocol versions, proxies and GitHub Apps.
 
 use std::sync::{
     Arc,
@@ -39,13 +39,13 @@ pub(super) fn with(repository: &Repository, change: impl FnOnce(&mut Access)) ->
     changed
 }
 
-/// Also where the commit is in the mirror.
+/// Asserts that reading `HEAD` fails with an error that contains `words`, even if the commit is already in the mirror.
 async fn refused(sources: &Sources, repository: &Repository, work: &Work, words: &str) {
     let error = sources.tree(repository, &work.head()).await.err().expect(words).to_string();
     assert!(error.contains(words), "{words}: {error}");
 }
 
-/// A shallow clone, pushes, a tag, a pull request, and the way back to what was never fetched.
+/// Exercises a shallow clone, pushes, a tag, a pull request, and a rollback to commits that were never fetched.
 async fn everyday(work: &Work, repository: &Repository) {
     let (_dir, sources) = start();
     let read = async |revision: &str| {
@@ -80,7 +80,7 @@ async fn ssh_serves_both_versions_of_the_protocol() {
 }
 
 #[tokio::test]
-async fn old_servers_give_the_same() {
+async fn old_protocol_versions_return_the_same_files() {
     let work = Work::new();
     everyday(&work, &work.local()).await;
     let lacking: [&[&str]; 3] = [&[], &["multi_ack_detailed"], &["multi_ack_detailed", "multi_ack", "no-done"]];
@@ -93,7 +93,7 @@ async fn old_servers_give_the_same() {
 }
 
 #[tokio::test]
-async fn ssh_takes_the_usual_keys_and_older_ciphers() {
+async fn ssh_supports_common_key_types_and_older_ciphers() {
     let (work, (_dir, sources)) = (Work::new(), start());
     let settings = "Ciphers aes256-ctr\nMACs hmac-sha2-256\nKexAlgorithms diffie-hellman-group-exchange-sha256";
     let Some((sshd, mut repository)) = over_ssh(&work, settings).await else { return };
@@ -107,7 +107,7 @@ async fn ssh_takes_the_usual_keys_and_older_ciphers() {
 }
 
 #[tokio::test]
-async fn ssh_says_what_is_wrong_and_opens_no_mirror_to_other_keys() {
+async fn ssh_errors_name_the_cause_and_other_keys_cannot_read_the_mirror() {
     let (work, (dir, sources)) = (Work::new(), start());
     let Some((sshd, good)) = over_ssh(&work, "").await else { return };
     sources.resolve(&good, "main").await.unwrap();
@@ -180,8 +180,8 @@ async fn a_github_app_keeps_its_token_until_that_is_refused() {
     let key = keygen(&dir.path().join("key"), "-t rsa -b 2048 -m PEM").unwrap();
     demand("0");
     sources.resolve(&app("", &key), "main").await.unwrap();
-    refused(&sources, &app("", "another"), &work, "no RSA private key").await;
-    refused(&sources, &app("8", &key), &work, "gives app 1 no token (404").await;
+    refused(&sources, &app("", "another"), &work, "githubAppPrivateKey is not an RSA").await;
+    refused(&sources, &app("8", &key), &work, "token for app 1 (404").await;
     demand("1");
     sources.resolve(&app("", &key), "main").await.unwrap_err();
     sources.resolve(&app("", &key), "main").await.unwrap();

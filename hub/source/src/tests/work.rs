@@ -7,13 +7,13 @@ use std::{
 
 use super::{CommitId, Repository};
 
-/// A repository with a working tree, in a directory that goes with it.
+/// A Git repository with a working tree, in a temporary directory that is deleted on drop.
 pub(crate) struct Work {
     pub(crate) dir: tempfile::TempDir,
 }
 
 impl Work {
-    /// `repo` with one commit on `main` that holds `app.yaml`.
+    /// Creates the repository `repo` with one commit on `main` that contains `app.yaml`.
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("repo")).unwrap();
@@ -31,7 +31,7 @@ impl Work {
         Repository::new(format!("file://{}", self.path().display()))
     }
 
-    /// Runs git without any configuration but the repository's own.
+    /// Runs `git` without system or user configuration, and returns its output.
     pub(crate) fn git(&self, arguments: &[&str]) -> String {
         git(&self.path(), arguments)
     }
@@ -72,7 +72,7 @@ pub(crate) fn git(dir: &Path, arguments: &[&str]) -> String {
         .env("GIT_COMMITTER_NAME", "tester")
         .env("GIT_COMMITTER_EMAIL", "tester@localhost")
         .output()
-        .expect("these tests need the git program");
+        .expect("these tests need git to be installed");
     assert!(output.status.success(), "git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }

@@ -1,4 +1,4 @@
-//! The signatures of a tag, of a commit, and of all commits behind it.
+//! Verifies the signatures of a tag, a commit, or a commit's whole history.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,20 +12,21 @@ use gix::{
 use super::openpgp::{Flaw, Signers};
 use crate::{SourceError, network::guard::Guard};
 
-/// A signed commit with this trailer vouches for all behind it.
+/// The trailer of an Argo CD seal commit. A signed commit with this trailer vouches for all its ancestors.
 const SEAL: &str = "Argocd-gpg-seal:";
-/// Commits that one walk remembers.
+/// The maximum number of commits that one history walk visits.
 const COMMITS_MAX: usize = 1_000_000;
 
-/// Why something is not verified.
+/// The reason why signature verification did not succeed.
 pub(super) enum Doubt {
     Refused(String),
-    /// The mirror is too shallow for this commit.
+    /// This commit is needed but is not in the shallow mirror.
     Missing(ObjectId),
     Failed(SourceError),
 }
 
-/// Each answer is the time until which it holds.
+/// Verifies the signatures of tags and commits. On success, its methods return the Unix time at which the result
+/// expires.
 pub(super) struct Examiner<'a> {
     pub(super) repositories: Vec<gix::Repository>,
     pub(super) signers: Signers<'a>,
@@ -37,9 +38,9 @@ impl Examiner<'_> {
         let refuse = |what: &dyn std::fmt::Display| Doubt::Refused(format!("the tag of commit {commit} {what}"));
         let (signature, signed) = TagRefIter::signature(tag).ok_or_else(|| refuse(&Flaw::Unsigned))?;
         let signed = signed.to_bstring();
-        // Otherwise only the server says where it leads.
+        // The signed text must name the commit. Otherwise only the server's listing would link the tag to it.
         if !signed.starts_with(format!("object {commit}\ntype commit\n").as_bytes()) {
-            return Err(refuse(&"does not name that commit itself"));
+            return Err(refuse(&"does not point directly to that commit"));
         }
         self.signers.verify(signature.data, &signed).map_err(|flaw| refuse(&flaw))
     }
@@ -48,7 +49,8 @@ impl Examiner<'_> {
         self.verify(&self.read(id, 0)?).map_err(|flaw| Doubt::Refused(format!("commit {id} {flaw}")))
     }
 
-    /// `known` tells of commits whose history was found good before.
+    /// Verifies `head` and its ancestors, stopping at seal commits. `known` returns the expiry time for a commit whose
+    /// history is already verified.
     pub(super) fn history(&self, head: ObjectId, known: impl Fn(ObjectId) -> Option<u64>) -> Result<u64, Doubt> {
         let (mut open, mut seen) = (VecDeque::from([head]), BTreeSet::new());
         let (mut until, mut sealed, mut flawed) = (u64::MAX, VecDeque::new(), BTreeMap::new());
@@ -68,7 +70,8 @@ impl Examiner<'_> {
                 open.extend(parents(&commit).filter(|parent| seen.insert(*parent)));
             }
         }
-        // A branch that began before a seal and was merged after it leads around the seal, to what that vouches for.
+        // A branch that forked before a seal commit and was merged after it bypasses the seal and reaches sealed
+        // ancestors. Those need no signature.
         seen.clear();
         while let Some((first, flaw)) = flawed.first_key_value() {
             let Some(id) = sealed.pop_front() else {
@@ -92,12 +95,13 @@ impl Examiner<'_> {
         self.guard.check().map_err(Doubt::Failed)?;
         if count > COMMITS_MAX {
             return Err(Doubt::Refused(format!(
-                "more than {COMMITS_MAX} commits would have to be verified: seal the history"
+                "more than {COMMITS_MAX} commits would have to be verified; add a signed commit with an \
+                 Argocd-gpg-seal trailer"
             )));
         }
         let mut found =
             self.repositories.iter().filter_map(|repository| Some(repository.find_commit(id).ok()?.detach().data));
-        // A repository on the disk may have replaced one commit with another.
+        // A local repository can substitute one commit for another (`git replace`), so check the hash.
         let is_it =
             |data: &Vec<u8>| gix::objs::compute_hash(Sha1, gix::objs::Kind::Commit, data).is_ok_and(|hash| hash == id);
         found.find(is_it).ok_or(Doubt::Missing(id))
@@ -108,7 +112,8 @@ fn parents(commit: &[u8]) -> impl Iterator<Item = ObjectId> {
     CommitRefIter::from_bytes(commit, Sha1).parent_ids()
 }
 
-/// Trailers are the last paragraph of a message, unless that is its subject.
+/// Returns whether the commit has the seal trailer. Trailers are the last paragraph of the message, unless that is the
+/// subject.
 fn is_seal(commit: &[u8]) -> bool {
     let trailers =
         commit.split_once_str("\n\n").and_then(|(_, message)| message.trim_ascii_end().rsplit_once_str("\n\n"));

@@ -1,4 +1,5 @@
-//! OpenPGP keys, and whether one of them has signed something. rPGP does the mathematics; which keys may sign, and until when, is here.
+//! Parses OpenPGP keys and verifies signatures. rPGP does the cryptography; this module decides which keys may sign,
+//! and until when.
 
 use pgp::{
     composed::{ArmorOptions, Deserializable as _, DetachedSignature, SignedPublicKey, SignedPublicSubKey},
@@ -11,39 +12,42 @@ use crate::GPG_KEYS_CONFIG_MAP;
 
 const REVOKED: &str = "is revoked";
 
-/// A public key with its subkeys.
+/// An OpenPGP public key with its subkeys.
 #[derive(Clone, Debug)]
 pub struct GpgKey(SignedPublicKey);
 
-/// Quotes nothing: it may have been a private key.
+/// The error for input that is not an OpenPGP public key. It never quotes the input, which could be a private key.
 #[derive(Debug, thiserror::Error)]
-#[error("it holds no OpenPGP public keys; write them with `gpg --armor --export KEY`")]
+#[error("the input contains no valid OpenPGP public keys; export them with `gpg --armor --export KEY`")]
 pub struct GpgKeyError;
 
-/// What is wrong with the signature of a commit or a tag.
+/// A problem with the signature of a commit or tag. The message follows the name of that commit or tag.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum Flaw {
     #[error("is not signed")]
     Unsigned,
-    #[error("has a signature that is not one of OpenPGP")]
+    #[error("has a signature that is not a valid OpenPGP signature")]
     Unreadable,
-    #[error("is signed over a broken hash ({0})")]
+    #[error("is signed with an insecure hash algorithm ({0})")]
     Weak(HashAlgorithm),
-    #[error("is signed with key {0}, which is not in {GPG_KEYS_CONFIG_MAP} (`windlass gpg add`)")]
+    #[error(
+        "is signed with key {0}, which is not in {GPG_KEYS_CONFIG_MAP}; add the key with `windlass gpg add` if \
+         you trust it"
+    )]
     Unknown(String),
     #[error("is signed with key {0}, which {1}")]
     Key(String, &'static str),
-    #[error("is not what was signed")]
+    #[error("has a signature that does not match its content")]
     Forged,
     #[error("has a signature that has expired")]
     Expired,
 }
 
 impl GpgKey {
-    /// The keys of a file, binary or in any number of armored blocks.
+    /// Parses all public keys in a file, which is either binary or any number of ASCII-armored blocks.
     ///
     /// # Errors
-    /// It holds something else, or nothing.
+    /// Fails if the file contains no public key, or a block that is not a public key.
     pub fn parse(bytes: &[u8]) -> Result<Vec<Self>, GpgKeyError> {
         let blocks: Vec<&[u8]> = match std::str::from_utf8(bytes) {
             Ok(text) => text.match_indices("-----BEGIN ").filter_map(|(at, _)| bytes.get(at..)).collect(),
@@ -58,7 +62,7 @@ impl GpgKey {
         if keys.is_empty() { Err(GpgKeyError) } else { Ok(keys) }
     }
 
-    /// 16 digits.
+    /// Returns the key ID as 16 hexadecimal digits.
     pub fn id(&self) -> String {
         hex(self.0.legacy_key_id())
     }
@@ -75,13 +79,16 @@ impl GpgKey {
         self.0.details.users.first().map(|user| String::from_utf8_lossy(user.id.id()).into_owned()).unwrap_or_default()
     }
 
+    /// Returns the key in ASCII-armored form.
+    ///
     /// # Errors
-    /// It has parts that cannot be written again.
+    /// Fails if a part of the key cannot be serialized.
     pub fn armored(&self) -> Result<String, GpgKeyError> {
         self.0.to_armored_string(ArmorOptions::default()).map_err(|_| GpgKeyError)
     }
 
-    /// Whether another export of the same key has revocations that this one lacks.
+    /// Returns whether replacing `known` with this export of the same key would drop a revocation of the key or of a
+    /// subkey.
     pub fn undoes(&self, known: &Self) -> bool {
         let revoked = |key: &Self, subkey: Option<&SignedPublicSubKey>| key.valid_until(subkey) == Err(REVOKED);
         let is_back = |old: &SignedPublicSubKey| {
@@ -92,9 +99,10 @@ impl GpgKey {
             && (revoked(known, None) && !revoked(self, None) || known.0.public_subkeys.iter().any(is_back))
     }
 
-    /// Until when it may sign, or one of its subkeys: the newest that it says of itself counts.
+    /// Returns the Unix time until which the key, or `subkey`, may sign, or the reason why it may not. The newest
+    /// self-signature applies.
     fn valid_until(&self, subkey: Option<&SignedPublicSubKey>) -> Result<u64, &'static str> {
-        const UNFIT: &str = "is not certified for signing, or has a curve that is not supported (Brainpool)";
+        const UNFIT: &str = "is not certified for signing, or uses an unsupported curve (Brainpool)";
 
         let SignedPublicKey { primary_key: primary, details, .. } = &self.0;
         if details.revocation_signatures.iter().any(|one| one.verify_key(primary).is_ok()) {
@@ -117,23 +125,23 @@ impl GpgKey {
             return Err(REVOKED);
         }
         let binding = newest(bindings()).filter(|one| one.key_flags().sign()).ok_or(UNFIT)?;
-        // The subkey agrees: nobody adopts that of another.
+        // Require the subkey's back signature, so that a key cannot claim another owner's subkey.
         binding.embedded_signature().ok_or(UNFIT)?.verify_primary_key_binding(key, primary).map_err(|_| UNFIT)?;
         Ok(until.min(expiry(key, binding)))
     }
 }
 
-/// Who may sign.
+/// The keys that may sign commits and tags for a project.
 pub(super) struct Signers<'a> {
     pub(super) keyring: Vec<GpgKey>,
-    /// Ids and fingerprints; that of a primary key stands for its subkeys, too.
+    /// The key IDs and fingerprints that the project lists. Listing a primary key also allows its subkeys.
     pub(super) listed: &'a [String],
-    /// Seconds since 1970.
+    /// The current time in seconds since the Unix epoch.
     pub(super) now: u64,
 }
 
 impl Signers<'_> {
-    /// Until when a signature of `content` is good.
+    /// Verifies a detached signature of `content`. Returns the Unix time at which the signature or its key expires.
     pub(super) fn verify(&self, armored: &[u8], content: &[u8]) -> Result<u64, Flaw> {
         let signature = DetachedSignature::from_armor_single(armored).map_err(|_| Flaw::Unreadable)?.0.signature;
         if let Some(hash @ (HashAlgorithm::Md5 | HashAlgorithm::Sha1 | HashAlgorithm::Ripemd160)) = signature.hash_alg()
@@ -152,7 +160,7 @@ impl Signers<'_> {
                 outcome = outcome.map_err(|_| Flaw::Key(key.id(), "the project does not list"));
                 continue;
             }
-            // Every copy of a key is asked: an old one does not outweigh a revocation.
+            // Check every copy of the key, so that an old copy cannot override a revocation.
             let until = key.valid_until(subkey).map_err(|why| Flaw::Key(key.id(), why))?;
             if until <= self.now {
                 return Err(Flaw::Key(key.id(), "has expired"));

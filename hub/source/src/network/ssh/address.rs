@@ -1,12 +1,12 @@
-//! `ssh://user@host:port/path` and `user@host:path`.
+//! Parses SSH repository URLs: `ssh://user@host:port/path` and `user@host:path`.
 
 use windlass_protocol::percent;
 
-/// A repository behind an ssh server.
+/// The user, host, port and path of a repository on an SSH server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(super) user: String,
-    /// In lower case; an address of IPv6 in brackets.
+    /// The host in lower case. An IPv6 address is in brackets.
     pub(crate) host: String,
     pub(super) port: u16,
     path: String,
@@ -15,7 +15,8 @@ pub(crate) struct Address {
 const PORT: u16 = 22;
 
 impl Address {
-    /// Strict, so that whoever chooses credentials for the URL sees the same server and path in it.
+    /// Parses an SSH URL. Parsing is strict, so that the code that selects credentials for the URL sees the same server
+    /// and path.
     pub(crate) fn parse(url: &str) -> Result<Self, &'static str> {
         let (authority, path) = match url.split_once("://") {
             Some((_, rest)) => {
@@ -27,32 +28,33 @@ impl Address {
         };
         let (user, server) = authority.rsplit_once('@').unwrap_or(("git", authority));
         if user.contains(':') || !authority.contains('@') && path.contains('@') {
-            return Err("ssh takes no password; give the repository an sshPrivateKey");
+            return Err("an SSH URL must contain no password; set sshPrivateKey on the repository instead");
         }
         let (host, port) = match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
-            Some((host, port)) => {
-                (host, port.parse().map_err(|_| "write ssh://user@host:PORT/path or user@host:path")?)
-            }
+            Some((host, port)) => (
+                host,
+                port.parse().map_err(|_| "the port is invalid; use ssh://user@host:PORT/path or user@host:path")?,
+            ),
             None => (server, PORT),
         };
         if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || "-._[:]".contains(c)) {
-            return Err("the URL names no host");
+            return Err("the URL has no valid host");
         }
         if url.contains(['?', '#', '\\']) || path.starts_with('-') || path.chars().any(char::is_control) {
-            return Err("its path may not begin with -, nor hold ?, #, \\ or control characters");
+            return Err("the path of an SSH URL may not begin with - or contain ?, #, \\ or control characters");
         }
         if path.trim_matches('/').is_empty() {
-            return Err("the URL names no path");
+            return Err("the URL has no path");
         }
         Ok(Self { user: percent::decode(user), host: host.to_ascii_lowercase(), port, path })
     }
 
-    /// One word for the server's shell.
+    /// Returns the path quoted as a single argument for the server's shell.
     pub(crate) fn quoted_path(&self) -> String {
         format!("'{}'", self.path.replace('\'', r"'\''").replace('!', r"'\!'"))
     }
 
-    /// What `known_hosts` calls the server.
+    /// Returns the server's name as it appears in `known_hosts`: `host` or `[host]:port`.
     pub(super) fn known_as(&self) -> String {
         let host = self.host.trim_matches(['[', ']']);
         if self.port == PORT { host.to_owned() } else { format!("[{host}]:{}", self.port) }
@@ -64,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_mean_what_they_mean_to_git() {
+    fn both_url_forms_are_parsed_as_in_git() {
         for (url, expect) in [
             ("git@Git.test:team/a.git", "git git.test 'team/a.git'"),
             ("git.test:/srv/a", "git git.test '/srv/a'"),

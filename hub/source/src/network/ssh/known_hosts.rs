@@ -1,4 +1,4 @@
-//! Which keys an ssh server may show, in the format of OpenSSH's `known_hosts`.
+//! Parses SSH host keys in the format of OpenSSH's `known_hosts`.
 
 use ring::hmac;
 use russh::keys::{
@@ -7,17 +7,17 @@ use russh::keys::{
 };
 use windlass_protocol::glob::{self, Dialect};
 
-/// One line.
+/// One entry of a `known_hosts` file.
 #[derive(Clone, Debug)]
 pub struct KnownHost(Entry);
 
 impl KnownHost {
-    /// `None` for a comment, and for what cannot be read.
+    /// Parses one line. Returns `None` for a comment or an invalid line.
     pub fn parse(line: &str) -> Option<Self> {
         Some(line.trim()).filter(|line| !line.starts_with('#'))?.parse().ok().map(Self)
     }
 
-    /// As they are written, behind their marker.
+    /// Returns the entry's host patterns as written, preceded by its marker (such as `@revoked`) if it has one.
     pub fn names(&self) -> String {
         let marker = self.0.marker().map(|marker| format!("{marker} ")).unwrap_or_default();
         marker + &self.0.host_patterns().to_string()
@@ -27,12 +27,12 @@ impl KnownHost {
         self.0.public_key().algorithm().to_string()
     }
 
-    /// As `ssh-keygen -l` prints it.
+    /// Returns the key's SHA-256 fingerprint, as `ssh-keygen -l` prints it.
     pub fn fingerprint(&self) -> String {
         self.0.public_key().fingerprint(HashAlg::Sha256).to_string()
     }
 
-    /// Whether it is about `host` or `[host]:port`.
+    /// Returns whether the entry applies to `name`, which is `host` or `[host]:port`.
     pub fn is_for(&self, name: &str) -> bool {
         match self.0.host_patterns() {
             HostPatterns::HashedName { salt, hash } => {
@@ -46,14 +46,14 @@ impl KnownHost {
         }
     }
 
-    /// Whether a pattern with `*` and `?` names a host; brackets stand for themselves.
+    /// Returns whether a host name matches a pattern with the wildcards `*` and `?`. Brackets are matched literally.
     pub fn fits(pattern: &str, name: &str) -> bool {
         let pattern = pattern.to_ascii_lowercase().replace('[', r"\[").replace(']', r"\]");
         glob::matches(&pattern, &name.to_ascii_lowercase(), Dialect::Text)
     }
 }
 
-/// The keys of one server, without those that are revoked.
+/// Returns the host keys of the server `name`, excluding revoked keys.
 pub(super) fn keys(known_hosts: &str, name: &str) -> Vec<PublicKey> {
     let lines: Vec<KnownHost> =
         known_hosts.lines().filter_map(KnownHost::parse).filter(|line| line.is_for(name)).collect();
