@@ -1,8 +1,9 @@
-//! Writes `core/v1` Events about Applications, ApplicationSets, Rollouts and Clusters, so that `kubectl describe` and
-//! `kubectl get events` tell what happened. Leader only, best effort, and cheap: repetitions become a count, at most
-//! [`BATCH_EVENTS`] are written a second in one command, at most [`EVENTS_MAX`] are kept, for an hour.
+//! Writes `core/v1` Events about Applications, ApplicationSets, Rollouts and Clusters, for `kubectl describe` and
+//! `kubectl get events`. Only the leader writes them. A repeated Event increases `count`. At most [`BATCH_EVENTS`] are
+//! written per second, in one command, and at most [`EVENTS_MAX`] are kept, for one hour.
 //!
-//! Never in anybody's way: what does not fit is forgotten, and a write that Raft does not take at once is not repeated.
+//! Events are best effort and never delay other work: Events beyond the limits are dropped, and a failed write is not
+//! retried.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,25 +18,25 @@ use windlass_hub_core::{
 use windlass_hub_state::replica::{Replica, wall_clock};
 use windlass_protocol::{ids::StateRevision, json, resource::Kind, time::Millis};
 
-/// Events of one command, and so of one second.
+/// The maximum number of Events in one Raft command. One such command is written per second.
 const BATCH_EVENTS: usize = 50;
-/// Events kept, users' included.
+/// The maximum number of stored Events, including those that users create.
 const EVENTS_MAX: usize = 2_000;
-/// What is left of too many, so that there is no need to look at all of them with the next one.
+/// The number of Events that remain after pruning an excess. The margin avoids a scan of all Events for each new one.
 const EVENTS_LEFT: usize = 1_500;
-/// Events that wait to be written.
+/// The maximum number of Events that are queued for writing.
 const PENDING_MAX: usize = 1_000;
-/// Kubernetes keeps Events for an hour.
+/// How long an Event is kept: one hour, as in Kubernetes.
 const KEPT: Millis = Millis::from_secs(3_600);
-/// Between two writes.
+/// The interval between two writes of queued Events.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Between two looks for Events that are too old.
+/// The interval between two checks for expired Events.
 const EXPIRE_EVERY: Duration = Duration::from_secs(30);
-/// Objects without a namespace have their Events here, as in Kubernetes.
+/// The namespace for Events about cluster-scoped objects, as in Kubernetes.
 const CLUSTER_NAMESPACE: &str = "default";
 const COMPONENT: &str = "windlass-hub";
 
-/// Several occurrences of one thing.
+/// A queued Event, with the number of times that it occurred.
 #[derive(Debug)]
 struct Pending {
     involved: Value,
@@ -47,7 +48,7 @@ struct Pending {
     last: Millis,
 }
 
-/// Writes Events until shutdown.
+/// Writes Events for object changes while this hub is the leader, until shutdown.
 pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
     let mut effects = replica.live().effects();
     let mut pending = BTreeMap::new();
@@ -58,7 +59,7 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             received = effects.recv() => match received {
                 Ok(effects) if replica.leads() => effects.iter().for_each(|effect| note(&mut pending, effect)),
-                // Events are news: what was missed is not worth reading the state for.
+                // Events are best effort, so missed changes are not reconstructed from the state.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },
@@ -81,7 +82,7 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
 
 fn note(pending: &mut BTreeMap<String, Pending>, effect: &Effect) {
     let Effect::Object(change) = effect else { return };
-    // When a whole fleet changes, nobody reads an Event of each.
+    // Drop further Events when the queue is full, as it is when a whole fleet changes at once.
     if pending.len() >= PENDING_MAX {
         return;
     }
@@ -98,7 +99,7 @@ fn note(pending: &mut BTreeMap<String, Pending>, effect: &Effect) {
     }
 }
 
-/// Writes an Event of what no change of the object tells.
+/// Writes an Event immediately. Use this for an occurrence that does not change the object itself.
 pub(super) async fn tell(replica: &Replica, key: &ObjectKey, note: Note) {
     let state = replica.state();
     let Some(record) = state.object(key) else { return };
@@ -122,7 +123,8 @@ impl Pending {
     }
 }
 
-/// The same thing about the same object has the same name: that is how repetitions are counted.
+/// Returns the name of an Event. The same reason and message for the same object produce the same name, so repetitions
+/// are counted in one Event.
 fn event_name(key: &ObjectKey, uid: &str, note: &Note) -> String {
     let mut hasher = blake3::Hasher::new();
     for part in [uid, &note.reason, &note.message] {
@@ -156,7 +158,7 @@ async fn flush(replica: &Replica, pending: &mut BTreeMap<String, Pending>) {
         return;
     }
     if let Err(error) = replica.propose("hub", "events", Vec::new(), Command::Write { writes }).await {
-        tracing::debug!(%error, "some events are not written");
+        tracing::debug!(%error, "failed to write a batch of Events; the batch is dropped");
     }
 }
 
@@ -180,14 +182,14 @@ fn write(state: &State, one: Pending, uid: String) -> Write {
     Write::Create { key, uid, body: body.to_string(), sealed: None }
 }
 
-/// Deletes Events that are too old, and the oldest of too many.
+/// Deletes expired Events, and the oldest ones if there are too many.
 async fn expire(replica: &Replica) {
     let state = replica.state();
     let found = tokio::task::spawn_blocking(move || expired(&state, wall_clock())).await.unwrap_or_default();
     for batch in found.chunks(BATCH_EVENTS * 4) {
         let writes = batch.iter().map(|key| Write::Delete { key: key.clone() }).collect();
         if let Err(error) = replica.propose("hub", "events", Vec::new(), Command::Write { writes }).await {
-            tracing::debug!(%error, "old events stay a while");
+            tracing::debug!(%error, "failed to delete expired Events; will retry later");
             return;
         }
     }
@@ -204,7 +206,7 @@ fn expired(state: &State, now: Millis) -> Vec<ObjectKey> {
             (time.unwrap_or_default().to_owned(), key)
         })
         .collect();
-    // Times of one form sort as they passed.
+    // RFC 3339 timestamps in the same format sort chronologically.
     events.sort();
     let oldest = Millis(now.0.saturating_sub(KEPT.0)).rfc3339();
     let excess = if events.len() > EVENTS_MAX { events.len().saturating_sub(EVENTS_LEFT) } else { 0 };

@@ -1,8 +1,9 @@
-//! What generators read: trees at pinned commits, walked without a checkout, and the hub's own objects.
+//! The inputs of ApplicationSet generators: Git trees at fixed commits, provider results, and the hub's own objects.
 //!
-//! Which references a set reads is known only by generating it: one child of a matrix may name them for the other. So a run
-//! asks, what is not here counts as empty and is noted, and whoever generates fetches it and generates again:
-//! [`Trees::missing`] must be empty, and no provider pending, before a result means anything.
+//! The revisions that an ApplicationSet reads are only known by running its generators, because one child of a matrix
+//! can supply them to the other. A run therefore treats a missing tree as empty and records the request. The caller
+//! fetches the tree and runs the generators again. A result is only valid if [`Trees::missing`] is empty and no
+//! provider query is pending.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,31 +26,31 @@ use windlass_render::{EntryKind, Tree};
 
 use crate::{previews::Reservation, providers::Providers};
 
-/// References that one set may read: each is polled.
+/// The maximum number of Git revisions that one ApplicationSet may read. Each of them is polled.
 const REFERENCES_MAX: usize = 1_000;
 
-/// URL and revision, as a generator writes them.
+/// A repository URL and revision, as written in a Git generator.
 pub(crate) type Reference = (String, String);
 
-/// The trees that the git generators of a set may read.
+/// The data that the generators of one ApplicationSet can read: Git trees, provider results and the hub's objects.
 pub struct Trees {
     state: Arc<State>,
     trees: BTreeMap<Reference, Result<Arc<dyn Tree>, String>>,
     providers: Providers,
     secret: [u8; 32],
-    /// Set for a preview: the runtime on which it waits for providers, and its share of the memory.
+    /// Set only for a preview: the runtime on which it waits for providers, and its memory reservation.
     preview: Option<(Handle, Arc<Reservation>)>,
     asked: Mutex<Asked>,
 }
 
-/// What a run of the generators asked for.
+/// The inputs that one run of an ApplicationSet's generators requested.
 #[derive(Clone, Debug, Default)]
 pub struct Asked {
     pub(crate) references: BTreeSet<Reference>,
     pub(crate) kinds: BTreeSet<Kind>,
-    /// Versions of the answers of providers, by the keys of the questions.
+    /// The version of each provider result that was read, by query key.
     pub(crate) questions: BTreeMap<String, u64>,
-    /// Some provider has not answered yet: the result means nothing.
+    /// Whether a provider query has no result yet. If so, the run's output must be discarded.
     pub(crate) is_pending: bool,
 }
 
@@ -60,38 +61,41 @@ impl std::fmt::Debug for Trees {
 }
 
 impl Trees {
-    /// With no tree yet; providers give their last answers.
+    /// Creates generator inputs without any Git trees. Provider queries return their latest cached results.
     ///
     /// # Errors
-    /// [`SealError`] when this hub does not hold the group's operator key: random values come from it.
+    /// Returns [`SealError`] if this hub does not have the current operator key, from which random template values are
+    /// derived.
     pub fn new(state: Arc<State>, providers: Providers) -> Result<Self, SealError> {
         let secret = providers.secret()?;
         Ok(Self { state, trees: BTreeMap::new(), providers, secret, preview: None, asked: Mutex::default() })
     }
 
-    /// Returns the trees of a preview, which waits for providers that have not answered yet and stops when it is cancelled.
+    /// Configures these inputs for a preview, which waits for providers that have no cached result and stops when it is
+    /// cancelled.
     pub fn for_preview(self, reservation: Arc<Reservation>) -> Self {
         Self { preview: Some((Handle::current(), reservation)), ..self }
     }
 
-    /// Adds the tree of a revision, or why there is none.
+    /// Adds the tree of a revision, or the error that prevented fetching it.
     pub fn insert(&mut self, reference: Reference, tree: Result<Arc<dyn Tree>, String>) {
         let full = self.trees.len() >= REFERENCES_MAX;
         let tree = if full { Err(too_many_references()) } else { tree };
         self.trees.insert(reference, tree);
     }
 
-    /// What was asked for since the last call.
+    /// Returns the inputs that generators have requested since the last call.
     pub fn take_asked(&mut self) -> Asked {
         std::mem::take(self.asked.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What of it is not here.
+    /// Returns the requested revisions whose trees have not been added yet.
     pub fn missing(&self, asked: &Asked) -> Vec<Reference> {
         asked.references.iter().filter(|reference| !self.trees.contains_key(reference)).cloned().collect()
     }
 
-    /// Calls `read` with the tree of a revision.
+    /// Calls `read` with the tree of a revision and records the request. Returns an empty result if the tree has not
+    /// been added yet.
     fn with<T: Default>(
         &self,
         repo_url: &str,
@@ -105,7 +109,7 @@ impl Trees {
             None => Ok(T::default()),
         };
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        // Every reference that is noted here is fetched and polled.
+        // Limit the recorded references, because each one is fetched and polled.
         let result = if asked.references.len() < REFERENCES_MAX || asked.references.contains(&reference) {
             asked.references.insert(reference);
             result
@@ -155,7 +159,7 @@ impl GeneratorSources for Trees {
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
         asked.questions.insert(request.key(), version);
         match answer {
-            // The generation goes on, to find what else it asks.
+            // Continue with an empty result, to discover which other inputs the generators need.
             Err(ProviderError::Pending) => {
                 asked.is_pending = true;
                 Ok(Answer::default())
@@ -166,16 +170,16 @@ impl GeneratorSources for Trees {
 }
 
 fn too_many_references() -> String {
-    format!("the set reads more than {REFERENCES_MAX} references")
+    format!("the ApplicationSet reads more than {REFERENCES_MAX} combinations of repository and revision")
 }
 
-/// The names in a directory, and whether each is one itself.
+/// Returns the names of the entries in a directory, each with whether it is a directory.
 fn list(tree: &dyn Tree, directory: &str) -> Result<Vec<(String, bool)>, String> {
     let entries = tree.list(directory).map_err(|error| error.to_string())?.unwrap_or_default();
     Ok(entries.into_iter().map(|entry| (entry.name, entry.kind == EntryKind::Directory)).collect())
 }
 
-/// An empty revision is `HEAD`, as in Argo CD.
+/// Returns `revision`, or `HEAD` if it is empty, as in Argo CD.
 pub fn reference(revision: &str) -> &str {
     if revision.is_empty() { "HEAD" } else { revision }
 }

@@ -1,9 +1,11 @@
-//! The loops of the leading hub: ApplicationSet generation, rendering, planning, timers and garbage collection.
+//! The hub's control loops: ApplicationSet generation, rendering, planning, timers and garbage collection.
 //!
-//! Each loop runs on a signal and periodically, reads the current state, and proposes the commands that are missing. [`rendering`] is
-//! the worker pool with its cache, [`providers`] polls SCM providers and plugins, and [`previews`] limits generation on request.
+//! Each loop runs on a signal and periodically, reads the current state, and proposes the Raft commands that are
+//! needed. Blob collection and repair run on every hub; the other loops act only on the leader. [`rendering`] is the
+//! pool of render workers with its cache, [`providers`] polls SCM providers and plugins, and [`previews`] limits
+//! ApplicationSet previews.
 //!
-//! This crate never changes the state except by proposing a command, and never serves clients or agents.
+//! This crate never changes the replicated state except by proposing a command, and never serves clients or agents.
 
 mod collect;
 mod events;

@@ -1,5 +1,8 @@
-//! Carries out what [`owners::collect`] finds: dependents without owners, deletions in the foreground, orphans, Namespaces.
-//! Runs on the leader, when something was deleted or has owners, and once in a while for what that reasoning missed.
+//! Garbage collection by owner references. Proposes the writes that [`owners::collect`] computes: deleting dependents
+//! whose owners are gone, foreground and orphan deletion, and Namespace deletion.
+//!
+//! Runs on the leader after a deletion or a change to an object with owners, and periodically in case a change was
+//! missed.
 
 use std::time::Duration;
 
@@ -11,22 +14,23 @@ use windlass_hub_core::{
 };
 use windlass_hub_state::replica::{CommandError, Replica};
 
-/// Between two looks without a signal.
+/// The interval between two garbage collection passes when no change triggers one.
 const PERIOD: Duration = Duration::from_secs(30);
-/// Signals within this time share a pass.
+/// The minimum delay before a pass, so that changes in quick succession share one pass.
 const GATHER: Duration = Duration::from_millis(10);
-/// After a look at everything, so many times its duration is left to others, however many signals there are.
+/// The pause before the next pass, as a multiple of the last pass's duration. It limits CPU use when changes are
+/// frequent.
 const REST: u32 = 49;
-/// The longest such pause.
+/// The maximum pause before a triggered pass.
 const REST_MAX: Duration = Duration::from_secs(5);
-/// Before what could not be proposed is tried again.
+/// The delay before a failed proposal is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// Steps of one command.
+/// The maximum number of garbage collection steps in one Raft command.
 const BATCH_STEPS: usize = 100;
-/// Bytes of bodies in one command: an envelope holds 1 MiB.
+/// The maximum total size of the object bodies in one Raft command. A whole command is limited to 1 MiB.
 const BATCH_BYTES: usize = 512 * 1024;
 
-/// Collects until shutdown.
+/// Runs garbage collection by owner references while this hub is the leader, until shutdown.
 pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
     let mut effects = replica.live().effects();
     let mut status = replica.raft().status();
@@ -35,7 +39,7 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             changed = status.changed() => match changed {
-                // It speaks of every entry.
+                // The Raft status changes with every log entry. Only a change of leadership matters here.
                 Ok(()) if replica.leads() == led => continue,
                 Ok(()) => {}
                 Err(_) => return,
@@ -45,7 +49,7 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },
-            // Something waits to be tried again, or nobody told of anything for a period.
+            // A retry or the periodic pass is due.
             () = tokio::time::sleep_until(due) => {}
         }
         due = Instant::now() + PERIOD;
@@ -57,14 +61,14 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
         if shutdown.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
             return;
         }
-        // One look is for all signals before it.
+        // This pass covers all changes so far, so discard their notifications.
         effects = effects.resubscribe();
         let begun = Instant::now();
         let state = replica.state();
         let Ok(steps) = tokio::task::spawn_blocking(move || owners::collect(&state)).await else { continue };
         looked = begun.elapsed();
         if !steps.is_empty() {
-            // What was done gives a signal of its own; what was not is tried again.
+            // Run again soon: completed steps can enable further ones, and failed steps must be retried.
             due = Instant::now() + if carry_out(&replica, steps).await { GATHER } else { RETRY };
         }
     }
@@ -77,7 +81,7 @@ fn concerns(effect: &Effect) -> bool {
     }
 }
 
-/// Proposes steps in batches; whether all were accepted.
+/// Proposes garbage collection steps in batches. Returns whether all were accepted.
 async fn carry_out(replica: &Replica, steps: Vec<Step>) -> bool {
     let mut all = true;
     let mut rest = steps.as_slice();
@@ -92,14 +96,14 @@ async fn carry_out(replica: &Replica, steps: Vec<Step>) -> bool {
         rest = after;
         match propose(replica, batch).await {
             Ok(()) => {}
-            // Somebody else changed one of them: each for itself then.
+            // An object in the batch has changed in the meantime, so propose each step separately.
             Err(CommandError::Rejected(_)) if batch.len() > 1 => {
                 for step in batch {
                     all &= propose(replica, std::slice::from_ref(step)).await.is_ok();
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "a step of a deletion has to wait");
+                tracing::debug!(%error, "failed to propose a garbage collection step; will retry");
                 all = false;
             }
         }

@@ -1,7 +1,8 @@
-//! From Git and the API to assignments: one pass looks at everything, renders what may have changed, and proposes what is new.
+//! The planning loop, which turns Git and API objects into assignments. Each pass generates ApplicationSets, renders
+//! the Applications that may have changed, and proposes the differences.
 //!
-//! A pass is cheap where nothing happened: an Application whose object, commit, project and clusters are as they were at the
-//! last pass is not looked at again, except once in a while to find what that reasoning missed.
+//! A pass skips an Application whose object, commit, project and clusters are unchanged since the last pass. A periodic
+//! full pass plans every Application, in case a change was missed.
 
 mod applications;
 mod asked;
@@ -47,53 +48,58 @@ use self::{
 };
 use crate::{providers::Providers, rendering::Renderer};
 
-/// Signals within this time share a pass: one API write often comes with others.
+/// The delay before a pass, so that API writes in quick succession share one pass.
 const GATHER: Duration = Duration::from_millis(20);
-/// After so many periods, everything is looked at whatever the memory says, however busy the hub is.
+/// The number of periods after which every Application is planned again, even if it appears unchanged and the hub is
+/// busy.
 const FULL_EVERY: u32 = 30;
-/// What Git has answered comes alone: whoever asked for it waits.
+/// The delay before a pass that a Git poll result triggered. It is short because such results rarely come in bursts,
+/// and a user may be waiting.
 const SETTLE: Duration = Duration::from_millis(1);
-/// After a pass, so many times its duration is left to others: with thousands of Applications a look at everything takes its time,
-/// and their receipts never stop.
+/// The pause after a pass, as a multiple of its duration. With thousands of Applications, passes are slow and status
+/// reports trigger them constantly, so other work needs this CPU time.
 const REST: u32 = 4;
-/// The longest such pause.
+/// The maximum pause after a pass.
 const REST_MAX: Duration = Duration::from_secs(1);
-/// From so many changed objects on, all are looked at.
+/// The number of changed objects above which a pass checks all objects instead of tracking them individually.
 const CHANGED_MAX: usize = 1_000;
 
-/// The planning loop of the leader.
+/// The planning loop, which runs on the Raft leader.
 pub struct Planner {
     replica: Replica,
     sources: Sources,
     providers: Providers,
     renderer: Renderer,
     sealer: Arc<Sealer>,
-    /// Where random values come from, while this hub leads.
+    /// The secret from which random template values are derived. `None` unless this hub is the leader.
     secret: Option<[u8; 32]>,
     period: Duration,
     watches: Watches,
-    /// What each Application looked like when it was last planned.
+    /// The inputs with which each Application was last planned.
     seen: HashMap<NamespacedName, Seen>,
-    /// Digest of projects and destinations that they were planned with; `None` when all are to be looked at.
+    /// The digest of the projects, destinations and settings that Applications were last planned with. `None` forces
+    /// all Applications to be planned again.
     context: Option<Digest>,
-    /// Applications whose planning did not end.
+    /// The Applications whose planning is incomplete and must be retried in the next pass.
     open: BTreeSet<NamespacedName>,
-    /// The state when this hub took over the lead: what was written later is planned with what Git holds now.
+    /// The state revision at which this hub became the leader. Objects that were written later are planned only after a
+    /// fresh Git poll.
     led_from: Option<StateRevision>,
-    /// Since when Applications that are new, or ask for something else, wait for Git.
+    /// For each new or modified Application, the time at which it started waiting for a fresh Git poll.
     fresh: BTreeMap<NamespacedName, Instant>,
     followed: BTreeMap<Arc<RefKey>, Followed>,
     shared: Shared,
     waiting: Waiting,
     sets: BTreeMap<ObjectKey, sets::SetSeen>,
     set_limits: GenerateLimits,
-    /// Size of all generated Applications, including those that this pass has written.
+    /// The total size of all generated Applications, including those that this pass has written.
     generated_bytes: usize,
     known: Known,
     noticed: Noticed,
-    /// Cluster Secrets that were looked at.
+    /// The cluster Secrets that have been processed, each with its revision at that time.
     cluster_secrets: BTreeMap<ObjectKey, StateRevision>,
-    /// New Applications, with an earlier commit that gave them no manifests when it was last tried.
+    /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
+    /// retried until the next full pass.
     unrendered: BTreeMap<NamespacedName, String>,
 }
 
@@ -104,8 +110,8 @@ impl std::fmt::Debug for Planner {
 }
 
 impl Planner {
-    /// Over the parts of a hub; `period` is the time between passes without a signal, `git_wait` how long somebody who asks for
-    /// something waits for Git that cannot be reached.
+    /// Creates a planner. `period` is the interval between passes when no change triggers one. `git_wait` is how long a
+    /// sync or refresh waits for an unreachable repository.
     #[must_use]
     pub fn new(
         replica: Replica,
@@ -149,7 +155,7 @@ impl Planner {
         Self { set_limits, ..self }
     }
 
-    /// Plans until shutdown.
+    /// Runs planning passes while this hub is the leader, until shutdown.
     pub async fn run(mut self, shutdown: CancellationToken) {
         let mut effects = self.replica.live().effects();
         let mut status = self.replica.raft().status();
@@ -160,15 +166,15 @@ impl Planner {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 received = effects.recv() => if !changed.note(received) { continue },
-                told = status.changed() => match told {
-                    // It speaks of every entry.
+                updated = status.changed() => match updated {
+                    // The Raft status changes with every log entry. Only a change of leadership matters here.
                     Ok(()) if self.replica.leads() == led => continue,
                     Ok(()) => {}
                     Err(_) => return,
                 },
                 () = self.watches.changed() => gather = SETTLE,
                 () = self.providers.changed() => {}
-                // Nobody told of anything for a period: look for what the signals missed.
+                // No change was signalled for a whole period. Check all objects in case one was missed.
                 () = tokio::time::sleep_until(due) => changed = Changed::All,
             }
             if forgot.elapsed() >= self.period * FULL_EVERY {
@@ -183,11 +189,13 @@ impl Planner {
             while let Some(received) = more(&mut effects) {
                 changed.note(received);
             }
-            // Without the group's operator key no credentials open: another hub is about to lead.
+            // Without the current operator key, credentials cannot be decrypted. Another hub is about to become the
+            // leader.
             let secret = self.sealer.templates().ok().filter(|_| self.replica.leads());
             led = secret.is_some();
             if self.secret != secret {
-                // A new leader knows nothing of what another has seen; and with another key after a theft, random values are others.
+                // Discard the caches: another leader may have planned in between, or a replaced key changed the random
+                // values.
                 self.secret = secret;
                 changed = Changed::All;
                 self.forget();
@@ -196,13 +204,13 @@ impl Planner {
                 let began = Instant::now();
                 self.led_from.get_or_insert_with(|| self.replica.state().meta().revision);
                 let news = std::mem::take(&mut changed);
-                // One ended midway is as one whose hub was killed: the next leader goes on from what is committed.
+                // Cancelling a pass is as safe as a crash: the next leader continues from the committed state.
                 if shutdown.run_until_cancelled(self.pass(&news)).await.is_none() {
                     return;
                 }
                 (took, ended) = (began.elapsed(), Instant::now());
             }
-            // Some generators ask to be looked at more often.
+            // A generator's `requeueAfterSeconds` can be shorter than the period.
             let periods = self.sets.values().filter_map(|seen| seen.period);
             due = Instant::now() + periods.chain([self.period]).min().unwrap_or(self.period);
             due = self.waiting.next_end().map_or(due, |end| end.min(due));
@@ -222,7 +230,7 @@ impl Planner {
 
     async fn pass(&mut self, changed: &Changed) {
         let repositories = Arc::new(Repositories::new(&self.replica.state(), &self.sealer));
-        // Plans of a leader before this one are decided: they go first.
+        // First finish the plans that are already activated, including those of a previous leader.
         proposals::carry_out(&self.replica).await;
         self.plan_cluster_secrets().await;
         let state = self.replica.state();
@@ -236,7 +244,7 @@ impl Planner {
         }
         self.watches.begin();
         if self.plan_sets(&state, &repositories).await {
-            // What they made is planned at once.
+            // Plan the generated Applications in this same pass.
             self.noticed.refresh(&self.replica.state());
         }
         self.plan_applications(&repositories).await;
@@ -246,12 +254,13 @@ impl Planner {
         self.watches.end();
     }
 
-    /// Whether an object was written while this hub leads.
+    /// Returns whether an object was last written after this hub became the leader.
     fn is_recent(&self, record: &ObjectRecord) -> bool {
         self.led_from.is_some_and(|revision| record.revision > revision)
     }
 
-    /// A reference as Git has it at `since` or later, or after a while as it is known; `None` while that is awaited.
+    /// Returns the state of a reference from a poll that started at or after `since`, or `None` while that poll is
+    /// pending. After `git.wait_seconds`, returns the last known state instead.
     async fn read_fresh(&mut self, repository: &Repository, reference: &str, since: Instant) -> Option<RefState> {
         if self.waiting.is_over(since) {
             return Some(self.watches.watch_ref(repository, reference).await);
@@ -264,12 +273,12 @@ impl Planner {
     }
 }
 
-/// Objects that changed since the last pass: with thousands of Clusters and Applications even a look at which of them did takes its
-/// time.
+/// The objects that have changed since the last pass. Tracking them avoids a scan of thousands of Clusters and
+/// Applications.
 #[derive(Debug)]
 enum Changed {
     These(BTreeSet<ObjectKey>),
-    /// Too many, or nobody can tell; so it is also once in a while, for what the signals missed.
+    /// Any object may have changed: there were too many changes, notifications were lost, or the periodic check is due.
     All,
 }
 
@@ -282,7 +291,7 @@ impl Default for Changed {
 }
 
 impl Changed {
-    /// Says whether that may matter to planning.
+    /// Records the changed objects in a batch of effects. Returns whether any of them can affect planning.
     fn note(&mut self, received: Received) -> bool {
         let Ok(effects) = received else {
             *self = Self::All;
@@ -303,7 +312,7 @@ impl Changed {
         matters
     }
 
-    /// Those of a kind; `None` when it may be any.
+    /// Returns the names of the changed objects of one kind, or `None` if any object may have changed.
     fn of(&self, kind: Kind) -> Option<impl Iterator<Item = &NamespacedName>> {
         match self {
             Self::These(keys) => Some(keys.iter().filter(move |key| key.kind == kind).map(|key| &key.name)),
@@ -312,7 +321,7 @@ impl Changed {
     }
 }
 
-/// What waits already.
+/// Returns the next batch of effects if one is already queued, without waiting.
 fn more(effects: &mut broadcast::Receiver<Arc<Vec<Effect>>>) -> Option<Received> {
     match effects.try_recv() {
         Ok(effects) => Some(Ok(effects)),
@@ -321,12 +330,12 @@ fn more(effects: &mut broadcast::Receiver<Arc<Vec<Effect>>>) -> Option<Received>
     }
 }
 
-/// Proposes; says whether the command was taken.
+/// Proposes a Raft command and logs a failure. Returns whether the command was applied.
 async fn propose(replica: &Replica, task: &str, command: Command) -> bool {
     match replica.propose("hub", task, Vec::new(), command).await {
         Ok(_) => true,
         Err(error) => {
-            tracing::warn!(task, %error, "proposal failed; the next pass tries again");
+            tracing::warn!(task, %error, "failed to propose a Raft command; the next planning pass will retry");
             false
         }
     }

@@ -1,5 +1,5 @@
-//! Everything that is polled outside of the group, hastened when a webhook announces a change. Only the leader polls, so a hub
-//! that does not lead passes the event on.
+//! Triggers immediate polls of repositories and SCM providers when a webhook reports a change. Only the leader polls,
+//! so other hubs forward the event to it.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use windlass_source::{Sources, webhook::Event};
 
 use crate::providers::Providers;
 
-/// The leader asks a quorum whether it still leads, and wakes tasks.
+/// The timeout for confirming leadership with a quorum, and for forwarding a webhook event to the leader.
 const ANNOUNCE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Nobody who polls has heard of an event.
+/// The error for a webhook event that did not reach the Raft leader, and so triggered no poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no leader has taken this delivery, please send it again")]
+#[error("the webhook could not be delivered to the leading hub; send it again")]
 pub struct Unheard;
 
-/// References of repositories, and questions to providers.
+/// The hub's pollers of repositories and SCM providers, which webhooks can trigger.
 #[derive(Clone, Debug)]
 pub struct Polls {
     pub sources: Sources,
@@ -28,10 +28,10 @@ pub struct Polls {
 }
 
 impl Polls {
-    /// Polls at once what an event touches, here; gives the number of polls.
+    /// Triggers this hub's polls that an event affects. Returns the number of polls.
     ///
     /// # Errors
-    /// This hub does not lead, perhaps without knowing it: then it polls in vain.
+    /// Fails if a quorum does not confirm that this hub is the leader. Polls on any other hub have no effect.
     pub async fn hasten(&self, replica: &Replica, event: Event) -> Result<usize, Unheard> {
         let leads = timeout(ANNOUNCE_TIME_MAX, replica.raft().read_index()).await;
         if !matches!(leads, Ok(Ok(_))) {
@@ -51,10 +51,11 @@ impl Polls {
         })
     }
 
-    /// Lets the leader poll what an event touches; gives the number of polls if that is this hub.
+    /// Triggers the polls that an event affects on the leader, forwarding the event if necessary. Returns the number of
+    /// polls if this hub is the leader.
     ///
     /// # Errors
-    /// There is no leader, or it did not take the event.
+    /// Fails if there is no leader, or the leader did not accept the event.
     pub async fn announce(&self, replica: &Replica, event: Event) -> Result<Option<usize>, Unheard> {
         let leader = replica.raft().status().borrow().leader;
         let (Some(peers), Some(leader), false) = (replica.peers(), leader, replica.leads()) else {

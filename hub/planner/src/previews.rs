@@ -1,7 +1,7 @@
 //! Limits on concurrent previews of ApplicationSets.
 //!
-//! Each preview obeys the limits of one set. In addition, all previews of a hub share one memory limit, which a preview occupies until
-//! its response has been sent.
+//! Each preview has the same limits as one ApplicationSet. In addition, all previews on a hub share one memory limit. A
+//! preview keeps its share until its response has been sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,12 +10,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use windlass_generate::{GenerateLimits, Interruption};
 
-/// Previews whose generators run at a time; further ones wait. Each needs a thread, and memory for the file that it parses.
+/// The maximum number of previews whose generators run at the same time; others wait. Each needs a thread, and memory
+/// for the file that it parses.
 const RUNNING_MAX: usize = 4;
-/// Memory is reserved in units of this size, because a semaphore counts in `u32`.
+/// The unit in which preview memory is reserved. Bytes would be too small, because a semaphore counts in `u32`.
 const UNIT_BYTES: usize = 1 << 10;
 
-/// The resources that all previews of a hub share.
+/// The concurrency and memory limits that all ApplicationSet previews on a hub share.
 #[derive(Debug)]
 pub struct Previews {
     pub limits: GenerateLimits,
@@ -23,7 +24,7 @@ pub struct Previews {
     memory: Arc<Semaphore>,
 }
 
-/// The memory that one preview occupies. It is free again when this is dropped.
+/// The memory that one ApplicationSet preview has reserved. Dropping it frees the reservation.
 #[derive(Debug)]
 pub struct Reservation {
     pool: Arc<Semaphore>,

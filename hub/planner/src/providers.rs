@@ -1,12 +1,13 @@
-//! What network services answer to generators: one background task per question, so that planning never waits for any of them.
+//! Polls SCM providers and plugins for ApplicationSet generators. Each query has its own background task, so planning
+//! never waits for a provider.
 //!
 //! ```text
-//! generator ─► last answer, "pending", or an error                (never an empty list instead of an error)
-//!        └───► question task ─► Inquiry (pure) ─► HTTP ─► answer kept ─► planner woken when it changed
+//! generator ─► latest result, "pending", or an error              (never an empty list instead of an error)
+//!        └───► query task ─► Inquiry (pure) ─► HTTP ─► result cached ─► planner woken if it changed
 //! ```
 //!
-//! A question is asked again after its generator's period, when a webhook touches it, and when a Secret or ConfigMap that it uses
-//! changes. It ends when no set asks it any longer. Only the leader asks.
+//! A query is repeated after its generator's interval, when a webhook affects it, and when a Secret or ConfigMap that
+//! it uses changes. It stops when no ApplicationSet uses it. Only the leader polls.
 
 mod objects;
 mod question;
@@ -28,36 +29,40 @@ use windlass_source::{Addresses, providers::Client};
 
 use self::{objects::Objects, question::Question};
 
-/// Questions that are followed at a time: a matrix over the repositories of a large organisation fits.
+/// The maximum number of provider queries that are polled. It is enough for a matrix over the repositories of a large
+/// organisation.
 const QUESTIONS_MAX: usize = 20_000;
-/// Memory of all followed questions and their answers together.
+/// The memory limit for all polled provider queries and their results together.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
-/// A question is kept as its key, in its task, next to its task, and by the set that asks it.
+/// The number of copies of a query that are in memory: its key, its task's copy, its handle's copy, and the
+/// ApplicationSet's record.
 const QUESTION_COPIES: usize = 4;
 
-/// What administrators allow generators to ask.
+/// The administrator's restrictions on the SCM providers and Secrets that generators may use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ProviderSettings {
-    /// The `api` URLs that generators may name; any when empty. As Argo CD's `allowed.scm.providers`.
+    /// The `api` URLs that generators may use. An empty list allows any URL. Equivalent to Argo CD's
+    /// `allowed.scm.providers`.
     pub allowed: Vec<String>,
-    /// Only Secrets with the label `argocd.argoproj.io/secret-type: scm-creds` may be used as tokens.
+    /// Whether generators may only use Secrets with the label `argocd.argoproj.io/secret-type: scm-creds` as tokens.
     pub labelled_secrets_only: bool,
 }
 
-/// All questions of this hub. Cheap to clone; they end with the last handle.
+/// The provider queries that this hub polls, with their cached results. Cheap to clone; polling stops when the last
+/// handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Providers {
     shared: Arc<Shared>,
     questions: Arc<Mutex<BTreeMap<String, Question>>>,
 }
 
-/// What questions need to be asked.
+/// The HTTP client, object lookup and memory budget that all provider query tasks share.
 #[derive(Debug)]
 struct Shared {
     objects: Objects,
     client: Client,
-    /// An answer changed.
+    /// Notified when the result of any query changes.
     changed: Notify,
     /// One permit for each byte of [`MEMORY_BYTES_MAX`].
     memory: Arc<Semaphore>,
@@ -68,13 +73,13 @@ impl Shared {
         let permit =
             u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.memory).try_acquire_many_owned(bytes).ok());
         permit.ok_or(ProviderError::Limit {
-            name: "bytes of requests and answers of all generators",
+            name: "bytes of provider queries and results of all generators",
             limit: MEMORY_BYTES_MAX,
         })
     }
 }
 
-/// The current state of the group.
+/// A function that returns the current replicated state.
 pub struct Now(pub Box<dyn Fn() -> Arc<State> + Send + Sync>);
 
 impl fmt::Debug for Now {
@@ -91,17 +96,18 @@ impl Providers {
         Self { shared: Arc::new(Shared { objects, client, changed: Notify::new(), memory }), questions: Arc::default() }
     }
 
-    /// See [`Sealer::templates`].
+    /// Returns the secret from which random template values are derived. See [`Sealer::templates`].
     pub(crate) fn secret(&self) -> Result<[u8; 32], SealError> {
         self.shared.objects.sealer.templates()
     }
 
-    /// Waits until an answer changed.
+    /// Waits until the result of any provider query changes.
     pub(crate) async fn changed(&self) {
         self.shared.changed.notified().await;
     }
 
-    /// The last answer and its version; begins to ask where nobody has.
+    /// Returns the version and the latest result of a provider query. Starts polling a new query, and returns `Pending`
+    /// for it.
     pub(crate) fn last(&self, request: &Request) -> (u64, Result<Answer, ProviderError>) {
         let key = request.key();
         let mut questions = self.lock();
@@ -109,7 +115,7 @@ impl Providers {
             return question.last();
         }
         if questions.len() == QUESTIONS_MAX {
-            return (0, Err(ProviderError::Limit { name: "questions to providers", limit: QUESTIONS_MAX }));
+            return (0, Err(ProviderError::Limit { name: "provider queries of all generators", limit: QUESTIONS_MAX }));
         }
         let memory = match self.shared.reserve(key.len() * QUESTION_COPIES) {
             Ok(memory) => memory,
@@ -119,7 +125,8 @@ impl Providers {
         (0, Err(ProviderError::Pending))
     }
 
-    /// The answer as of now, for a person who waits.
+    /// Returns the cached result of a provider query, or runs the query once if there is no successful result. Used for
+    /// previews.
     pub(crate) async fn now(&self, request: &Request) -> Result<Answer, ProviderError> {
         let known = self.lock().get(&request.key()).and_then(|question| question.last().1.ok());
         match known {
@@ -128,7 +135,7 @@ impl Providers {
         }
     }
 
-    /// Brings the versions of answers, by the keys of their questions, up to date.
+    /// Sets each entry of `versions`, which is keyed by query, to the version of that query's latest result.
     pub(crate) fn update(&self, versions: &mut BTreeMap<String, u64>) {
         let questions = self.lock();
         for (key, version) in versions {
@@ -136,23 +143,23 @@ impl Providers {
         }
     }
 
-    /// Ends the questions that no set asks any longer.
+    /// Stops polling all queries whose keys are not in `used`.
     pub(crate) fn retain(&self, used: &BTreeSet<&String>) {
         self.lock().retain(|key, _| used.contains(key));
     }
 
-    /// Asks again at once.
+    /// Repeats the queries with these keys immediately.
     pub(crate) fn wake<'a>(&self, keys: impl Iterator<Item = &'a String>) {
         let questions = self.lock();
         keys.filter_map(|key| questions.get(key)).for_each(Question::wake);
     }
 
-    /// Whether a question was asked and answered since a wall time, in milliseconds.
+    /// Returns whether a query has completed after `time` (wall-clock milliseconds), or is not polled at all.
     pub(crate) fn is_answered_since(&self, key: &String, time: u64) -> bool {
         self.lock().get(key).is_none_or(|question| question.answered_at() > time)
     }
 
-    /// Asks again at once what an event of a repository's pull requests touches; gives the number of questions.
+    /// Immediately repeats the queries that a pull request event in this repository affects. Returns their number.
     pub fn announce(&self, repository: &str, project: Option<u64>) -> usize {
         let questions = self.lock();
         let touched = questions.values().filter(|question| question.request.question.is_touched(repository, project));

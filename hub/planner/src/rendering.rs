@@ -1,10 +1,12 @@
-//! The worker pool that turns an Application at a commit into a stored bundle, and the memo that avoids it.
+//! The worker pool that renders an Application at a commit into a stored bundle of manifests, and the cache of render
+//! results.
 //!
-//! The renderer says which paths it read. If those have the same object ids at another commit and the parameters are the same,
-//! the bundle is the same: a commit that touches one of 10,000 paths renders one Application.
+//! The renderer reports which paths it read. If those paths have the same object IDs at another commit and the
+//! parameters are unchanged, the cached bundle is reused. A commit that touches one of 10,000 paths therefore renders
+//! one Application.
 //!
-//! The renderer fetches nothing. Where it says that a kustomization or a chart needs something from elsewhere, that is fetched by the
-//! sources, with the credentials of repositories that the project permits, and the rendering starts again.
+//! The renderer itself fetches nothing. If a kustomization or chart needs a remote input, this module fetches it with
+//! the credentials that the project permits, and renders again.
 
 mod fetching;
 mod memo;
@@ -44,10 +46,10 @@ pub use self::{
 
 /// The memory of a string in a collection, in addition to its characters.
 const STRING_OVERHEAD: usize = 48;
-/// For a free worker: longer than a fleet's renderings wait for one another.
+/// How long a render waits for a free worker. This is longer than the queue takes when a whole fleet is rendered.
 const PLACE_PATIENCE: Duration = Duration::from_secs(300);
 
-/// Renders with a bounded number of workers. Cheap to clone.
+/// Renders Applications with a limited number of workers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Renderer {
     bundles: Bundles,
@@ -59,27 +61,28 @@ pub struct Renderer {
     memo: Arc<Mutex<Memo<Remembered>>>,
 }
 
-/// Paths of a tree and the object ids of what was there; none for what was not.
+/// The paths that a render read from a tree, each with its object ID, or `None` if the path did not exist.
 pub type ReadPaths = BTreeMap<String, Option<String>>;
 
 #[derive(Debug)]
 pub struct Rendering {
-    /// The bundle, and what its manifests say for the status of the Application.
+    /// The rendered bundle, and the information from its manifests that appears in the Application's status.
     pub observed: Observed,
-    /// For each source, files that were passed over because they cannot be read.
+    /// For each source, the files that were skipped because they cannot be parsed as manifests.
     pub(crate) unreadable: Arc<[Vec<String>]>,
-    /// Holds the bundle until it is committed.
+    /// Protects the bundle from garbage collection until it is committed.
     pub lease: Option<BlobLease>,
-    /// All of each tree that it depends on: a commit that changes none of it gives the same. `None` when it depends on the commit itself.
+    /// For each source, the paths that the result depends on. A commit that changes none of them renders the same
+    /// bundle. `None` if the result depends on the commit ID itself.
     pub read: Option<Arc<[ReadPaths]>>,
 }
 
-/// Why there is no bundle.
+/// The error for an Application that could not be rendered.
 #[derive(Debug)]
 pub struct NotRendered {
-    /// What is wrong, with file, line or field; each text is a condition of its own.
+    /// The error messages, each naming a file, line or field. Each message becomes a separate condition.
     pub problems: Vec<String>,
-    /// Whether the same may work soon: something elsewhere could not be fetched.
+    /// Whether a retry may succeed, as when a remote input could not be fetched or the hub was busy.
     pub(crate) is_transient: bool,
 }
 
@@ -89,15 +92,15 @@ impl From<Vec<String>> for NotRendered {
     }
 }
 
-/// One attempt's end without a bundle.
+/// The reason why one render attempt produced no bundle.
 enum Refusal {
-    /// URLs to be fetched first, for the source with this index.
+    /// The source with this index needs these remote URLs to be fetched first.
     Remotes(usize, Vec<String>),
-    /// The same for charts.
+    /// The source with this index needs these charts to be fetched first.
     Dependencies(usize, Vec<ChartDependency>),
-    /// What is wrong with the source.
+    /// The source has errors.
     Problems(Vec<String>),
-    /// What is wrong with this hub: it says nothing of the source.
+    /// This hub could not do the render. The source itself may be valid.
     Hub(String),
 }
 
@@ -117,14 +120,14 @@ impl Refusal {
 #[derive(Debug)]
 struct Remembered {
     read: Arc<[ReadPaths]>,
-    /// What the charts in it were told.
+    /// The digest of the inputs that only Helm charts use. `None` if the render had no charts.
     told: Option<Digest>,
     observed: Observed,
     unreadable: Arc<[Vec<String>]>,
 }
 
 impl Remembered {
-    /// Returns an estimate of its memory.
+    /// Returns the estimated memory use of this cache entry.
     fn bytes(&self) -> usize {
         let Observed { images, kinds, warnings, .. } = &self.observed;
         let paths = self.read.iter().flatten().flat_map(|(path, id)| std::iter::once(path).chain(id));
@@ -135,7 +138,7 @@ impl Remembered {
 }
 
 impl Renderer {
-    /// With at most `workers` renderings at a time, each within `timeout`.
+    /// Creates a renderer that runs at most `workers` renders at a time, each limited to `timeout`.
     #[must_use]
     pub fn new(
         bundles: Bundles,
@@ -151,10 +154,11 @@ impl Renderer {
         Self { bundles, surroundings, limits, patience, workers, remotes, memo: Arc::new(Mutex::new(Memo::new())) }
     }
 
-    /// Renders an Application from its sources and stores the bundle; the lease holds it until it is committed.
+    /// Renders an Application from its sources and stores the bundle. The result's lease protects the bundle until it
+    /// is committed.
     ///
     /// # Errors
-    /// [`NotRendered`] says why.
+    /// Returns [`NotRendered`] if a source is invalid, a remote input cannot be fetched, or the render times out.
     pub async fn render(
         &self,
         application: &ToRender,
@@ -164,7 +168,7 @@ impl Renderer {
         let mut parts = Part::all(application, opened, &self.surroundings.of(application));
         let revision = revision(opened.iter().map(|opened| &opened.commit));
         let mut charts = FetchedCharts::default();
-        // Ends: each round mounts what was missing, and how much that may be is bounded.
+        // The loop terminates: each round mounts the missing inputs, and their number is limited.
         loop {
             match self.attempt(application, parts.clone(), &revision).await {
                 Ok(rendering) => return Ok(rendering),
@@ -189,10 +193,13 @@ impl Renderer {
         let place = tokio::time::timeout(PLACE_PATIENCE, Arc::clone(&self.workers).acquire_owned()).await;
         let permit = match place {
             Ok(Ok(permit)) => permit,
-            Ok(Err(_)) => return Err(Refusal::Hub("the hub shuts down".to_owned())),
+            Ok(Err(_)) => return Err(Refusal::Hub("the hub is shutting down".to_owned())),
             Err(_) => {
                 let seconds = PLACE_PATIENCE.as_secs();
-                let problem = format!("all limits.renderers of this hub were busy for {seconds} s");
+                let problem = format!(
+                    "rendering could not start: all render workers of this hub (limits.renderers) were busy for \
+                     {seconds} s"
+                );
                 return Err(Refusal::Hub(problem));
             }
         };
@@ -200,7 +207,7 @@ impl Renderer {
         let rendering = Digest::of(format!("{name} {revision}").as_bytes());
         let patience = self.patience.of(project, &name, &rendering).map_err(|put_off| wait(&put_off))?;
         let running = tokio::task::spawn_blocking(move || {
-            // Held by the thread, not by the waiter: a rendering that overruns still counts.
+            // The thread owns the permit, so a render that has timed out occupies its worker until it really ends.
             (work.run(), permit)
         });
         let (rendered, permit) = match tokio::time::timeout(patience, running).await {
@@ -208,7 +215,7 @@ impl Renderer {
                 self.patience.ended(project, &name, &rendering);
                 (result?, permit)
             }
-            Ok(Err(error)) => return Err(Refusal::Hub(format!("the renderer ended: {error}"))),
+            Ok(Err(error)) => return Err(Refusal::Hub(format!("the render task ended abnormally: {error}"))),
             Err(_) => {
                 return Err(match self.patience.overran(project, &name, rendering, patience) {
                     Some(put_off) => wait(&put_off),
@@ -231,15 +238,17 @@ impl Renderer {
         Ok(Rendering { observed, unreadable, lease: Some(lease), read: depends.then_some(read) })
     }
 
-    /// Has the blobs of these leases on a majority of hubs: to be awaited before their digests are proposed.
+    /// Waits until the blobs of these leases are stored on a majority of hubs. Call this before proposing their
+    /// digests.
     ///
     /// # Errors
-    /// [`BundleError`] names the hubs that did not answer.
+    /// Returns a [`BundleError`] that names the hubs that did not respond.
     pub async fn secure<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
         self.bundles.secure(leases).await
     }
 
-    /// Answers what Rollouts have to know of the contents of bundles.
+    /// Compares the contents of bundles, as Rollouts require before they start. Returns the command that records the
+    /// results.
     pub async fn compare(&self, comparisons: Vec<planner::Comparison>) -> windlass_hub_core::Command {
         let mut compared = Vec::new();
         for comparison in comparisons {
@@ -260,19 +269,20 @@ impl Renderer {
     }
 }
 
-/// What others of a project have done to a rendering.
+/// Returns the error for a render that is postponed because other renders in its project were too slow.
 fn wait(PutOff { slow, wait }: &PutOff) -> Refusal {
-    let slow = if slow.is_empty() { "others of its project".to_owned() } else { slow.join(", ") };
+    let slow = if slow.is_empty() { "other Applications".to_owned() } else { slow.join(", ") };
     let seconds = wait.as_secs().max(1);
     Refusal::Hub(format!(
-        "rendered with more time in {seconds} s: {slow} took longer than limits.render_seconds, and must not hold up the rest"
+        "rendering is postponed and will be retried with a longer timeout in {seconds} s: this project's timeout \
+         was reduced because {slow} in it took longer than limits.render_seconds"
     ))
 }
 
-/// Where to put what a source has asked for.
+/// Returns the tree of the source with this index, into which its remote inputs are mounted.
 fn tree(parts: &mut [Part], index: usize) -> Result<&mut Mounted, NotRendered> {
     parts
         .get_mut(index)
         .map(|part| &mut part.tree)
-        .ok_or_else(|| vec![format!("spec.sources[{index}] is not there")].into())
+        .ok_or_else(|| vec![format!("spec.sources[{index}] does not exist")].into())
 }

@@ -1,21 +1,22 @@
-//! Brings every manifest that the state references to this disk. Runs on every node, learners too.
+//! Fetches the manifest blobs that the state references but this hub's disk lacks. Runs on every hub, including Raft
+//! learners.
 
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_state::blobs::Bundles;
 
-/// Between two looks without a signal.
+/// The interval between two checks for missing blobs when no failed read triggers one.
 const PERIOD: Duration = Duration::from_secs(30);
-/// Between two looks however many signals there are.
+/// The minimum interval between two checks for missing blobs.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Repairs at start, when a read has missed something, and on a period, until shutdown.
+/// Fetches missing blobs at startup, after a read finds one missing, and periodically, until shutdown.
 pub async fn repair_blobs(bundles: Bundles, shutdown: CancellationToken) {
     loop {
         match bundles.repair().await {
-            Ok(repaired) => tracing::debug!(missing = repaired.missing.len(), "blobs looked at"),
-            Err(error) => tracing::warn!(%error, "blobs not repaired"),
+            Ok(repaired) => tracing::debug!(missing = repaired.missing.len(), "checked for missing blobs"),
+            Err(error) => tracing::warn!(%error, "failed to restore missing blobs"),
         }
         tokio::select! {
             () = shutdown.cancelled() => return,

@@ -1,4 +1,4 @@
-//! Marks clusters whose agents say nothing, and those that are back.
+//! Marks clusters as disconnected when their agents stop reporting, and clears the mark when they return.
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use windlass_hub_core::{feature::Feature, planner::Listener};
 use windlass_hub_state::replica::Replica;
 use windlass_protocol::time::Millis;
 
-/// Between two looks: who is back shows how it is that much later.
+/// The interval between two checks of agent connectivity. A reconnected cluster's status is delayed by up to this long.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// Listens while this node leads, until shutdown; an agent counts as silent after `limit`.
+/// Monitors agent connectivity while this hub is the leader, until shutdown. An agent is considered disconnected after
+/// `limit` without contact.
 pub async fn listen(replica: Replica, limit: Duration, shutdown: CancellationToken) {
     let limit = Millis(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
     let (start, mut look) = (Instant::now(), interval(PERIOD));
@@ -24,14 +25,14 @@ pub async fn listen(replica: Replica, limit: Duration, shutdown: CancellationTok
         }
         let state = replica.state();
         if !replica.leads() || !state.has(Feature::Silences) {
-            // A new leader counts anew.
+            // A new leader restarts all timeouts.
             listener = Listener::new(limit);
             continue;
         }
         let now = Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
         for command in listener.look(&state, now) {
             if let Err(error) = replica.propose("hub", "silence", Vec::new(), command).await {
-                tracing::debug!(%error, "silent clusters are looked at again");
+                tracing::debug!(%error, "failed to record which clusters are disconnected; will retry");
             }
         }
     }

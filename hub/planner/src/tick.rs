@@ -1,5 +1,5 @@
-//! The group's clock: the leader proposes how much time has passed, from its monotonic clock. Time without a quorum does not
-//! count.
+//! The replicated clock. The leader periodically proposes the time that has passed on its monotonic clock. Time without
+//! a quorum is not counted.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,11 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::Command;
 use windlass_hub_state::replica::{Replica, millis};
 
-/// Between two ticks: soaks and deadlines are as precise as this, and an idle group writes an entry as often.
+/// The interval between two clock ticks. It sets the precision of soak times and deadlines, and how often idle hubs
+/// write a Raft log entry.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Ticks until shutdown.
+/// Proposes clock ticks while this hub is the leader, until shutdown.
 pub async fn tick(replica: Replica, shutdown: CancellationToken) {
     let mut last = None;
     loop {
@@ -23,12 +24,12 @@ pub async fn tick(replica: Replica, shutdown: CancellationToken) {
             continue;
         }
         let now = Instant::now();
-        // The first tick of a leader only starts its watch: it cannot know what passed before.
+        // A new leader cannot know how much time passed before its first tick, so that tick adds none.
         let elapsed = last.map_or(Duration::ZERO, |last| now.duration_since(last));
         last = Some(now);
         let elapsed = millis(elapsed);
         if let Err(error) = replica.propose("hub", "tick", Vec::new(), Command::Tick { elapsed }).await {
-            tracing::debug!(%error, "no tick");
+            tracing::debug!(%error, "failed to propose a clock tick");
             last = None;
         }
     }

@@ -12,7 +12,7 @@ pub enum SourceError {
     #[error("revision {reference:?} is not valid: {reason}")]
     Reference { reference: String, reason: String },
     /// The hub's configuration does not allow repositories on its own disk.
-    #[error("repository {repository}: repositories on the hub's disk are turned off in the hub's configuration")]
+    #[error("repository {repository} is on the hub's own disk, but the hub's configuration sets git.local to false")]
     LocalRefused { repository: String },
     /// Authentication failed: the server rejected the request, or the credentials or connection settings are unusable.
     #[error("repository {repository}: {reason}")]

@@ -1,6 +1,6 @@
-//! Applications: renders what may have changed, and proposes what is new.
+//! Renders the Applications that may have changed, and proposes their new manifests.
 //!
-//! An Application is looked at again when its object, its project, its destination or its commit is new.
+//! An Application is planned again when its object, project, destination or commit changes.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -31,18 +31,21 @@ use super::{
 };
 use crate::rendering::{self, Named, Opened, Renderer};
 
-/// Applications that are on their way at a time: rendered by few workers, then stored many with one sync.
+/// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
+/// workers, so that many bundles share one fsync.
 const IN_FLIGHT: usize = 512;
-/// From so many on, Applications of other owners wait for the next group.
+/// The approximate number of Applications that are planned as one group. Once it is reached, the Applications of other
+/// owners wait for the next group.
 const GROUP: usize = 1_000;
 
-/// Pollers of one repository have read a listing that one of them made.
+/// The time within which all pollers of a repository are expected to have read a shared reference listing.
 const SHARED_WITHIN: Duration = Duration::from_millis(150);
 
 struct Planned {
     name: NamespacedName,
     record: Arc<ObjectRecord>,
-    /// `None` where its planning has not ended: the next pass tries again.
+    /// The inputs that the Application was planned with. `None` if planning is incomplete, so that the next pass
+    /// retries it.
     seen: Option<Seen>,
     change: Option<(TargetChange, Found)>,
     lease: Option<BlobLease>,
@@ -71,7 +74,8 @@ impl Planner {
                 }
             }
             if has_newcomer {
-                // It reads Git for itself: what the others run may be the commit before.
+                // A new Application triggers a fresh poll, so other Applications may now be planned at an outdated
+                // commit.
                 unplanned.extend(self.outrun());
             }
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
@@ -79,8 +83,8 @@ impl Planner {
         self.follow(repositories).await;
     }
 
-    /// Leaves out whoever follows a repository that a new Application has still to be read from: what a commit takes from one and gives
-    /// to the other must not be taken first.
+    /// Removes from `wanted` and returns the existing Applications that use a repository for which a new Application
+    /// still awaits a poll. If a commit moves resources to the new Application, the old one must not prune them first.
     async fn wait_for_newcomers(
         &mut self,
         state: &State,
@@ -114,8 +118,9 @@ impl Planner {
         wanted.extract_if(.., |name| is_known(name) && self.follows_any(name, &awaited)).collect()
     }
 
-    /// Leaves out whoever follows a repository of which one reference was read later than another: what moves from one branch to the other
-    /// must not be taken before it is given.
+    /// Removes from `wanted` and returns the Applications that use a repository in which one reference has moved since
+    /// another was last polled. If resources move from one branch to another, they must not be pruned before the other
+    /// branch is planned.
     async fn wait_for_siblings(
         &mut self,
         wanted: &mut BTreeSet<NamespacedName>,
@@ -126,8 +131,13 @@ impl Planner {
         let mut early = BTreeSet::new();
         for url in followed {
             let Some((since, older)) = self.older_references(&url) else { continue };
-            tracing::debug!(url, older = older.len(), elapsed = ?since.elapsed(), "references are read again, since another one has moved");
-            // Their polls go on with the same listing, unless they have just missed it.
+            tracing::debug!(
+                url,
+                older = older.len(),
+                elapsed_ms = since.elapsed().as_millis(),
+                "polling the other references of a repository, because one reference has moved"
+            );
+            // Their pollers normally reuse the same listing. Trigger a poll only if they have missed it.
             if since.elapsed() > SHARED_WITHIN {
                 for (origin, reference) in older {
                     self.watches.read_since(&repositories.at(&origin), &reference, since).await;
@@ -146,12 +156,12 @@ impl Planner {
         self.seen.get(name).is_some_and(|seen| seen.repositories().any(|url| urls.contains(url)))
     }
 
-    /// Whether an Application is new, or asks for something else than before.
+    /// Returns whether an Application was created or modified under this leader and has not been planned since.
     fn is_fresh(&self, name: &NamespacedName, record: &ObjectRecord) -> bool {
         !self.seen.get(name).is_some_and(|seen| seen.is_of(record)) && self.is_recent(record)
     }
 
-    /// Says whether what was found for a group is committed.
+    /// Renders a group of Applications and proposes the changes. Returns whether all changes were committed.
     async fn plan_group(
         &mut self,
         state: &Arc<State>,
@@ -161,18 +171,19 @@ impl Planner {
     ) -> bool {
         let (mut rendering, mut names) = (FuturesUnordered::new(), group.iter());
         let mut proposals = Proposals::new(&self.replica, &self.renderer, Arc::clone(state));
-        // Known before anything is released: nobody prunes what such an Application may want now.
+        // Failures are committed first, so that no other Application prunes resources that a failed Application may now
+        // want.
         let mut failures = Proposals::new(&self.replica, &self.renderer, Arc::clone(state));
         let mut planned = Vec::new();
         loop {
             while rendering.len() < IN_FLIGHT
                 && let Some(name) = names.next()
             {
-                // Thousands of them must not hold a thread of the runtime.
+                // Yield regularly, so that thousands of Applications do not block a runtime thread.
                 tokio::task::consume_budget().await;
                 let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
                 if rules::is_skipped(record) || applications.stays_paused(state, name, record) {
-                    // Planned anew once it is not left alone any more.
+                    // Forget it, so that it is planned again when it is no longer skipped or paused.
                     self.seen.remove(name);
                     if let Some(change) = planner::left_alone(name, record) {
                         proposals.add(record, change, &Found::Nothing, None).await;
@@ -198,7 +209,7 @@ impl Planner {
                 self.open.insert(name);
             }
         }
-        // What is proposed is remembered only once it is committed.
+        // Record Applications as planned only after their changes are committed.
         let others = match failures.finish().await {
             Some(_) => proposals.finish().await,
             None => None,
@@ -213,7 +224,8 @@ impl Planner {
         is_committed
     }
 
-    /// Applications that are not as they were when they were planned, and those whose planning did not end.
+    /// Returns the Applications to plan: those that changed or whose planning is incomplete, or all of them if
+    /// `context` changed.
     fn wanted(&mut self, state: &State, context: Digest) -> BTreeSet<NamespacedName> {
         let mut open = std::mem::take(&mut self.open);
         let changed = self.noticed.take_changed();
@@ -247,7 +259,7 @@ impl Planner {
         let named = Named::followed(&render, repositories);
         let since = self.is_fresh(name, record).then(|| *self.fresh.entry(name.clone()).or_insert_with(Instant::now));
         let mut states = Vec::new();
-        // All are asked before any is waited for.
+        // Start the polls of all sources before returning early for a pending one.
         for Named { repository, reference } in &named {
             states.push(match since {
                 Some(since) => self.read_fresh(repository, reference, since).await,
@@ -272,7 +284,7 @@ impl Planner {
             }
         }
         errors.dedup();
-        // Without one of its sources, what that gave would be pruned.
+        // Never render with a source missing, because that source's resources would be pruned.
         if commits.len() < named.len() {
             return Job::Known(Box::new((render.finish(Err(errors)), found)), places);
         }
@@ -284,36 +296,37 @@ impl Planner {
     }
 }
 
-/// A source that cannot be read now, and what holds meanwhile.
+/// Returns the condition message for a source that cannot be read at the moment, naming the commit that is used
+/// meanwhile.
 fn unread(error: &SourceError, last: Option<&CommitId>) -> String {
     let stays = match last {
-        Some(commit) => format!("; commit {commit}, the last that was read, stays in force until then"),
+        Some(commit) => format!("; until it succeeds, the hub keeps using the last fetched revision, {commit}"),
         None => String::new(),
     };
     format!("{error}; {UNREAD}{stays}")
 }
 
-/// One Application on its way to a change.
+/// The remaining planning work for one Application.
 enum Job {
-    /// Nothing to render.
+    /// The result is known without rendering.
     Known(Box<(TargetChange, Found)>, Vec<Place>),
-    /// The reference is not resolved yet.
+    /// A source's revision has not been resolved yet.
     Pending,
-    /// To be rendered.
+    /// The Application must be rendered.
     Render(Box<RenderJob>),
 }
 
-/// A rendering on its way.
+/// The inputs for rendering one Application.
 struct RenderJob {
     render: Box<ToRender>,
     sources: Sources,
     repositories: Arc<Repositories>,
-    /// One for each source.
+    /// The resolved commit of each source.
     commits: Vec<CommitId>,
-    /// The revision whose manifests are deployed; empty where none are.
+    /// The revision of the Application's current target manifests. It is empty if there are none.
     last: String,
     outdated: Option<OutdatedTarget>,
-    /// Of sources that have an error besides their last good commit.
+    /// The errors of sources whose last poll failed and that use their last good commit.
     errors: Vec<String>,
     places: Vec<Place>,
 }
@@ -346,7 +359,7 @@ impl RenderJob {
                 let seen = Some(Seen::new(&record, self.places, None));
                 return Planned { name, record, seen, change, lease: None, rerendered: None };
             }
-            // Transient by nature: not remembered, so that the next pass tries again.
+            // This error is transient. Do not record the Application as planned, so that the next pass retries.
             Err(error) => {
                 let change = Some((self.render.finish(Err(vec![unread(&error, None)])), Found::Unread));
                 return Planned { name, record, seen: None, change, lease: None, rerendered: None };
@@ -361,7 +374,7 @@ impl RenderJob {
                 let mut problems = refused.problems;
                 if refused.is_transient || reader.is_incomplete() {
                     found = Found::Unread;
-                    // Whoever waits for the Application goes on, too.
+                    // This marker tells `app wait` to keep waiting instead of failing.
                     problems.iter_mut().for_each(|problem| problem.push_str(&format!("; {UNREAD}")));
                 }
                 (Err(problems), None, None)
@@ -371,7 +384,7 @@ impl RenderJob {
             Ok(observed) => self.compare_versions(&observed.bundle, &opened, renderer).await,
             Err(_) => None,
         };
-        // Signatures are looked at whatever a commit changes.
+        // If signatures are required, every new commit must be verified, whichever files it changes.
         let read = read.filter(|_| !self.render.rules.has_demands());
         let mut change = self.render.finish(outcome);
         change
@@ -381,7 +394,8 @@ impl RenderJob {
         Planned { name, record, seen, change: Some((change, found)), lease, rerendered }
     }
 
-    /// Renders the same commits as the Windlass version that rendered the target, to tell whether the upgrade alone changed it.
+    /// Renders the same commits with the behaviour of the Windlass version that rendered the current target, to find
+    /// out whether the upgrade alone changed the manifests.
     async fn compare_versions(
         &self,
         rendered: &BundleRef,
@@ -413,10 +427,11 @@ impl RenderJob {
     }
 }
 
-/// What gives no manifests any more, and held some in the commit that is deployed: they would be pruned.
+/// Returns an error message if one of the unparsable `files` contained manifests at the deployed revision `last`.
+/// Skipping such a file would prune its resources.
 async fn damaged(sources: &Sources, repository: &Repository, last: &str, files: &[String]) -> Option<String> {
     let last = sources.recall(repository, last).await.ok()?;
-    // Of another repository, or gone from this one: nobody can tell.
+    // If the old revision is not in this repository, there is nothing to compare with.
     let tree = sources.tree(repository, &last).await.ok()?;
     let files = files.to_vec();
     let looking = tokio::task::spawn_blocking(move || {
@@ -427,6 +442,7 @@ async fn damaged(sources: &Sources, repository: &Repository, last: &str, files: 
     });
     let file = looking.await.ok()??;
     Some(format!(
-        "{file} cannot be read as manifests, and held some in commit {last}: nothing is taken away for it. Mend the file, or delete it"
+        "{file} cannot be read as manifests, but it contained manifests in commit {last}; its resources will not \
+         be pruned. Fix the file, or delete it"
     ))
 }

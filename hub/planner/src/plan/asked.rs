@@ -1,5 +1,7 @@
-//! What people ask for: syncs by the `operation` field, fresh comparisons by annotation. Both mean what Git holds when they are asked:
-//! its answer is waited for, while the planner goes on with everything else.
+//! Handles manual syncs (the `operation` field) and refreshes (the refresh annotation).
+//!
+//! Both must use the state of Git at the time of the request. They wait for a fresh poll while the planner continues
+//! with other work.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,16 +28,16 @@ use windlass_source::{CommitId, RefState, SourceError};
 use super::{Planner, proposals::note_tried};
 use crate::rendering::{self, Named, Opened};
 
-/// Since when each Application is asked for something that waits for Git.
+/// The sync and refresh requests that are waiting for a Git poll, each with the time at which it started waiting.
 #[derive(Debug)]
 pub(super) struct Waiting {
     since: BTreeMap<(NamespacedName, What), Instant>,
-    /// `git.wait_seconds`: Git that cannot be reached holds nobody up for longer. A repository that is read for the first time may take
-    /// more: its poll has a limit of its own.
+    /// The longest wait for an unreachable repository (`git.wait_seconds`). The first fetch of a repository may take
+    /// longer, because only the poll's own timeout applies to it.
     limit: Duration,
 }
 
-/// How long somebody has waited.
+/// The start time and timeout of one request's wait for Git.
 #[derive(Clone, Copy, Debug)]
 struct Patience {
     since: Instant,
@@ -48,22 +50,23 @@ enum What {
     Refresh,
 }
 
-/// Longest wait of somebody who goes back, for Git to say what is newest: Git may be what is down.
+/// How long a manual rollback waits for a poll of the newest commit. It is short because a Git outage must not block a
+/// rollback.
 const GOING_BACK: Duration = Duration::from_secs(5);
 
-/// What comes of a request in this pass.
+/// The outcome of handling a sync or refresh request in this pass.
 enum Answer {
-    /// It is answered.
+    /// The request has been handled.
     Done,
-    /// A later pass will know.
+    /// The request is still waiting for Git. A later pass handles it.
     Later,
 }
 
-/// What an operation comes to.
+/// The result of resolving a requested sync to the manifests that it will apply.
 enum Resolved {
-    /// It can begin; these commits were looked at for it.
+    /// The sync can start. The commits are present if the sync used a fresh poll of the Application's own revisions.
     Begin(Box<Operation>, Option<Vec<CommitId>>),
-    /// Git has not answered yet.
+    /// The sync must wait for a Git poll, or for its result to be planned.
     Later,
 }
 
@@ -72,12 +75,12 @@ impl Waiting {
         Self { since: BTreeMap::new(), limit }
     }
 
-    /// Whether somebody who has waited since then gets what is known.
+    /// Returns whether a wait that started at `since` has timed out, so that the last known Git state must be used.
     pub(super) fn is_over(&self, since: Instant) -> bool {
         since.elapsed() >= self.limit
     }
 
-    /// When the patience of somebody who waits ends.
+    /// Returns the earliest future time at which a waiting request times out.
     pub(super) fn next_end(&self) -> Option<Instant> {
         let now = Instant::now();
         self.since.values().map(|since| *since + self.limit).filter(|end| *end > now).min()
@@ -145,10 +148,11 @@ impl Planner {
     ) -> Answer {
         let uid = record.uid.clone();
         let resolved = match asked {
-            // Its agent would begin it some day, when the annotation goes and nobody remembers.
-            _ if rules::is_skipped(&record) => {
-                Err(format!("the Application is left alone: it has the annotation {SKIP_RECONCILE_ANNOTATION}"))
-            }
+            // Reject the sync now. Otherwise the agent would start it unexpectedly whenever the annotation is removed.
+            _ if rules::is_skipped(&record) => Err(format!(
+                "cannot sync: the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; remove the \
+                     annotation first"
+            )),
             _ if let Some(message) = pause_message(&self.replica.state(), &application) => Err(message),
             _ if let Some(message) = closed(&self.replica.state(), &application, &record) => Err(message),
             Ok(mut asked) => {
@@ -160,7 +164,7 @@ impl Planner {
         let state = self.replica.state();
         let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_ask(record);
         if !state.object(&ObjectKey::application(&application)).is_some_and(asks) {
-            // Somebody took it back in the meantime.
+            // The request was withdrawn in the meantime.
             return Answer::Done;
         }
         let command = match resolved {
@@ -177,7 +181,7 @@ impl Planner {
         Answer::Done
     }
 
-    /// The operation, or why it cannot be.
+    /// Resolves a requested sync to an operation and its manifests. Returns an error message if the sync is rejected.
     async fn resolve(
         &mut self,
         application: &NamespacedName,
@@ -188,7 +192,7 @@ impl Planner {
     ) -> Result<Resolved, String> {
         let sync = asked.sync.clone().unwrap_or_default();
         if !sync.manifests.is_empty() {
-            return Err("syncing local manifests is not supported: commit them".to_owned());
+            return Err("syncing local manifests is not supported; commit them to Git instead".to_owned());
         }
         let state = self.replica.state();
         let other = planner::with_sources(record, &sync);
@@ -210,7 +214,7 @@ impl Planner {
         let is_own = is_as_planned && named == own;
         let is_shown = is_as_planned && !standing.is_failing() && standing.revision() == Some(&revision);
         if sync.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION) && (is_shown || is_own) {
-            // An approval is for what its author saw, not for what may be released until it is applied.
+            // A prune approval applies to the manifests that the user saw, not to ones that are released later.
             let bundle = standing.assignment.and_then(|assignment| assignment.released.clone());
             return begin(bundle, None);
         }
@@ -221,7 +225,7 @@ impl Planner {
         }
         if !is_own {
             if planner::asks_to_go_back(record) && patience.since.elapsed() < GOING_BACK {
-                // What is newest now is what they go back from: it is known before, so that it is not deployed after.
+                // Plan the newest commit first, so that the rollback quarantines it and it is not deployed afterwards.
                 if self.planned_since(application, record, &own, patience.since).await.is_none() {
                     self.watches.look_again();
                     return Ok(Resolved::Later);
@@ -233,7 +237,7 @@ impl Planner {
         let read = self.planned_since(application, record, &own, patience.since).await;
         let problems = conditions(record);
         if read.is_none() && patience.is_over() && !problems.is_empty() {
-            // Something that is needed cannot be fetched.
+            // A remote input of the render cannot be fetched.
             return Err(format!("{}; {}", reasons(&problems), patience.waited()));
         }
         let mut read = read.into_iter().flatten();
@@ -246,7 +250,8 @@ impl Planner {
         begin(part?, Some(commits))
     }
 
-    /// Keys and project may have changed since a revision was planned.
+    /// Verifies the signatures of `revision` again, because the keys or the project may have changed since it was
+    /// planned.
     async fn still_signed(&self, render: &ToRender, revision: &str, repositories: &Repositories) -> Result<(), String> {
         let reader = repositories.reader(&self.sources, &render.rules);
         for (Named { repository, reference }, commit) in
@@ -261,12 +266,12 @@ impl Planner {
         Ok(())
     }
 
-    /// The commits that somebody has named; `None` while one is awaited.
+    /// Resolves the revisions that a sync request specifies. Returns `None` while a poll is pending.
     async fn commits(&mut self, named: &[Named], patience: Patience) -> Result<Option<Vec<CommitId>>, String> {
         let mut commits = Vec::new();
         for one in named {
             commits.push(match self.sources.held(&one.repository, &one.reference).await {
-                // A poll that hangs holds up nobody who goes back.
+                // Use the cached commit, so that a hanging poll cannot block a rollback.
                 Some(commit) => Some(commit),
                 None => {
                     let read = self.watches.read_since(&one.repository, &one.reference, patience.since).await;
@@ -277,7 +282,8 @@ impl Planner {
         Ok(Named::agreed(named, &commits).into_iter().collect())
     }
 
-    /// What an Application's sources name, as Git had it at `since` or later, once the Application is planned for it.
+    /// Returns the state of each source from a poll that started at or after `since`. Returns `None` until those polls
+    /// have finished and the Application has been planned with their results.
     async fn planned_since(
         &mut self,
         application: &NamespacedName,
@@ -297,7 +303,7 @@ impl Planner {
         None
     }
 
-    /// Renders an Application at commits that somebody asked for, one for each source.
+    /// Renders an Application at the given commits, one per source, and stores the bundle on a majority of hubs.
     pub(super) async fn bundle_at(
         &self,
         render: &ToRender,
@@ -310,12 +316,13 @@ impl Planner {
             .map_err(|error| error.to_string())?;
         let rendered = self.renderer.render(render, &opened, repositories).await;
         let rendering = rendered.map_err(|refused| refused.problems.join("; "))?;
-        // Kept from collection from here on, longer than the proposal takes.
+        // From here on, the bundle is protected from garbage collection for longer than the proposal takes.
         self.renderer.secure(&rendering.lease).await.map_err(|error| error.to_string())?;
         Ok(rendering.observed.bundle)
     }
 
-    /// Polls the source, and says that the refresh is done once the Application is planned for what the poll found.
+    /// Handles a refresh request: polls the sources, and marks the refresh as done once the Application has been
+    /// planned with the result.
     async fn refresh(
         &mut self,
         application: NamespacedName,
@@ -332,13 +339,13 @@ impl Planner {
             let named = Named::followed(&render, repositories);
             match self.planned_since(&application, record, &named, patience.since).await {
                 Some(read) => {
-                    // Of an error the conditions tell.
+                    // Poll errors are reported in the Application's conditions.
                     let commits = read.into_iter().map(|read| read.commit.filter(|_| read.error.is_none()));
                     if let Some(commits) = commits.collect::<Option<Vec<_>>>() {
                         self.look_at(&application, &record.uid, &commits).await;
                     }
                 }
-                // Who waits long enough gets what is known.
+                // After the timeout, complete the refresh with the last known state.
                 None if patience.is_over() => {}
                 None => return Answer::Later,
             }
@@ -348,7 +355,7 @@ impl Planner {
         Answer::Done
     }
 
-    /// Who asks sees the commit that was looked at, also where it gives nothing new.
+    /// Records the polled revision so that the Application's status shows it, even if it did not change the manifests.
     async fn look_at(&self, application: &NamespacedName, uid: &str, commits: &[CommitId]) {
         if let Some(tried) = planner::looked_at(&self.replica.state(), application, uid, &rendering::revision(commits))
         {
@@ -357,8 +364,9 @@ impl Planner {
     }
 }
 
-/// The newest bundle for a dry run or a sync of single objects while a person has gone back from it: a sync of everything would deploy
-/// that, too.
+/// Returns the newest bundle if this is a dry run or a selective sync and the newest commit was rolled back manually,
+/// because a full sync would deploy that bundle too. Otherwise returns `None`. Rejects the selective sync if self-heal
+/// would revert it.
 fn part_of_newest(
     standing: &Standing<'_>,
     sync: &SyncOperation,
@@ -370,19 +378,19 @@ fn part_of_newest(
     let heals = json::at(&record.value(), &["spec", "syncPolicy", "automated", "selfHeal"]) == Some(&true.into());
     if heals && !sync.dry_run {
         return Err(format!(
-            "somebody went back from commit {left}, and selfHeal would take single objects of it back at once: sync the whole Application, \
-             or turn selfHeal off"
+            "commit {left} was rolled back, so selfHeal would immediately revert a sync of individual resources; \
+             sync the whole Application, or turn selfHeal off"
         ));
     }
     Ok(standing.assignment.and_then(|assignment| assignment.target.clone()))
 }
 
-/// Returns the reason why an Application is not synced if its cluster is paused.
+/// Returns the message that rejects a sync if the Application's cluster is paused.
 fn pause_message(state: &State, application: &NamespacedName) -> Option<String> {
     rules::pause::PausedCluster::of_application(state, application).map(|cluster| cluster.message())
 }
 
-/// Why nobody may sync an Application now, if its project's windows say so.
+/// Returns the message that rejects a manual sync if the project's sync windows currently forbid it.
 fn closed(state: &State, application: &NamespacedName, record: &ObjectRecord) -> Option<String> {
     let Moment { calendar, now } = calendar::moment(state);
     let windows = windows::of_application(state, record, &application.name);
@@ -391,14 +399,15 @@ fn closed(state: &State, application: &NamespacedName, record: &ObjectRecord) ->
     Some(format!("cannot sync: {}", table.sentence(now.max(closed.from))))
 }
 
-/// `spec.syncPolicy.retry`, which holds for operations that say nothing about it.
+/// Returns the Application's `spec.syncPolicy.retry`, which applies to operations that have no retry strategy of their
+/// own.
 fn own_retry(record: &ObjectRecord) -> Option<RetryStrategy> {
     let retry = record.value().pointer("/spec/syncPolicy/retry").cloned()?;
     serde_json::from_value(retry).ok()
 }
 
-/// The commit that a reference names, from what was read since somebody asked and what was known before; `None` while it is worth
-/// waiting.
+/// Returns the commit for a sync request, `None` to keep waiting, or an error message. `read` is the result of a poll
+/// since the request, and `known` is the last known state.
 fn commit(read: Option<RefState>, known: Option<RefState>, patience: Patience) -> Result<Option<CommitId>, String> {
     match read {
         Some(RefState { error: None, commit, .. }) => Ok(commit),
@@ -410,15 +419,15 @@ fn commit(read: Option<RefState>, known: Option<RefState>, patience: Patience) -
                 false => Ok(None),
             }
         }
-        // What was never read may be large.
+        // Do not time out the first poll of a repository, which may be a large clone.
         None if patience.is_over() && known.is_some_and(|known| known.read_at.is_some()) => {
-            Err(format!("the repository does not answer; {}", patience.waited()))
+            Err(format!("the repository is not responding; {}", patience.waited()))
         }
         None => Ok(None),
     }
 }
 
-/// What stands against an Application, as its status says.
+/// Returns the Application's `ComparisonError` and `InvalidSpecError` conditions.
 fn conditions(record: &ObjectRecord) -> Vec<Condition> {
     let conditions = ApplicationStatus::of(&record.value()).parse_conditions();
     conditions

@@ -1,4 +1,5 @@
-//! Argo CD's cluster Secrets: opened here, since only a hub can, and each only when it is new.
+//! Converts Argo CD's cluster Secrets to Cluster objects. This happens here because only a hub can decrypt Secrets. A
+//! Secret is processed again only when it changes.
 
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, command::Write, planner::cluster_secrets};
 use windlass_hub_state::replica::CommandError;
@@ -19,7 +20,7 @@ impl Planner {
             }
             let mut secret = record.value();
             if let Err(error) = self.sealer.join_secret(&mut secret, sealed) {
-                tracing::warn!(secret = %key, %error, "a cluster cannot be read");
+                tracing::warn!(secret = %key, %error, "failed to decrypt a cluster Secret");
                 continue;
             }
             let writes = match (ClusterSecret::read(&secret), self.replica.new_uid()) {
@@ -33,8 +34,8 @@ impl Planner {
         }
     }
 
-    /// Proposes the writes for this revision of a Secret, so that they never overwrite a newer one. Returns whether they were refused.
-    /// After any other failure the next pass tries again.
+    /// Proposes the writes on condition that the Secret is unchanged, so that they never overwrite a newer revision.
+    /// Returns whether they were rejected. After any other failure, the next pass retries.
     async fn is_refused(&self, key: &ObjectKey, secret: &ObjectRecord, writes: Vec<Write>) -> bool {
         let unchanged =
             Precondition::Object { key: key.clone(), uid: secret.uid.clone(), revision: Some(secret.revision) };

@@ -1,5 +1,5 @@
-//! The references that Applications follow. Where many follow one, a new commit is compared with the last one first: only those that
-//! read something of the difference are rendered.
+//! Tracks the references that Applications use. If many Applications use one reference, a new commit is first compared
+//! with the previous one, and only the Applications that read a changed path are rendered.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -17,30 +17,33 @@ use windlass_source::{CommitId, Origin, RefState};
 use super::{Planner, watch::RefKey};
 use crate::rendering::ReadPaths;
 
-/// From so many Applications of one reference on, comparing two commits is cheaper than looking at each.
+/// The number of Applications on one reference from which comparing two commits is cheaper than checking each
+/// Application.
 const COMPARED_MIN: usize = 50;
 
-/// What an Application looked like when it was last planned.
+/// The inputs with which an Application was last planned.
 #[derive(Debug)]
 pub(super) struct Seen {
     uid: String,
     generation: u64,
-    /// An annotation, so that the generation does not cover it.
+    /// Stored separately because it comes from an annotation, which does not change the generation.
     allows_unresolved_secrets: bool,
-    /// What each source follows; nothing where its project or destination is in the way.
+    /// The reference of each source and its state. It is empty if an invalid project or destination blocked the
+    /// Application.
     sources: Vec<Place>,
-    /// Hashes of the paths that were read, if that is all that it depends on. Two paths with one hash cost a rendering.
+    /// The hashes of the paths that the render read, or `None` if the result depends on more than those paths. A hash
+    /// collision only causes an extra render.
     read: Option<Box<[u64]>>,
 }
 
-/// A reference, and where it was.
+/// The reference of one source, and the state of that reference when the Application was planned.
 #[derive(Debug)]
 pub(super) struct Place {
     source: Arc<RefKey>,
     reference: Arc<RefSeen>,
 }
 
-/// What of a [`RefState`] matters to planning.
+/// The parts of a [`RefState`] that affect planning: the commit and the error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RefSeen {
     Commit(CommitId, Option<String>),
@@ -48,11 +51,11 @@ pub(super) enum RefSeen {
     Pending,
 }
 
-/// A reference that Applications follow.
+/// A reference that at least one Application tracks.
 pub(super) struct Followed {
-    /// Where all of them were planned; `None` when they differ.
+    /// The state of the reference that all its Applications were planned with. `None` if they differ.
     reference: Option<Arc<RefSeen>>,
-    /// Where many follow it: what the next commit is compared with is seen at once.
+    /// Keeps the commit's tree open for a widely used reference, so that comparing it with the next commit is fast.
     _tree: Option<Arc<dyn Tree>>,
 }
 
@@ -60,7 +63,7 @@ impl Seen {
     pub(super) fn new(record: &ObjectRecord, sources: Vec<Place>, read: Option<&[ReadPaths]>) -> Self {
         let read = read.map(|read| {
             let paths = read.iter().flat_map(ReadPaths::keys).map(String::as_str);
-            // `$values/a.yaml` changes as `a.yaml` of the source that is referred to.
+            // `$values/a.yaml` appears as `a.yaml` in the changes of the referenced source.
             let referred = paths.clone().filter(|path| path.starts_with('$'));
             paths.chain(referred.map(|path| path.split_once('/').map_or("", |(_, inside)| inside))).map(hash).collect()
         });
@@ -68,19 +71,20 @@ impl Seen {
         Self { uid: record.uid.clone(), generation: record.generation, allows_unresolved_secrets, sources, read }
     }
 
-    /// Whether the Application is still the one that was planned.
+    /// Returns whether the Application is unchanged since it was planned.
     pub(super) fn is_of(&self, record: &ObjectRecord) -> bool {
         self.uid == record.uid
             && self.generation == record.generation
             && self.allows_unresolved_secrets == allows_unresolved_secrets(record)
     }
 
-    /// Whether it was planned for this of each source.
+    /// Returns whether the Application was planned with these reference states, one per source.
     pub(super) fn is_at(&self, states: &[RefState]) -> bool {
         self.sources.iter().map(|place| (*place.reference).clone()).eq(states.iter().map(RefSeen::of))
     }
 
-    /// The URLs of the Git repositories that it follows: nothing moves from one chart or artifact to another.
+    /// Returns the URLs of the Application's Git repositories. Charts and artifacts are omitted, because resources do
+    /// not move between them in one push.
     pub(super) fn repositories(&self) -> impl Iterator<Item = &str> {
         self.sources
             .iter()
@@ -101,7 +105,7 @@ impl RefSeen {
     }
 }
 
-/// One copy of what thousands of [`Seen`] name: comparing them is comparing addresses.
+/// Interns reference keys and states, so that thousands of [`Seen`] values share one copy and compare by pointer.
 #[derive(Default)]
 pub(super) struct Shared(BTreeMap<Arc<RefKey>, Arc<RefSeen>>);
 
@@ -116,7 +120,8 @@ impl Shared {
 }
 
 impl Planner {
-    /// Applications whose reference is not where they were planned, and that may give something else there.
+    /// Returns the Applications whose reference has changed since they were planned, and whose manifests the change may
+    /// affect.
     pub(super) async fn moved(&mut self, repositories: &Repositories) -> Vec<NamespacedName> {
         let mut moved = Vec::new();
         let sources: Vec<(Arc<RefKey>, Option<Arc<RefSeen>>)> =
@@ -128,7 +133,7 @@ impl Planner {
                 continue;
             }
             let Place { source, reference: now } = self.shared.of((*source).clone(), now);
-            // Held from here on: it is compared, rendered from, and compared with the next one.
+            // Keep the tree open: it is compared now, rendered from, and later compared with the next commit.
             let tree = self.tree(&source, &now, repositories).await;
             moved.extend(self.behind(&source, &now, repositories).await);
             self.followed.insert(source, Followed { reference: Some(now), _tree: tree });
@@ -136,7 +141,8 @@ impl Planner {
         moved
     }
 
-    /// Applications whose reference has moved on since they were planned: nobody knows yet what it gives them now.
+    /// Returns the Applications whose reference has changed since they were planned, without checking whether the
+    /// change affects them.
     pub(super) fn outrun(&self) -> Vec<NamespacedName> {
         let now =
             |source: &Arc<RefKey>| self.watches.state(source).map_or(RefSeen::Pending, |state| RefSeen::of(&state));
@@ -152,11 +158,11 @@ impl Planner {
         self.seen.iter().filter(|(_, seen)| seen.sources.iter().any(is_outrun)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// When a reference of a repository last named another commit, and those that Applications follow and that are known as of an earlier
-    /// moment.
+    /// Returns the time at which a tracked reference of this repository last moved, and the tracked references that
+    /// have not been polled since. Returns `None` if there are no such references.
     pub(super) fn older_references(&self, url: &str) -> Option<(Instant, Vec<RefKey>)> {
         let is_of = |origin: &Origin| origin.is_git() && origin.url == url;
-        // A commit id names the same for ever, and what cannot be read says so to those that follow it.
+        // Skip commit IDs, which never move, and references whose poll failed, whose Applications report that error.
         let followed = self.followed.keys().filter(|key| is_of(&key.0) && CommitId::parse(&key.1).is_none());
         let states = followed.filter_map(|key| Some((key, self.watches.state(key)?)));
         let readable: Vec<_> = states.filter(|(_, state)| state.error.is_none()).collect();
@@ -166,7 +172,8 @@ impl Planner {
         (!older.is_empty()).then_some((newest, older))
     }
 
-    /// Of those that follow a reference, who has to be planned now that it is somewhere else.
+    /// Returns the Applications that must be planned again because `source` changed to `now`. Unaffected Applications
+    /// are marked as up to date.
     async fn behind(
         &mut self,
         source: &Arc<RefKey>,
@@ -208,7 +215,7 @@ impl Planner {
         behind
     }
 
-    /// Hashes of the paths that differ between two commits; `None` when that cannot be told.
+    /// Returns the hashes of the paths that differ between two commits, or `None` if they cannot be determined.
     async fn changes(
         &self,
         source: &RefKey,
@@ -220,7 +227,7 @@ impl Planner {
         match self.sources.changes(&repository, old, new).await {
             Ok(changes) => Some(changes?.iter().map(|path| hash(path)).collect()),
             Err(error) => {
-                tracing::debug!(%error, "two commits cannot be compared");
+                tracing::debug!(%error, "failed to compare two commits; all Applications that track the reference are planned again");
                 None
             }
         }
@@ -232,7 +239,7 @@ impl Planner {
         opened.ok().map(|tree| tree as Arc<dyn Tree>)
     }
 
-    /// Notes who follows what after a pass that planned something.
+    /// Rebuilds the table of tracked references after a pass has planned Applications.
     pub(super) async fn follow(&mut self, repositories: &Repositories) {
         let mut followers: BTreeMap<Arc<RefKey>, (usize, Option<Arc<RefSeen>>)> = BTreeMap::new();
         for place in self.seen.values().flat_map(|seen| &seen.sources) {
@@ -260,7 +267,7 @@ impl Planner {
     }
 }
 
-/// Only ever compared within this process.
+/// Hashes a path. The hash is not stable across builds, so it must stay within this process.
 fn hash(path: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     path.hash(&mut hasher);

@@ -1,5 +1,5 @@
-//! Clusters that join while the newest commit is on its way to the others, or held: the commit that those have completed is rendered for
-//! them.
+//! Handles clusters that join while the newest commit is still being rolled out or is blocked. Their Applications are
+//! rendered at the revision that the rest of the ApplicationSet has completed.
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use windlass_hub_core::{
@@ -16,7 +16,8 @@ use super::{super::events, Planner};
 use crate::rendering::Named;
 
 impl Planner {
-    /// Gives it to those that have nothing yet, among the Applications that have changed, or among all.
+    /// Gives Applications that have no manifests yet the revision that the rest of their ApplicationSet has completed.
+    /// Checks the Applications in `changed`, or all of them if it is `None`.
     pub(super) async fn catch_up(&mut self, changed: Option<Vec<NamespacedName>>, repositories: &Repositories) {
         let state = self.replica.state();
         let newcomers = match &changed {
@@ -41,7 +42,8 @@ impl Planner {
         }
         drop(rendering);
         for (application, revision, reason) in unrendered {
-            tracing::info!(%application, revision, reason, "a new Application waits for the newest commit");
+            tracing::info!(%application, revision, reason, "failed to render the last rolled-out revision for a new Application; it waits for the newest \
+                 commit");
             events::tell(&self.replica, &ObjectKey::application(&application), Note::left_behind(&revision, &reason))
                 .await;
             self.unrendered.insert(application, revision);
@@ -60,12 +62,12 @@ impl Planner {
     ) -> (&'a Newcomer, Result<(String, BundleRef), String>) {
         let rendered = async {
             let name = &newcomer.application;
-            let record = state.object(&ObjectKey::application(name)).ok_or("it is gone")?;
+            let record = state.object(&ObjectKey::application(name)).ok_or("the Application no longer exists")?;
             let Prepared::Render(render) = applications.prepare(name, record) else {
-                return Err("its spec is refused".to_owned());
+                return Err("the Application's spec is invalid or not permitted by its project".to_owned());
             };
             let revisions = sources::asked(render.sources.len(), &newcomer.revision, &[]);
-            let revisions = revisions.map_err(|_| "it is of other sources")?;
+            let revisions = revisions.map_err(|_| "the revision does not match the Application's number of sources")?;
             let mut commits = Vec::new();
             let named = Named::asked(&render, &revisions, repositories);
             for (one, revision) in named.iter().zip(revisions) {

@@ -1,5 +1,5 @@
-//! What planning has read of clusters and projects, and whether any of it is new: thousands of Clusters change their status all the
-//! time, and almost never what a generator or a destination depends on.
+//! Caches the clusters and projects that planning depends on, and detects relevant changes. The status of thousands of
+//! Clusters changes constantly, but rarely in a way that affects a generator or a destination.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,15 +16,16 @@ use windlass_protocol::{
     resource::Kind,
 };
 
-/// What the planner knows of clusters, kept between passes: only what has changed is looked at again.
+/// The planner's cache of clusters and projects. It is kept between passes, so that only changed objects are parsed
+/// again.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     clusters: BTreeMap<String, Cluster>,
-    /// The views of all clusters, once somebody asks for them.
+    /// The generator views of all clusters, built on first use.
     views: Option<Arc<Vec<ClusterView>>>,
-    /// Raised when a generator could see a difference.
+    /// Incremented when a cluster changes in a way that a generator can see.
     views_version: u64,
-    /// Raised when a destination could lead elsewhere, or a cluster is paused or resumed.
+    /// Incremented when a destination may resolve to a different cluster, or a cluster is paused or resumed.
     destinations_version: u64,
     applications: Option<(Digest, Arc<Applications>)>,
 }
@@ -38,7 +39,7 @@ struct Cluster {
 }
 
 impl Known {
-    /// Looks for everything that is new.
+    /// Updates the cache from all Clusters in the state.
     pub(super) fn refresh(&mut self, state: &State) {
         let mut count = 0;
         for (key, record) in state.objects(Kind::Cluster, None) {
@@ -51,7 +52,7 @@ impl Known {
         }
     }
 
-    /// Looks at one Cluster.
+    /// Updates the cache entry of one Cluster, or removes it if the Cluster was deleted.
     pub(super) fn look(&mut self, state: &State, name: &str) {
         match state.object(&ObjectKey::new(Kind::Cluster, "", name)) {
             Some(record) => self.note(name, record),
@@ -86,13 +87,14 @@ impl Known {
         self.destinations_version += u64::from(destinations);
     }
 
-    /// The clusters as generators see them, and a number that changes with them.
+    /// Returns the clusters as generators see them, and a version number that changes whenever they do.
     pub(super) fn views(&mut self) -> (Arc<Vec<ClusterView>>, u64) {
         let all = || Arc::new(self.clusters.values().map(|cluster| cluster.view.clone()).collect());
         (Arc::clone(self.views.get_or_insert_with(all)), self.views_version)
     }
 
-    /// Projects and destinations, and the digest of all that an Application's planning depends on besides itself and its commit.
+    /// Returns the projects and destinations for checking Applications, and a digest of every planning input other than
+    /// the Application itself and its commit.
     pub(super) fn applications(&mut self, state: &State, repositories: &Repositories) -> (Arc<Applications>, Digest) {
         let mut text =
             format!("{} {}\n{}\n", self.destinations_version, state.meta().version, planner::build_options(state));
@@ -103,7 +105,8 @@ impl Known {
         sets.filter(|(_, set)| Rolling::governs(state, set)).for_each(|(_, set)| text.push_str(&set.uid));
         text.push_str(&repositories.version.to_string());
         let context = Digest::of(text.as_bytes());
-        // Who is synced by the hub concerns nobody else: the others need no look for it.
+        // Keep the Applications that the hub syncs itself out of `context`, so that a change to them does not replan
+        // all others.
         state.assignments_of(app_of_apps::CLUSTER).for_each(|(name, _)| text.push_str(&format!("{name}\n")));
         let all = Digest::of(text.as_bytes());
         match &self.applications {

@@ -1,4 +1,5 @@
-//! What ApplicationSets have made: with thousands of Applications in a set, only those are made again that may have become others.
+//! Tracks the Applications that an ApplicationSet has generated, so that only those that may have changed are generated
+//! again.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +8,17 @@ use windlass_protocol::ids::{Digest, NamespacedName};
 
 use super::noticed::{self, Noticed};
 
-/// The Applications of one version of a set that were as it wants them, and how each was found then.
+/// The Applications that matched one generation of an ApplicationSet, each with its fingerprint at that time.
 #[derive(Debug, Default)]
 pub(super) struct Made {
-    /// uid and generation of the set.
+    /// The UID and generation of the ApplicationSet.
     version: (String, u64),
-    /// By the digest of what they are made of.
+    /// The name and fingerprint of each Application, keyed by the digest of the inputs that it was generated from.
     applications: BTreeMap<Digest, (NamespacedName, u64)>,
 }
 
 impl Made {
-    /// Of a plan whose proposals are still to come.
+    /// Records the Applications that `plan` found to be up to date. Call this before the plan's writes are proposed.
     pub(super) fn of(noticed: &Noticed, key: &ObjectKey, set: &ObjectRecord, plan: &mut SetPlan) -> Self {
         let settled = std::mem::take(&mut plan.settled).into_iter().filter_map(|(made_of, name)| {
             let name = NamespacedName::new(key.name.namespace.as_str(), name);
@@ -27,7 +28,8 @@ impl Made {
         Self { version: (set.uid.clone(), set.generation), applications: settled.collect() }
     }
 
-    /// Takes out those that are still as they were, if the set is.
+    /// Removes all entries and returns the Applications that are still unchanged. Returns none if the ApplicationSet
+    /// has changed.
     pub(super) fn settled(&mut self, noticed: &Noticed, set: &ObjectRecord) -> BTreeMap<Digest, String> {
         let made = std::mem::take(&mut self.applications);
         if self.version != (set.uid.clone(), set.generation) {
@@ -37,8 +39,8 @@ impl Made {
         same.map(|(made_of, (name, _))| (made_of, name.name)).collect()
     }
 
-    /// Notes what a write left, so that a set need not look again at what it wrote itself. Gives by how much
-    /// [`Noticed::owned`] changes.
+    /// Records the result of a write, so that an ApplicationSet's own writes do not trigger another generation. Returns
+    /// the wrapping difference that the write makes to [`Noticed::owned`].
     pub(super) fn wrote(
         &mut self,
         noticed: &Noticed,

@@ -1,5 +1,6 @@
-//! What of the Applications a pass has to know although it plans none of them: whether a set must look at its own again, and whether
-//! a person asks for something. Read once per change of an Application: nearly all stay as they are between two passes.
+//! An index of all Applications. It shows whether an ApplicationSet's Applications have changed, and which Applications
+//! have a pending sync or refresh request. An Application is parsed only when it changes, which few do between two
+//! passes.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -18,24 +19,25 @@ use windlass_protocol::{
     resource::Kind,
 };
 
-/// What the planner knows of Applications, kept between passes: only what has changed is looked at again.
+/// The planner's index of Applications. It is kept between passes, so that only changed objects are parsed again.
 #[derive(Debug, Default)]
 pub(super) struct Noticed {
     applications: HashMap<NamespacedName, Application>,
-    /// By uid of the owner: sums over what it owns.
+    /// For each owner's UID, the wrapping sum of the fingerprints of its Applications.
     owned: HashMap<String, u64>,
-    /// Size of all Applications that have an owner, as the hub-wide limit charges it.
+    /// The total size of all Applications that have an owner, as counted for the hub-wide limit.
     generated_bytes: usize,
     asking: BTreeSet<NamespacedName>,
-    /// New, other or gone since they were last taken.
+    /// The Applications that were created, changed or deleted since the last call of `take_changed`.
     changed: BTreeSet<NamespacedName>,
 }
 
-/// What of an Application's text an ApplicationSet writes, but for the spec, which has its generation.
+/// The parts of an Application that an ApplicationSet writes. Changes to the spec are detected through
+/// `metadata.generation`.
 #[derive(Debug, Default, Deserialize)]
 struct Object<'a> {
     metadata: Metadata,
-    /// Only measured.
+    /// The raw spec, which is only used for its size.
     #[serde(borrow, default)]
     spec: Option<&'a RawValue>,
 }
@@ -63,7 +65,7 @@ struct Application {
     revision: StateRevision,
     owners: Vec<String>,
     print: u64,
-    /// JSON bytes of spec, labels and annotations.
+    /// The size of the spec, labels and annotations, in bytes of JSON.
     bytes: usize,
 }
 
@@ -74,7 +76,7 @@ impl Application {
 }
 
 impl Noticed {
-    /// Looks for everything that is new.
+    /// Updates the index from all Applications in the state.
     pub(super) fn refresh(&mut self, state: &State) {
         let mut count = 0;
         for (key, record) in state.objects(Kind::Application, None) {
@@ -87,7 +89,7 @@ impl Noticed {
         }
     }
 
-    /// Looks at one Application.
+    /// Updates the index entry of one Application, or removes it if the Application was deleted.
     pub(super) fn look(&mut self, state: &State, name: &NamespacedName) {
         match state.object(&ObjectKey::application(name)) {
             Some(record) => self.note(name, record),
@@ -98,32 +100,33 @@ impl Noticed {
         }
     }
 
-    /// Changes when something that an ApplicationSet writes has changed in one of those that it owns.
+    /// Returns a combined fingerprint of an owner's Applications. It changes when a field that an ApplicationSet writes
+    /// changes in any of them.
     pub(super) fn owned(&self, owner: &str) -> u64 {
         self.owned.get(owner).copied().unwrap_or_default()
     }
 
-    /// The same for one Application.
+    /// Returns the fingerprint of the fields that an ApplicationSet writes in one Application.
     pub(super) fn print(&self, application: &NamespacedName) -> Option<u64> {
         self.applications.get(application).map(|known| known.print)
     }
 
-    /// Returns the size of all generated Applications, as the hub-wide limit charges it.
+    /// Returns the total size of all generated Applications, as counted for the hub-wide limit.
     pub(super) const fn generated_bytes(&self) -> usize {
         self.generated_bytes
     }
 
-    /// Returns the JSON bytes of an Application's spec, labels and annotations.
+    /// Returns the size of an Application's spec, labels and annotations, in bytes of JSON.
     pub(super) fn stored_bytes(&self, application: &NamespacedName) -> Option<usize> {
         self.applications.get(application).map(|known| known.bytes)
     }
 
-    /// Applications of which something may be asked.
+    /// Returns the Applications that may have a pending sync, refresh or terminate request.
     pub(super) fn asking(&self) -> Vec<NamespacedName> {
         self.asking.iter().cloned().collect()
     }
 
-    /// Applications that changed since the last call.
+    /// Returns the Applications that have changed since the last call.
     pub(super) fn take_changed(&mut self) -> BTreeSet<NamespacedName> {
         std::mem::take(&mut self.changed)
     }
@@ -161,12 +164,13 @@ impl Noticed {
     }
 }
 
-/// Tells how an ApplicationSet finds an Application. Only ever compared within this process.
+/// Computes the fingerprint of the fields that an ApplicationSet writes in an Application. It is only valid within this
+/// process.
 pub(super) fn print(name: &NamespacedName, body: &str) -> u64 {
     measure(name, body).0
 }
 
-/// Returns the [`print()`] of an Application and its size.
+/// Returns an Application's fingerprint (see [`print()`]) and its size in bytes.
 fn measure(name: &NamespacedName, body: &str) -> (u64, usize) {
     let Object { metadata, spec } = serde_json::from_str(body).unwrap_or_default();
     let strings = Size::of_strings(&metadata.labels) + Size::of_strings(&metadata.annotations);

@@ -1,4 +1,5 @@
-//! What a pass proposes for Applications: staged while others are still being rendered, activated at the end.
+//! Proposes the Application changes of a planning pass. They are staged in the Raft log while other Applications are
+//! still rendering, and activated at the end.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,22 +20,22 @@ use windlass_store::blobs::BlobLease;
 use super::propose;
 use crate::rendering::Renderer;
 
-/// Parts that are on their way into the log at a time.
+/// The maximum number of plan parts that are being proposed at the same time.
 const STAGING_MAX: usize = 4;
 
-/// The proposals of one pass, for the Applications of one state.
+/// Collects and proposes the Application changes that were computed from one snapshot of the state.
 pub(super) struct Proposals {
     replica: Replica,
     renderer: Renderer,
     state: Arc<State>,
     plans: Plans,
-    /// Bundles that no committed command names yet.
+    /// Leases that protect new bundles from garbage collection until a committed command references them.
     leases: Vec<BlobLease>,
     staging: JoinSet<bool>,
     failed: bool,
-    /// Applications with the target that each had, and the one that it is to get.
+    /// The changed Applications, each with the digests of its old and new target manifests.
     targets: Vec<(NamespacedName, Option<Digest>, Digest)>,
-    /// What became of commits that changed no target.
+    /// The outcomes of commits that did not change an Application's target manifests.
     tried: Vec<(NamespacedName, TriedRecord)>,
     /// Results for Applications whose targets an earlier Windlass version rendered.
     rerendered: Vec<Rerendered>,
@@ -54,7 +55,7 @@ impl Proposals {
         self.rerendered.extend(result);
     }
 
-    /// Takes what planning an Application gave; nothing comes of what the state holds already.
+    /// Adds the result of planning one Application. A result that the state already contains is not proposed.
     pub(super) async fn add(
         &mut self,
         record: &ObjectRecord,
@@ -83,18 +84,18 @@ impl Proposals {
         self.leases.extend(lease);
     }
 
-    /// Has everything take effect, if it can. Gives the Applications that somebody else gave another target meanwhile: a planner
-    /// that is no longer to lead may have been late.
+    /// Activates the staged changes. Returns `None` if a proposal failed. Otherwise returns the Applications that got a
+    /// different target in the meantime, as a late proposal from a previous leader can cause.
     pub(super) async fn finish(mut self) -> Option<Vec<NamespacedName>> {
         while !self.staging.is_empty() {
             self.staged().await;
         }
         if self.failed || !secure(&self.renderer, &self.leases).await {
-            // What is staged and never activated is forgotten.
+            // Staged parts that are never activated are discarded.
             return None;
         }
         for results in self.rerendered.chunks(ENVELOPE_OBJECTS_MAX) {
-            // Without it, a plan would release manifests that must be held.
+            // Without these results, a plan would roll out manifests that only an upgrade changed, which must wait.
             if !propose(&self.replica, "plan", Command::Rerendered { results: results.to_vec() }).await {
                 return None;
             }
@@ -104,7 +105,8 @@ impl Proposals {
                 self.failed = true;
             }
         }
-        // Last, so that whoever sees that a commit failed finds the reason beside it.
+        // Record this last, so that the failure's condition is already visible when a client sees that the commit
+        // failed.
         self.failed |= !note_tried(&self.replica, self.tried).await;
         let state = self.replica.state();
         let is_other = |(name, before, after): &(NamespacedName, Option<Digest>, Digest)| {
@@ -121,12 +123,13 @@ impl Proposals {
     }
 }
 
-/// Notes what became of commits; says whether that was taken.
+/// Records the outcomes of commits that did not change an Application's target manifests. Returns whether all proposals
+/// succeeded.
 pub(super) async fn note_tried(replica: &Replica, tried: Vec<(NamespacedName, TriedRecord)>) -> bool {
     let mut taken = true;
     for part in tried.chunks(ENVELOPE_OBJECTS_MAX) {
         let command = Command::Tried { tried: part.to_vec() };
-        // While older hubs are among the members, nobody notes it.
+        // Skip the command until all hubs have been upgraded to a version that supports it.
         if command.since_version() <= replica.state().meta().version {
             taken &= propose(replica, "plan", command).await;
         }
@@ -134,7 +137,8 @@ pub(super) async fn note_tried(replica: &Replica, tried: Vec<(NamespacedName, Tr
     taken
 }
 
-/// Carries out what is activated, also by a leader before; says whether nothing is left.
+/// Executes the remaining parts of all activated plans, including those of a previous leader. Returns whether all are
+/// complete.
 pub(super) async fn carry_out(replica: &Replica) -> bool {
     while let Some(command) = planner::proceed(&replica.state(), &Almanac) {
         if !propose(replica, "plan", command).await {
@@ -144,11 +148,12 @@ pub(super) async fn carry_out(replica: &Replica) -> bool {
     true
 }
 
-/// Begins the Rollouts that may begin, but those of owners with an Application that is `unplanned`.
+/// Starts the Rollouts that are ready, except for owners that have an Application in `unplanned`.
 pub(super) async fn release(replica: &Replica, renderer: &Renderer, unplanned: &BTreeSet<NamespacedName>) {
     let name = |owner: &ObjectKey| rollout_name(replica, owner);
     loop {
-        // Of one state, so that nothing begins that is yet to be compared with a failure.
+        // Use one snapshot for both steps, so that no Rollout starts before it has been compared with a quarantined
+        // bundle.
         let state = replica.state();
         let comparisons = planner::comparisons(&state);
         let next = if comparisons.is_empty() {
@@ -166,7 +171,7 @@ pub(super) async fn release(replica: &Replica, renderer: &Renderer, unplanned: &
 async fn secure(renderer: &Renderer, leases: &[BlobLease]) -> bool {
     let secured = renderer.secure(leases).await;
     if let Err(error) = &secured {
-        tracing::warn!(%error, "nothing is proposed; the next pass tries again");
+        tracing::warn!(%error, "failed to store rendered manifests on a majority of hubs; the next planning pass will retry");
     }
     secured.is_ok()
 }
@@ -174,7 +179,7 @@ async fn secure(renderer: &Renderer, leases: &[BlobLease]) -> bool {
 fn rollout_name(replica: &Replica, owner: &ObjectKey) -> (NamespacedName, String) {
     let uid = replica.new_uid().unwrap_or_default();
     let suffix: String = uid.chars().filter(char::is_ascii_hexdigit).take(10).collect();
-    // Room for the suffix within the 253 characters of a name.
+    // Leave room for the suffix within the limit of 253 characters for a name.
     let stem: String = owner.name.name.chars().take(240).collect();
     (NamespacedName::new(owner.name.namespace.clone(), format!("{stem}-{suffix}")), uid)
 }

@@ -1,4 +1,5 @@
-//! ApplicationSets: resolves what their generators read, generates off the async threads, proposes the difference.
+//! Reconciles ApplicationSets: fetches their generators' inputs, runs the generators on a blocking thread, and proposes
+//! the changes to their Applications.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,39 +27,40 @@ use windlass_protocol::{
 use super::{Planner, made::Made};
 use crate::generator_trees::{self, Asked, Reference, Trees};
 
-/// Writes in one command.
+/// The maximum number of object writes in one Raft command.
 const WRITES_PER_COMMAND_MAX: usize = 100;
-/// A run of the generators may ask for what only its result names: once per level of nesting, and once more.
+/// The maximum number of generator runs per ApplicationSet and pass. Each level of nesting can reveal new inputs to
+/// fetch, and one more run produces the result.
 const ROUNDS_MAX: usize = 4;
 
 const REFRESH_POINTER: &str = "/metadata/annotations/argocd.argoproj.io~1application-set-refresh";
 
-/// What is remembered of a set between two passes.
+/// The planner's cached state for one ApplicationSet, kept between passes.
 #[derive(Debug, Default)]
 pub(super) struct SetSeen {
-    /// Of everything that went into the last run whose result was taken.
+    /// The digest of all inputs of the last generator run whose result was committed.
     fingerprint: Option<Digest>,
-    /// What the last run read.
+    /// The inputs that the last generator run requested.
     asked: Asked,
-    /// The shortest `requeueAfterSeconds` of its git generators.
+    /// The shortest `requeueAfterSeconds` of the ApplicationSet's Git generators.
     pub(super) period: Option<Duration>,
-    /// When its sources were last polled because of it.
+    /// The time at which this ApplicationSet last triggered a poll of its repositories.
     looked: Option<Instant>,
-    /// Since when a person waits for a refresh; also in milliseconds of wall time.
+    /// The start of a pending refresh request, as monotonic time and as wall-clock milliseconds.
     refreshing: Option<(Instant, u64)>,
     made: Made,
-    /// `metadata.generation` of the set in the last run.
+    /// The ApplicationSet's `metadata.generation` in the last committed run.
     generation: Option<u64>,
-    /// Since when one that is new waits for Git.
+    /// The time at which a new or modified ApplicationSet started waiting for a fresh Git poll.
     fresh: Option<Instant>,
-    /// Applications that it cannot make while somebody else has them.
+    /// The Applications that the ApplicationSet cannot create because another owner has an Application of that name.
     taken: Vec<ObjectKey>,
-    /// Bytes that the last run would have added, if the hub had no room for them.
+    /// The bytes that the last run would have added, if it failed on the hub-wide size limit.
     awaited_bytes: Option<usize>,
 }
 
 impl Planner {
-    /// Says whether there may be other Applications now.
+    /// Reconciles all ApplicationSets. Returns whether any Application may have been created, changed or deleted.
     pub(super) async fn plan_sets(&mut self, state: &Arc<State>, repositories: &Repositories) -> bool {
         let sets: Vec<(ObjectKey, Arc<ObjectRecord>)> = state
             .objects(Kind::ApplicationSet, None)
@@ -75,7 +77,7 @@ impl Planner {
         let (clusters, version) = self.known.views();
         let known: BTreeSet<&ObjectKey> = sets.iter().map(|(key, _)| key).collect();
         self.sets.retain(|key, _| known.contains(key));
-        // They say which submodules can be read.
+        // Credentials and projects determine which submodules a generator can read.
         let access = format!("{} {}", repositories.version, versions(state, Kind::AppProject));
         for (key, record) in &sets {
             let mut seen = self.sets.remove(key).unwrap_or_default();
@@ -84,10 +86,10 @@ impl Planner {
             let brake = brake_fingerprint(state, &value);
             let own = access::sets::own_clusters(state, &value, &clusters);
             let names = own.as_ref().map(|own| own.iter().map(|cluster| &cluster.name).collect::<Vec<_>>());
-            // It may take over what is being deleted, or make it once that is gone.
-            let stands =
+            // A conflicting Application can be adopted while it is being deleted, or created once it is gone.
+            let status =
                 |key: &ObjectKey| state.object(key).map_or('-', |record| if record.deleting { 'd' } else { 't' });
-            let free: String = seen.taken.iter().map(stands).collect();
+            let free: String = seen.taken.iter().map(status).collect();
             let fits = seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes));
             let text =
                 format!("{} {} {version} {brake} {free} {names:?} {access} {fits}", record.uid, record.generation);
@@ -99,7 +101,8 @@ impl Planner {
         wrote
     }
 
-    /// Generates a set again if anything that it depends on is new; says whether anything was proposed.
+    /// Runs an ApplicationSet's generators if any of their inputs has changed. Returns whether Applications may have
+    /// changed.
     async fn plan_set(
         &mut self,
         state: &Arc<State>,
@@ -129,7 +132,7 @@ impl Planner {
             return false;
         }
         let spec = parse::<ApplicationSetSpec>("spec", value.get("spec").unwrap_or(&serde_json::Value::Null));
-        // Objects are checked when they are written; only an older build could have let this through.
+        // Specs are validated on write, so only an older Windlass version could have stored an invalid one.
         let Ok(spec) = spec.map(|parsed| Arc::new(parsed.value)) else { return false };
         seen.period = windlass_generate::polling_seconds(&spec).map(Duration::from_secs);
         let mut settled = seen.made.settled(&self.noticed, record);
@@ -141,7 +144,7 @@ impl Planner {
                 (run, trees, settled)
             });
             let Ok((mut run, back, still)) = generating.await else {
-                tracing::error!(set = %key, "the generator ended");
+                tracing::error!(set = %key, "the ApplicationSet generator task ended abnormally");
                 return false;
             };
             (trees, settled) = (back, still);
@@ -167,7 +170,7 @@ impl Planner {
                 return false;
             }
         }
-        tracing::error!(set = %key, "the generators name new sources each time");
+        tracing::error!(set = %key, "ApplicationSet not generated: its generators need new revisions in every run");
         false
     }
 
@@ -175,7 +178,8 @@ impl Planner {
         capacity::has_room(self.generated_bytes, bytes, &self.set_limits)
     }
 
-    /// Fails a run whose Applications do not fit into the state. Returns the bytes that it needs if other sets could free them.
+    /// Marks a generator run as failed if its Applications would exceed the hub-wide size limit. In that case, returns
+    /// the bytes that it needs, which other ApplicationSets could free.
     fn reserve_room(&mut self, set: &ObjectKey, run: &mut GeneratorRun) -> Option<usize> {
         let stored = |name: &str| self.noticed.stored_bytes(&NamespacedName::new(set.name.namespace.as_str(), name));
         let growth = capacity::enforce(run, self.generated_bytes, stored, &self.set_limits);
@@ -186,7 +190,8 @@ impl Planner {
         None
     }
 
-    /// Proposes the difference; if everything was taken, gives what was made, and by how much that changes [`Noticed::owned`].
+    /// Proposes the changes from a generator run. If all were committed, returns the up-to-date Applications and the
+    /// wrapping difference that the writes make to [`Noticed::owned`].
     ///
     /// [`Noticed::owned`]: super::noticed::Noticed::owned
     async fn propose_set(
@@ -199,7 +204,7 @@ impl Planner {
     ) -> Option<(Made, u64)> {
         let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
         let (name, replica) = (key.clone(), self.replica.clone());
-        // Thousands of Applications are compared: not on a thread that answers the API.
+        // Comparing thousands of Applications is slow, so keep it off the threads that serve the API.
         let planning = tokio::task::spawn_blocking(move || {
             let new_uid = || replica.new_uid().unwrap_or_default();
             sets::plan(&state, &name, &set, &spec, &run, state.time_by(wall_clock()), new_uid)
@@ -207,10 +212,11 @@ impl Planner {
         let mut plan = planning.await.ok()?;
         *taken_by_others = std::mem::take(&mut plan.taken);
         let mut made = Made::of(&self.noticed, key, record, &mut plan);
-        // A set that changed meanwhile is generated again: nothing is taken away for what it said before.
+        // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated
+        // again.
         let (uid, revision) = (record.uid.clone(), Some(record.revision));
         let seen = Precondition::Object { key: key.clone(), uid, revision };
-        // What is new comes before anything is taken away: an Application that was renamed, or what it runs, may have moved to it.
+        // Create before deleting, because a renamed Application or its resources may have moved to a new Application.
         let is_new = |write: &Write| matches!(write, Write::Create { .. });
         let (new, changed): (Vec<Write>, Vec<Write>) = std::mem::take(&mut plan.writes).into_iter().partition(is_new);
         let (mut taken, mut more) = (true, 0_u64);
@@ -227,7 +233,8 @@ impl Planner {
         taken.then_some((made, more))
     }
 
-    /// Each command may be refused alone; counts what it changes of [`Noticed::owned`].
+    /// Proposes Application writes in batches, each of which can fail separately. Clears `taken` on a failure, and adds
+    /// the change in [`Noticed::owned`] to `more`.
     ///
     /// [`Noticed::owned`]: super::noticed::Noticed::owned
     async fn write_applications(
@@ -247,7 +254,7 @@ impl Planner {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%set, %error, "some Applications are not written; the next pass tries again");
+                    tracing::warn!(%set, %error, "failed to write generated Applications; the next planning pass will retry");
                     *taken = false;
                 }
             }
@@ -257,12 +264,13 @@ impl Planner {
     async fn propose_for(&self, seen: &Precondition, command: Command) -> bool {
         let proposed = self.replica.propose("hub", "applicationset", vec![seen.clone()], command).await;
         if let Err(error) = &proposed {
-            tracing::info!(%error, "a set has to be generated again");
+            tracing::info!(%error, "failed to commit the result of an ApplicationSet; it will be generated again");
         }
         proposed.is_ok()
     }
 
-    /// Adds the trees of references and their commits; says whether each is resolved, or known to be wrong.
+    /// Adds the trees of `references` to `trees`, and appends their commits or errors to `commits`. Returns `false` if
+    /// a poll is still pending.
     async fn add_trees(
         &mut self,
         references: Vec<Reference>,
@@ -274,7 +282,7 @@ impl Planner {
         let mut complete = true;
         for reference in references {
             let repository = reader.repository(&reference.0);
-            // Each is watched in every pass, also when another one holds the set up.
+            // Continue past a pending reference: each must be used in every pass, or its watch is dropped.
             let named = generator_trees::reference(&reference.1);
             let state = match since {
                 Some(since) => self.read_fresh(&repository, named, since).await.unwrap_or_default(),
@@ -299,7 +307,8 @@ impl Planner {
         complete
     }
 
-    /// Has the sources of a set polled when its generators or a person ask for it, and says when they have answered a person.
+    /// Triggers a poll of an ApplicationSet's sources when `requeueAfterSeconds` has passed or a refresh is requested.
+    /// Removes the refresh annotation once all sources have responded or the wait has timed out.
     async fn look(&mut self, key: &ObjectKey, record: &ObjectRecord, seen: &mut SetSeen, reader: &Reader) {
         let asked = record.value().pointer(REFRESH_POINTER).is_some();
         let due = seen.period.is_some_and(|period| seen.looked.is_none_or(|looked| looked.elapsed() >= period));
@@ -336,23 +345,24 @@ impl Planner {
     }
 }
 
-/// What the brake says may change while the set and its sources stay: an approval, another allowance, the budget of another hour.
+/// Returns a fingerprint of the deletion safeguard's inputs. They can change while the ApplicationSet and its sources
+/// do not: through an approval, a new limit, or the next hour's budget.
 fn brake_fingerprint(state: &State, set: &serde_json::Value) -> String {
     let annotation = |name: &str| json::text(set, &["metadata", "annotations", name]).to_owned();
     let withheld = annotation(WITHHELD_ANNOTATION);
     let hour = if withheld.is_empty() { 0 } else { state.meta().now.as_secs() / 3_600 };
-    // A pause holds moves.
+    // A pause also blocks moves, so resuming must trigger another run.
     let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
     format!("{:?} {withheld} {} {hour} {paused:?}", brake::Allowance::of(state, set), annotation(APPROVED_ANNOTATION))
 }
 
-/// What of the objects of a kind a run may have read.
+/// Returns a string that changes whenever an object of this kind is created, changed or deleted.
 fn versions(state: &State, kind: Kind) -> String {
     let newest = state.objects(kind, None).map(|(_, record)| record.revision.0).max().unwrap_or_default();
     format!("{kind:?} {} {newest}", state.objects(kind, None).count())
 }
 
-/// Groups writes so that each command stays within an entry.
+/// Splits writes into batches that each fit into one Raft log entry.
 fn chunks(writes: impl Iterator<Item = Write>) -> Vec<Vec<Write>> {
     let mut chunks: Vec<Vec<Write>> = Vec::new();
     let mut bytes = 0;

@@ -1,4 +1,5 @@
-//! Which references the planner watches: one receiver per (repository, ref), kept as long as somebody needs it.
+//! The planner's subscriptions to polled references: one per (repository, reference), kept as long as each pass uses
+//! it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +13,10 @@ use tokio::{
 };
 use windlass_source::{CommitId, Origin, RefState, Repository, Sources};
 
-/// Between two looks for the answer to a refresh.
+/// The delay before another pass while a request is waiting for a poll result.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// A repository or a chart, and the ref or version of it.
+/// Identifies a polled reference: the repository or chart, and its `targetRevision`.
 pub(super) type RefKey = (Origin, String);
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ pub(super) struct Watches {
 struct Watched {
     repository: Repository,
     state: watch::Receiver<RefState>,
-    /// When somebody last had it polled.
+    /// The time at which the planner last triggered a poll of this reference.
     asked: Option<Instant>,
     follower: tokio::task::AbortHandle,
 }
@@ -46,12 +47,12 @@ impl Watches {
         Self { sources, refs: BTreeMap::new(), used: BTreeSet::new(), changed: Arc::new(Notify::new()) }
     }
 
-    /// Waits until some reference has another commit or another error.
+    /// Waits until the commit or error of a watched reference changes, or another pass has been requested.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Asks for another pass soon: an answer of a source changes nothing that would wake the planner by itself.
+    /// Schedules another pass after a short delay. Use this when the awaited result may not wake the planner.
     pub(super) fn look_again(&self) {
         let changed = Arc::clone(&self.changed);
         tokio::spawn(async move {
@@ -60,12 +61,12 @@ impl Watches {
         });
     }
 
-    /// A pass begins: nothing is used yet.
+    /// Marks all references as unused at the start of a pass.
     pub(super) fn begin(&mut self) {
         self.used.clear();
     }
 
-    /// A pass ends: what it did not use is not watched any longer.
+    /// Unsubscribes from the references that this pass did not use.
     pub(super) fn end(&mut self) {
         let used = &self.used;
         self.refs.retain(|key, _| used.contains(key));
@@ -88,7 +89,7 @@ impl Watches {
         let state = self.sources.subscribe(repository, reference).await;
         let (changed, mut follow) = (Arc::clone(&self.changed), state.clone());
         let follower = tokio::spawn(async move {
-            // The first state may have come before this task runs.
+            // The first poll result may have arrived before this task started.
             changed.notify_one();
             while follow.changed().await.is_ok() {
                 changed.notify_one();
@@ -99,8 +100,8 @@ impl Watches {
         self.refs.insert(key, watched);
         now
     }
-    /// A reference as Git had it at `since` or later; `None` until a poll has told, whose end wakes the planner. Whoever asks meanwhile
-    /// shares the poll.
+    /// Returns the state of a reference from a poll that started at or after `since`. If there is none yet, triggers
+    /// one and returns `None`; the finished poll wakes the planner. Concurrent requests share the poll.
     pub(super) async fn read_since(
         &mut self,
         repository: &Repository,
@@ -110,7 +111,7 @@ impl Watches {
         let state = self.watch_ref(repository, reference).await;
         let read_at = state.read_at?;
         let watched = self.refs.get_mut(&(repository.origin(), reference.to_owned()))?;
-        // A commit id names the same for ever, and what cannot be polled says so for ever.
+        // A commit ID never changes, and neither does the error of a reference that cannot be polled.
         let is_fixed = CommitId::parse(reference).is_some() || watched.state.has_changed().is_err();
         if read_at >= since || is_fixed {
             return Some(state);

@@ -1,4 +1,4 @@
-//! Secrets and ConfigMaps that generators refer to, from the state; what was read is remembered, to notice when it changes.
+//! Reads the Secrets and ConfigMaps that generators refer to, and records their revisions in order to detect changes.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use windlass_protocol::{
 
 use super::Now;
 
-/// Where Secrets and ConfigMaps are.
+/// Gives provider queries access to the Secrets and ConfigMaps in the replicated state.
 #[derive(Debug)]
 pub(super) struct Objects {
     pub(super) now: Now,
@@ -26,7 +26,7 @@ pub(super) struct Objects {
     pub(super) labelled_only: bool,
 }
 
-/// Objects as they were read, absent ones included.
+/// The objects that a provider query read, each with its revision, or `None` if it did not exist.
 pub(super) type Seen = Vec<(ObjectKey, Option<StateRevision>)>;
 
 impl Objects {
@@ -34,14 +34,14 @@ impl Objects {
         Reading { objects: self, state: (self.now.0)(), seen: Mutex::default() }
     }
 
-    /// Whether one of these objects changed since.
+    /// Returns whether any object in `seen` has been created, changed or deleted since it was read.
     pub(super) fn differ(&self, seen: &Seen) -> bool {
         let state = (self.now.0)();
         seen.iter().any(|(key, revision)| state.object(key).map(|record| record.revision) != *revision)
     }
 }
 
-/// One look at the state.
+/// A snapshot of the state that records which objects are read from it.
 pub(super) struct Reading<'a> {
     objects: &'a Objects,
     state: Arc<State>,
@@ -77,7 +77,7 @@ impl Lookup for Reading<'_> {
         }
         let Some(value) = json::at(&secret, &["data", &reference.key]).and_then(Value::as_str) else { return Ok(None) };
         let text = STANDARD.decode(value).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-        text.map(Some).ok_or_else(|| problem(&format!("key {:?} is no text", reference.key)))
+        text.map(Some).ok_or_else(|| problem(&format!("the value of key {:?} is not valid UTF-8 text", reference.key)))
     }
 
     fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, ProviderError> {

@@ -1,4 +1,4 @@
-//! One question: asked, kept, asked again.
+//! The background task that polls one provider query and caches its result.
 
 use std::{
     sync::{
@@ -21,21 +21,23 @@ use windlass_hub_state::replica::wall_clock;
 
 use super::{Shared, objects::Seen};
 
-/// Between two askings, whatever wakes a question: events come in bursts.
+/// The minimum interval between two runs of a provider query, because webhook events come in bursts.
 const GAP_MIN: Duration = Duration::from_secs(1);
-/// After an event a question is asked once more: what a forge lists may be older than its events.
+/// The delay before a query that a webhook or refresh triggered is run once more. A provider's API can lag behind its
+/// webhooks.
 const SECOND_LOOK: Duration = Duration::from_secs(10);
-/// After the first failure; doubles up to the question's period.
+/// The delay after the first failure of a query. It doubles with each failure, up to the query's poll interval.
 const RETRY: Duration = Duration::from_secs(15);
-/// The longest that a server's rate limit is believed.
+/// The longest wait for a provider's rate limit to reset, whatever time the provider reports.
 const RATE_LIMIT_MAX: Duration = Duration::from_secs(3_600);
-/// Between two looks at the Secrets and ConfigMaps that were used.
+/// The interval between two checks for changes to the Secrets and ConfigMaps that a query used.
 const OBJECTS_PERIOD: Duration = Duration::from_secs(2);
 
-/// Numbers answers over all questions, so that one that begins anew is never taken for its predecessor.
+/// The next version number for a query result. It is global, so that a restarted query never repeats an earlier
+/// version.
 static VERSION: AtomicU64 = AtomicU64::new(1);
 
-/// A question that is followed. Ends when dropped.
+/// A handle to a provider query that is polled in the background. Dropping it stops the polling.
 #[derive(Debug)]
 pub(super) struct Question {
     pub(super) request: Request,
@@ -45,13 +47,13 @@ pub(super) struct Question {
     _memory: OwnedSemaphorePermit,
 }
 
-/// The newest answer; version 0 before the first.
+/// The version and the latest result of a provider query. The version is 0 before the first result.
 type Known = (u64, Result<Answer, ProviderError>);
 
 #[derive(Debug)]
 struct Signals {
     wake: Notify,
-    /// Wall time of the last answer or failure, in milliseconds.
+    /// The wall-clock time, in milliseconds, at which the query last succeeded or failed.
     answered_at: AtomicU64,
 }
 
@@ -77,14 +79,14 @@ impl Question {
         self.signals.answered_at.load(Ordering::Relaxed)
     }
 
-    /// Asks again at once.
+    /// Repeats the query immediately.
     pub(super) fn wake(&self) {
         self.signals.wake.notify_one();
     }
 }
 
 impl Shared {
-    /// Asks once.
+    /// Runs a provider query once. Returns its result, and the Secrets and ConfigMaps that it read.
     pub(super) async fn ask(&self, request: &Request) -> (Result<Answer, ProviderError>, Seen) {
         let reading = self.objects.read();
         let inquiry = Inquiry::new(request, &reading);
@@ -103,12 +105,12 @@ async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Know
     loop {
         let began = Instant::now();
         let (mut answer, mut seen) = shared.ask(&request).await;
-        // Something that is closed while pages are read can hide another entry. Fewer entries than before are believed only
-        // when they are seen twice, since each that is missing takes Applications away.
+        // A pull request that closes during pagination can hide another entry. A missing entry deletes Applications, so
+        // confirm a shorter result with a second query.
         if answer.as_ref().is_ok_and(|answer| answer.len() < entries) {
             (answer, seen) = shared.ask(&request).await;
         }
-        // The new answer replaces the previous one.
+        // Free the previous result's memory reservation first.
         drop(memory.take());
         let answer = answer.and_then(|answer| {
             memory = Some(shared.reserve(answer.iter().map(Size::of_map).sum::<Size>().memory)?);
@@ -118,22 +120,22 @@ async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Know
             Ok(answer) => (failures, entries) = (0, answer.len()),
             Err(error) => {
                 failures += 1;
-                tracing::warn!(namespace = request.namespace, %error, "a generator's question has no answer");
+                tracing::warn!(namespace = request.namespace, %error, "an ApplicationSet generator's query to its SCM provider or plugin failed");
             }
         }
         let mut pause = pause(&answer, failures, &request);
         if woken {
             pause = pause.min(SECOND_LOOK);
         }
-        let is_news = known.send_if_modified(|known| {
-            let is_news = known.1 != answer;
-            if is_news {
+        let is_changed = known.send_if_modified(|known| {
+            let is_changed = known.1 != answer;
+            if is_changed {
                 *known = (VERSION.fetch_add(1, Ordering::Relaxed), answer);
             }
-            is_news
+            is_changed
         });
         signals.answered_at.store(wall_clock().0, Ordering::Relaxed);
-        if is_news {
+        if is_changed {
             shared.changed.notify_one();
         }
         woken = tokio::select! {
@@ -145,7 +147,7 @@ async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Know
     }
 }
 
-/// Waits until an object that was read differs.
+/// Waits until one of the objects in `seen` changes.
 async fn changed(shared: &Shared, seen: &Seen) {
     if seen.is_empty() {
         return std::future::pending().await;
@@ -155,7 +157,8 @@ async fn changed(shared: &Shared, seen: &Seen) {
     }
 }
 
-/// How long the answer is good for.
+/// Returns the delay before a query is repeated: its poll interval, the time until a rate limit resets, or a backoff
+/// after a failure.
 fn pause(answer: &Result<Answer, ProviderError>, failures: u32, request: &Request) -> Duration {
     let period = Duration::from_secs(request.period_seconds);
     let milliseconds = |time: u64| Duration::from_millis(time).clamp(RETRY, RATE_LIMIT_MAX);
@@ -167,7 +170,7 @@ fn pause(answer: &Result<Answer, ProviderError>, failures: u32, request: &Reques
         Err(ProviderError::RateLimited { reset: Reset::After(time), .. }) => milliseconds(time.0),
         Err(_) => RETRY.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(period),
     };
-    // Up to a tenth more, always the same for one question: those of a server are not all asked at once.
+    // Add up to 10% of jitter, fixed per query, so that the queries to one server do not all run at once.
     let share = request.key().bytes().fold(0, u8::wrapping_add);
     pause + pause / 2560 * u32::from(share)
 }

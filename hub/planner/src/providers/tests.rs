@@ -1,4 +1,4 @@
-//! Questions to a server on this machine that answers as forges do, well and badly.
+//! Tests of provider queries against a fake SCM provider on loopback.
 
 mod forge;
 
@@ -24,10 +24,10 @@ use windlass_protocol::{
 use self::forge::{Forge, PULLS};
 use super::*;
 
-/// Longer than anything here takes.
+/// The timeout that turns a hanging test into a failure.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A state that tests write to.
+/// A replicated state that tests can write to.
 #[derive(Clone, Default)]
 struct Store(Arc<Mutex<(State, u128)>>);
 
@@ -81,10 +81,10 @@ impl Store {
 }
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, what).await.expect("in time")
+    tokio::time::timeout(PATIENCE, what).await.expect("the operation finishes before the timeout")
 }
 
-/// Asks once, as for a person.
+/// Runs a query once, as a preview does.
 async fn ask(providers: &Providers, request: &Request) -> Result<Answer, ProviderError> {
     soon(providers.now(request)).await
 }
@@ -94,7 +94,7 @@ fn numbers(answer: &Answer) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn answers_are_kept_and_asked_again_when_a_webhook_touches_them() {
+async fn results_are_cached_and_refreshed_by_a_webhook() {
     let forge = Forge::start().await;
     forge.pulls(&[1, 2]);
     let providers = Store::new().providers(ProviderSettings::default());
@@ -109,7 +109,7 @@ async fn answers_are_kept_and_asked_again_when_a_webhook_touches_them() {
     assert_eq!(versions[&request.key()], version);
     assert_eq!(forge.count(), 1);
 
-    // One is closed: it is gone only once two answers say so.
+    // A closed pull request is removed only after a second response confirms it.
     forge.pulls(&[2]);
     assert_eq!(providers.announce("acme/other", None), 0);
     assert_eq!(providers.announce("Acme/Shop", None), 1);
@@ -126,7 +126,7 @@ async fn answers_are_kept_and_asked_again_when_a_webhook_touches_them() {
     let error = providers.last(&request).1.unwrap_err();
     assert!(matches!(error, ProviderError::Unauthorized { .. }), "{error}");
 
-    // Nobody asks any longer.
+    // No ApplicationSet uses the query any more.
     providers.retain(&BTreeSet::new());
     assert_eq!(providers.announce("acme/shop", None), 0);
 }
@@ -150,7 +150,7 @@ async fn a_new_secret_is_tried_at_once() {
 }
 
 #[tokio::test]
-async fn a_failing_server_is_asked_three_times_and_a_refusing_one_once() {
+async fn server_errors_are_retried_and_client_errors_are_not() {
     let forge = Forge::start().await;
     let providers = Store::new().providers(ProviderSettings::default());
     for (status, times) in [(502, 3), (403, 1), (404, 1)] {
@@ -163,7 +163,7 @@ async fn a_failing_server_is_asked_three_times_and_a_refusing_one_once() {
 }
 
 #[tokio::test]
-async fn garbage_and_endless_answers_are_errors() {
+async fn malformed_and_oversized_responses_are_errors() {
     let forge = Forge::start().await;
     let providers = Store::new().providers(ProviderSettings::default());
     forge.set(PULLS, || "<html>maintenance</html>".into_response());
@@ -178,7 +178,7 @@ async fn garbage_and_endless_answers_are_errors() {
 }
 
 #[tokio::test]
-async fn a_plugin_has_the_time_that_its_config_map_gives() {
+async fn a_plugin_uses_the_timeout_from_its_config_map() {
     let forge = Forge::start().await;
     let store = Store::new();
     store.secret("argocd", "argocd-secret", "strong");
@@ -199,13 +199,13 @@ async fn a_plugin_has_the_time_that_its_config_map_gives() {
         Body::from_stream(futures::stream::pending::<Result<Vec<u8>, std::io::Error>>()).into_response()
     });
     let error = ask(&providers, &request).await.unwrap_err();
-    assert!(error.to_string().contains("no answer within 1 s"), "{error}");
+    assert!(error.to_string().contains("within 1 s"), "{error}");
     let asked = forge.asked.lock().unwrap();
     assert_eq!((asked.len(), &asked[0].1["authorization"]), (2, &"Bearer strong".parse().unwrap()));
 }
 
 #[tokio::test]
-async fn tokens_stay_with_their_server() {
+async fn tokens_are_not_sent_to_other_servers() {
     let (forge, other) = (Forge::start().await, Forge::start().await);
     let store = Store::new();
     store.secret("default", "scm", "s3cret");
@@ -224,7 +224,7 @@ async fn tokens_stay_with_their_server() {
 }
 
 #[tokio::test]
-async fn administrators_say_what_may_be_asked() {
+async fn settings_restrict_providers_and_secrets() {
     let forge = Forge::start().await;
     forge.pulls(&[1]);
     let store = Store::new();
@@ -237,12 +237,12 @@ async fn administrators_say_what_may_be_asked() {
     assert_eq!(numbers(&ask(&providers, &forge.request(None)).await.unwrap()), ["1"]);
     let error = ask(&providers, &forge.request(Some("scm"))).await.unwrap_err().to_string();
     assert!(error.contains("lacks the label"), "{error}");
-    // What clouds tell only their machines is no forge.
+    // Link-local and unspecified addresses are rejected before any connection is made.
     for address in ["169.254.169.254", "[fe80::1]", "[::ffff:169.254.169.254]", "2852039166", "0.0.0.0"] {
         let gitea = json!({"gitea": {"owner": "a", "repo": "b", "api": format!("http://{address}")}});
         let spec = serde_json::from_value::<PullRequestGenerator>(gitea).unwrap();
         let providers = store.providers(ProviderSettings::default());
         let error = ask(&providers, &Request::pull_requests("default", &spec)).await.unwrap_err().to_string();
-        assert!(error.contains("may not be asked"), "{address}: {error}");
+        assert!(error.contains("link-local"), "{address}: {error}");
     }
 }

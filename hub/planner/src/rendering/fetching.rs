@@ -1,4 +1,4 @@
-//! What a rendering needs from elsewhere, fetched with the credentials of repositories that the project permits.
+//! Fetches the remote resources and charts that a render needs, with the credentials that the project permits.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +10,22 @@ use windlass_source::{FetchedChart, Origin};
 
 use super::{NotRendered, Renderer};
 
-/// Charts from elsewhere in one rendering: the largest umbrella charts have some thirty.
+/// The maximum number of charts that one render may fetch. The largest umbrella charts have about thirty.
 const CHARTS_MAX: usize = 256;
 
-/// Charts that one rendering has asked for.
+/// The chart dependencies that have been fetched for one render.
 #[derive(Debug, Default)]
 pub(super) struct FetchedCharts {
-    /// Index of the source that asks now; `known` is of it alone.
+    /// The index of the source whose dependencies are being fetched. `known` covers only this source.
     source: usize,
     known: BTreeSet<ChartDependency>,
-    /// What they take in memory.
+    /// The memory use of the fetched charts of all sources.
     bytes: u64,
 }
 
 impl FetchedCharts {
-    /// Sources ask in their order, and two may want the same chart at the same path.
+    /// Switches to the dependencies of `source`. This clears `known`, because two sources can need the same chart at
+    /// the same path. Sources are processed in order.
     pub(super) fn begin(&mut self, source: usize) {
         if self.source < source {
             self.source = source;
@@ -34,8 +35,8 @@ impl FetchedCharts {
 }
 
 impl Renderer {
-    /// Fetches what a rendering needs, all of it within the time of one rendering. A clone that takes longer goes on by
-    /// itself, and a later look finds it.
+    /// Fetches and mounts the remote resources of a kustomization, within one render timeout in total. A slower clone
+    /// continues in the background, and a later pass uses its result.
     pub(super) async fn fetch(
         &self,
         application: &ToRender,
@@ -50,17 +51,18 @@ impl Renderer {
             let (reason, is_transient) = match fetched {
                 Ok(Ok(())) => continue,
                 Ok(Err(error)) => (error.to_string(), error.is_transient()),
-                Err(_) => ("it is still being fetched".to_owned(), true),
+                Err(_) => ("the download is still in progress".to_owned(), true),
             };
             return Err(NotRendered {
-                problems: vec![format!("a kustomization names {url:?}: {reason}")],
+                problems: vec![format!("failed to fetch the remote Kustomize resource {url:?}: {reason}")],
                 is_transient,
             });
         }
         Ok(())
     }
 
-    /// Puts charts where another one or a kustomization looks for them, as `helm dependency build` and `helm pull` do.
+    /// Fetches charts and mounts them where the parent chart or kustomization expects them, like `helm dependency
+    /// build` and `helm pull`.
     pub(super) async fn bring(
         &self,
         application: &ToRender,
@@ -70,10 +72,14 @@ impl Renderer {
         mounted: &mut Mounted,
     ) -> Result<(), NotRendered> {
         if let Some(other) = wanted.iter().find(|wanted| charts.known.contains(*wanted)) {
-            return Err(vec![format!("the dependency {} is a chart of another name", other.name)].into());
+            return Err(vec![format!(
+                "the chart that was fetched for dependency {} has a different name in its Chart.yaml",
+                other.name
+            )]
+            .into());
         }
         if charts.known.len() + wanted.len() > CHARTS_MAX {
-            return Err(vec![format!("more than {CHARTS_MAX} charts would have to be fetched for it")].into());
+            return Err(vec![format!("rendering would have to fetch more than {CHARTS_MAX} charts")].into());
         }
         let until = Instant::now() + self.patience.whole();
         for chart in wanted {
@@ -88,7 +94,10 @@ impl Renderer {
                     charts.bytes = charts.bytes.saturating_add(fetched.bytes);
                     if charts.bytes > self.limits.render_bytes {
                         let limit = self.limits.render_bytes;
-                        return Err(vec![format!("its charts exceed the limit `render_bytes` of {limit}")].into());
+                        return Err(vec![format!(
+                            "the fetched charts exceed the limit `render_bytes` of {limit} bytes"
+                        )]
+                        .into());
                     }
                     if chart.is_unpacked {
                         mounted.insert_tree(&place(&chart.name), fetched.files);
@@ -113,15 +122,16 @@ impl Renderer {
     ) -> Result<FetchedChart, NotRendered> {
         let name = &chart.name;
         let refuse = |reason: String, is_transient| {
-            let who = if chart.is_unpacked { "a kustomization names the chart" } else { "the chart depends on" };
-            NotRendered { problems: vec![format!("{who} {name} {version} from {written:?}: {reason}")], is_transient }
+            let kind = if chart.is_unpacked { "the kustomization's Helm chart" } else { "the chart dependency" };
+            let problem = format!("failed to fetch {kind} {name} {version} from {written:?}: {reason}");
+            NotRendered { problems: vec![problem], is_transient }
         };
         let unnamed = || refuse("no Helm repository of that name is registered".to_owned(), false);
         let url = repositories.url(written, &application.project).ok_or_else(unnamed)?;
         let origin = Origin { url: url.to_owned(), chart: name.clone(), ..Origin::default() };
         let repository = repositories.for_project(origin, &application.rules);
         let fetched = tokio::time::timeout_at(until, self.remotes.chart(&repository, version)).await;
-        let fetched = fetched.map_err(|_| refuse("it is still being fetched".to_owned(), true))?;
+        let fetched = fetched.map_err(|_| refuse("the download is still in progress".to_owned(), true))?;
         fetched.map_err(|error| refuse(error.to_string(), error.is_transient()))
     }
 }

@@ -1,15 +1,16 @@
-//! The results of earlier renderings, limited by their number and by their total size.
+//! A cache of render results, limited by the number of entries and by their total size.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_protocol::ids::Digest;
 
-/// One entry for each Application of the largest fleet.
+/// The maximum number of cached render results: one for each Application of the largest supported fleet.
 const ENTRIES_MAX: usize = 100_000;
-/// Room for [`ENTRIES_MAX`] entries of about 5 KiB. One entry can be far larger, since it lists every path that a rendering read.
+/// The maximum total size of the render cache, which fits [`ENTRIES_MAX`] entries of about 5 KiB. One entry can be far
+/// larger, since it lists every path that its render read.
 const BYTES_MAX: usize = 512 << 20;
 
-/// A cache by digest. It evicts in the order of the keys, which is random.
+/// A size-limited cache keyed by digest. It evicts in key order, which is effectively random.
 #[derive(Debug)]
 pub(super) struct Memo<T> {
     entries: BTreeMap<Digest, (Arc<T>, usize)>,

@@ -1,4 +1,5 @@
-//! How long a rendering may take: the less, the more of its project took too long, so that the rest of the fleet does not wait for them.
+//! Render timeouts per project. The more renders of a project time out, the shorter its timeout becomes, so that it
+//! cannot block the workers for other projects.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,22 +14,24 @@ use tokio::time::Instant;
 use windlass_protocol::ids::Digest;
 use windlass_render::{Entry, Remote, Tree, TreeError};
 
-/// So many Applications of a project may take all of their time; each further one halves it.
+/// The number of Applications in a project that may time out at the full timeout. After that, the project's timeout
+/// halves with each further one.
 const WHOLE: u32 = 2;
-/// Enough for nearly every rendering.
+/// The shortest render timeout. It is enough for almost every render.
 const SHORTEST: Duration = Duration::from_millis(100);
-/// After so long without another one a project has all its time again.
+/// The time without a timed-out render after which a project gets its full timeout back.
 const FORGIVEN: Duration = Duration::from_secs(600);
-/// Who was cut short gets so many times as much when it is tried again.
+/// The factor by which the timeout grows when a render that hit a reduced timeout is retried.
 const MORE: u32 = 4;
-/// Before the first of those attempts; each further one waits twice as long.
+/// The delay before the first retry of a render that hit a reduced timeout. It doubles with each retry.
 const AGAIN: Duration = Duration::from_secs(10);
-/// Between two of them that were cut short, a project waits for so many times what the first one took: the others need the workers.
+/// The pause in a project's retries after a retry times out, as a multiple of that retry's timeout. It keeps workers
+/// free for other projects.
 const REST: u32 = 5;
-/// Slow Applications that are named.
+/// The maximum number of slow Applications that an error message names.
 const NAMED_MAX: usize = 3;
 
-/// What is remembered of projects whose renderings took too long.
+/// Computes render timeouts from each project's recent history of timed-out renders.
 #[derive(Debug)]
 pub(super) struct Patience {
     whole: Duration,
@@ -37,14 +40,14 @@ pub(super) struct Patience {
 
 #[derive(Debug)]
 struct Overruns {
-    /// How often each Application took longer than it had.
+    /// The number of timed-out renders of each Application.
     by: BTreeMap<String, u32>,
-    /// Those that took longer than any may.
+    /// The Applications that exceeded even the full timeout.
     slow: BTreeSet<String>,
     last: Instant,
-    /// Renderings that were cut short.
+    /// The renders that hit a reduced timeout and are waiting for a retry.
     cut: BTreeMap<Digest, Cut>,
-    /// No other one that was cut short is tried again before.
+    /// The earliest time at which any of this project's timed-out renders may be retried.
     rested: Instant,
 }
 
@@ -56,7 +59,8 @@ struct Cut {
 }
 
 impl Overruns {
-    /// What counts for an Application: one that is slow again and again costs itself, and others once.
+    /// Returns the number of timeouts that count against `application`: all of its own, and one for each other
+    /// Application that timed out.
     fn count(&self, application: &str) -> u32 {
         let own = self.by.get(application).copied().unwrap_or_default();
         u32::try_from(self.by.len()).unwrap_or(u32::MAX).saturating_add(own.saturating_sub(1))
@@ -67,10 +71,10 @@ impl Overruns {
     }
 }
 
-/// A rendering that has to wait for its turn, since others of its project took too long.
+/// A render that is postponed because other renders in its project were too slow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PutOff {
-    /// Some of them.
+    /// The names of some of the Applications that exceeded the full timeout.
     pub(super) slow: Vec<String>,
     pub(super) wait: Duration,
 }
@@ -84,10 +88,10 @@ impl Patience {
         self.whole
     }
 
-    /// How long a rendering of a project may take now.
+    /// Returns the timeout for a render that starts now.
     ///
     /// # Errors
-    /// It was cut short a while ago, and its turn comes later.
+    /// Returns [`PutOff`] if this render hit a reduced timeout earlier and its retry is not due yet.
     pub(super) fn of(&self, project: &str, application: &str, rendering: &Digest) -> Result<Duration, PutOff> {
         let mut projects = self.projects();
         projects.retain(|_, overruns| overruns.last.elapsed() < FORGIVEN);
@@ -103,7 +107,8 @@ impl Patience {
         Ok(cut.had.saturating_mul(MORE).max(short).min(self.whole))
     }
 
-    /// Notes a rendering that took longer than it had; when it is tried again, if that was not all that any may have.
+    /// Records that a render exceeded its timeout `had`. Returns when it will be retried, or `None` if `had` was the
+    /// full timeout.
     pub(super) fn overran(&self, project: &str, application: &str, rendering: Digest, had: Duration) -> Option<PutOff> {
         let (mut projects, now) = (self.projects(), Instant::now());
         let begun =
@@ -126,7 +131,8 @@ impl Patience {
         Some(overruns.put_off(again))
     }
 
-    /// Notes a rendering that came to its end: it was none of the slow ones.
+    /// Records that a render finished in time. If it had only hit a reduced timeout before, it no longer counts against
+    /// its project.
     pub(super) fn ended(&self, project: &str, application: &str, rendering: &Digest) {
         if let Some(overruns) = self.projects().get_mut(project)
             && overruns.cut.remove(rendering).is_some()
@@ -141,7 +147,7 @@ impl Patience {
     }
 }
 
-/// A tree whose rendering ends soon after nobody waits for it any more.
+/// A tree that carries a cancellation flag, so that a render stops soon after its caller stops waiting.
 pub(super) struct Awaited {
     pub(super) tree: Arc<dyn Tree>,
     pub(super) given_up: Arc<AtomicBool>,
@@ -173,7 +179,7 @@ impl Tree for Awaited {
     }
 }
 
-/// Gives a rendering up when its waiter ends, however that happens.
+/// A guard that sets a render's cancellation flag when it is dropped.
 pub(super) struct Waiter(pub(super) Arc<AtomicBool>);
 
 impl Drop for Waiter {
@@ -192,7 +198,7 @@ mod tests {
         Digest::of(&index.to_le_bytes())
     }
 
-    /// So many Applications that never end are rendered; gives how long that took.
+    /// Simulates `count` Applications whose renders never finish. Returns the total worker time that they used.
     fn waste(patience: &Patience, count: u32) -> Duration {
         let mut waited = Duration::ZERO;
         for index in 0..count {
@@ -205,14 +211,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_project_of_slow_renderings_holds_the_others_up_for_a_minute() {
+    async fn a_project_of_slow_renders_delays_others_for_about_a_minute() {
         let patience = Patience::new(WHOLE_TIME);
         let first = waste(&patience, 300);
         assert!(first < Duration::from_secs(70), "{first:?}");
         assert_eq!(patience.of("other", "1", &rendering(1)), Ok(WHOLE_TIME));
         let PutOff { slow, wait } = patience.of("shop", "slow-299", &rendering(299)).unwrap_err();
         assert_eq!((slow, wait), (vec!["slow-000".to_owned(), "slow-001".to_owned()], AGAIN));
-        // They are tried again, and again hold up nobody for long.
+        // Their retries also use only a small part of the workers' time.
         let mut later = Duration::ZERO;
         for _ in 0..600 {
             tokio::time::advance(Duration::from_secs(1)).await;
@@ -224,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_large_chart_beside_slow_ones_soon_gets_its_time() {
+    async fn a_large_chart_among_slow_ones_soon_gets_enough_time() {
         let patience = Patience::new(WHOLE_TIME);
         waste(&patience, 8);
         let needs = Duration::from_secs(2);
@@ -241,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_slow_application_costs_the_others_of_its_project_nothing() {
+    async fn one_slow_application_does_not_reduce_the_timeout_of_others() {
         let patience = Patience::new(WHOLE_TIME);
         for commit in 0..20_u32 {
             let had = patience.of("shop", "slow", &rendering(commit)).unwrap();

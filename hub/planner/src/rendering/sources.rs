@@ -1,4 +1,5 @@
-//! The sources of an Application on their way to a rendering: what each names, and its files at a commit.
+//! The sources of an Application as inputs to a render: each source's repository and revision, and its files at a
+//! commit.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use windlass_source::{CommitId, Origin, Repository, SourceError, among_tags};
 
 use crate::generator_trees::reference;
 
-/// A reference of a repository, as a source or a request names it.
+/// A repository and an unresolved revision, from an Application source or a sync request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     pub repository: Repository,
@@ -18,12 +19,13 @@ pub struct Named {
 }
 
 impl Named {
-    /// What each source follows.
+    /// Returns the repository and `targetRevision` of each source of an Application.
     pub(crate) fn followed(application: &ToRender, repositories: &Repositories) -> Vec<Self> {
         Self::asked(application, &[], repositories)
     }
 
-    /// The same, with other revisions for those sources where one is given.
+    /// Returns the repository and revision of each source of an Application. A non-empty entry in `revisions` overrides
+    /// the source's `targetRevision`.
     pub fn asked(application: &ToRender, revisions: &[&str], repositories: &Repositories) -> Vec<Self> {
         let named = |(index, source): (usize, &ApplicationSource)| {
             let asked = revisions.get(index).copied().filter(|asked| !asked.is_empty());
@@ -38,14 +40,15 @@ impl Named {
         (self.repository.origin(), self.reference.clone())
     }
 
-    /// What was read for each, but the same for all that name the same: a push between two looks must not mix two commits.
+    /// Returns `read`, with all sources of the same repository and revision using the first one's value. A push between
+    /// two reads must not mix two commits in one render.
     pub fn agreed<T: Clone>(named: &[Self], read: &[T]) -> Vec<T> {
         let first = |one: &Self| named.iter().zip(read).find(|(other, _)| *other == one).map(|(_, read)| read.clone());
         named.iter().filter_map(first).collect()
     }
 }
 
-/// A source at a commit.
+/// The files of one Application source at a resolved commit.
 pub struct Opened {
     pub(crate) commit: CommitId,
     pub(super) tree: Arc<dyn Tree>,
@@ -58,10 +61,11 @@ impl std::fmt::Debug for Opened {
 }
 
 impl Opened {
-    /// Every source of an Application, those that are only referred to as well. Nothing is rendered from files that came another way.
+    /// Opens every source of an Application, including those that only provide a `ref`. This is the only way to get
+    /// files for a render, so signature checks cannot be bypassed.
     ///
     /// # Errors
-    /// Of the first one that cannot be had.
+    /// Returns the error of the first source that cannot be opened.
     pub async fn all(reader: &Reader, named: &[Named], commits: Vec<CommitId>) -> Result<Vec<Self>, SourceError> {
         let mut opened = Vec::with_capacity(commits.len());
         for (Named { repository, reference }, commit) in named.iter().zip(commits) {
@@ -72,7 +76,7 @@ impl Opened {
     }
 }
 
-/// The revision of a bundle that is rendered from these.
+/// Returns the revision string of a bundle that is rendered from these commits, one per source.
 pub fn revision<'a>(commits: impl IntoIterator<Item = &'a CommitId>) -> String {
     sources::join(commits.into_iter().map(CommitId::as_str))
 }

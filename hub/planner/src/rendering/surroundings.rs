@@ -1,4 +1,5 @@
-//! What an Application tells its manifests besides its source: who it is, what its cluster serves, and what is random in a chart.
+//! Builds the render inputs that do not come from an Application's source: its name and namespace, its cluster's
+//! version and APIs, and the time and random seed for charts.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -11,7 +12,8 @@ use windlass_render::{BuildEnvironment, Chance, Circumstances, Corrections};
 
 use crate::providers::Now;
 
-/// Certificates that a chart makes count from a day of the Application's life, and anew after this time: they would end otherwise.
+/// The interval at which the time that charts see advances, counted from the Application's creation. Certificates that
+/// a chart generates stay stable within it, and are then renewed so that they do not expire.
 const PERIOD: Duration = Duration::from_secs(180 * 24 * 60 * 60);
 
 pub struct Surroundings {
@@ -33,7 +35,8 @@ impl Surroundings {
         let chance = match self.sealer.templates() {
             Err(_) => Chance::None,
             Ok(secret) => {
-                // Another Application that takes over what runs there has the same passwords.
+                // Seed by cluster and namespace, so that an Application that takes over these resources generates the
+                // same passwords.
                 let place = format!("charts in {} {}", cluster.unwrap_or_default(), application.namespace());
                 let Digest(seed) = Digest::keyed(&secret, place.as_bytes());
                 Chance::Kept(Circumstances { now_millis: period(&state, name), seed })
@@ -56,14 +59,15 @@ impl Surroundings {
     }
 }
 
-/// What the agent of a cluster has told of it.
+/// Returns the `status.facts` that a cluster's agent has reported, such as its Kubernetes version and APIs.
 fn facts(state: &State, uid: &str) -> Option<Value> {
     let record = state.cluster(uid)?;
     let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?;
     json::at(&object.value(), &["status", "facts"]).cloned()
 }
 
-/// The beginning of the present period in the life of an Application.
+/// Returns the time that an Application's charts see, in Unix milliseconds: the start of the current `PERIOD` since its
+/// creation.
 fn period(state: &State, application: &windlass_protocol::ids::NamespacedName) -> i64 {
     let created = state
         .object(&ObjectKey::application(application))
@@ -75,7 +79,8 @@ fn period(state: &State, application: &windlass_protocol::ids::NamespacedName) -
     i64::try_from(created.0.saturating_add(begun)).unwrap_or(i64::MAX)
 }
 
-/// All of it that only charts see: what is rendered with something else may differ.
+/// Returns a digest of the render inputs that only Helm charts use: the Kubernetes version, API versions, time and
+/// random seed.
 pub(super) fn told(environment: &BuildEnvironment) -> Digest {
     let chance = match environment.chance {
         Chance::None => None,

@@ -1,4 +1,5 @@
-//! What a worker does for one Application: a look into the memo, or all of its sources rendered into one bundle.
+//! The work of a render worker for one Application: returns a cached result, or renders all its sources into one
+//! bundle.
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -21,7 +22,7 @@ pub(super) struct Work {
     pub(super) given_up: Arc<AtomicBool>,
 }
 
-/// One source, with all that it may read.
+/// One source of an Application, with the files and build environment that its render can read.
 #[derive(Clone)]
 pub(super) struct Part {
     source: ApplicationSource,
@@ -29,13 +30,13 @@ pub(super) struct Part {
     pub(super) tree: Mounted,
 }
 
-/// What a worker came to.
+/// The result of a render worker: a cached bundle or a newly rendered one.
 pub(super) enum Attempt {
     Known(Box<Rendering>),
     New(Box<Rendered>),
 }
 
-/// Rendered, and not stored yet.
+/// A newly rendered bundle that has not been stored yet.
 pub(super) struct Rendered {
     pub(super) key: Digest,
     pub(super) told: Option<Digest>,
@@ -43,7 +44,7 @@ pub(super) struct Rendered {
     pub(super) observed: Observed,
     pub(super) unreadable: Arc<[Vec<String>]>,
     pub(super) read: Arc<[ReadPaths]>,
-    /// Whether `read` is all of the trees that it depends on.
+    /// Whether the result depends only on the paths in `read`, and not on the commit ID.
     pub(super) depends: bool,
 }
 
@@ -96,14 +97,16 @@ impl Work {
 
     fn known(&self, key: &Digest) -> Option<Rendering> {
         let known = self.renderer.remembered(key)?;
-        let holds = |(part, read): (&Part, &ReadPaths)| {
+        let is_unchanged = |(part, read): (&Part, &ReadPaths)| {
             read.iter().all(|(path, id)| part.tree.object_id(path).is_ok_and(|now| now == *id))
         };
-        if known.told.is_some() && known.told != self.told() || !self.parts.iter().zip(known.read.iter()).all(holds) {
+        if known.told.is_some() && known.told != self.told()
+            || !self.parts.iter().zip(known.read.iter()).all(is_unchanged)
+        {
             return None;
         }
         let digest = known.observed.bundle.digest;
-        // A bundle that was never released may have been collected since.
+        // A bundle that was never rolled out may have been garbage-collected since.
         let lease = self.renderer.bundles.lease(&digest).ok()??;
         let observed =
             Observed { bundle: BundleRef { digest, revision: self.revision.clone() }, ..known.observed.clone() };
@@ -115,14 +118,14 @@ impl Work {
         })
     }
 
-    /// It is the same for all sources.
+    /// Returns the digest of the inputs that only Helm charts use. They are the same for all sources.
     fn told(&self) -> Option<Digest> {
         self.parts.first().map(|part| surroundings::told(&part.environment))
     }
 
-    /// Everything besides the trees that the output depends on, but for what only charts are told.
+    /// Returns the cache key: a digest of all render inputs except the files and the inputs that only Helm charts use.
     fn key(&self) -> Digest {
-        // With other names the same manifests are another bundle.
+        // With a different key for blob names, the same manifests have a different bundle digest.
         let mut text: Vec<u8> = self.renderer.bundles.naming().iter().flat_map(|naming| naming.0).collect();
         for part in &self.parts {
             text.extend(serde_json::to_vec(&part.source).unwrap_or_default());
@@ -144,7 +147,8 @@ impl Work {
 }
 
 impl Part {
-    /// Each source with its own commit, and the files of those that have a `ref` beside its own.
+    /// Returns the render input of each source: the files of its own commit, plus the files of all sources that have a
+    /// `ref`.
     pub(super) fn all(application: &ToRender, opened: &[Opened], environment: &BuildEnvironment) -> Vec<Self> {
         let sources = || application.sources.iter().zip(opened);
         let part = |(source, own): (&ApplicationSource, &Opened)| {
@@ -159,13 +163,13 @@ impl Part {
         sources().map(part).collect()
     }
 
-    /// Whether the commit itself may show in the output.
+    /// Returns whether the source uses `ARGOCD_APP_REVISION`, so that the commit ID can appear in the manifests.
     fn sees_commit(&self) -> bool {
         serde_json::to_string(&self.source).is_ok_and(|source| source.contains("ARGOCD_APP_REVISION"))
     }
 }
 
-/// A chart's own directory is the root of its tree, whatever `path` says beside it.
+/// Returns the source with `path` cleared if it is a chart, because a chart's directory is the root of its tree.
 fn placed(source: &ApplicationSource) -> ApplicationSource {
     let path = if source.chart.is_empty() { source.path.clone() } else { String::new() };
     ApplicationSource { path, ..source.clone() }

@@ -18,7 +18,7 @@ use windlass_protocol::resource::PullRequestGenerator;
 
 pub(crate) type Reply = Arc<dyn Fn() -> Response + Send + Sync>;
 
-/// A forge: answers by path and query, and what it was asked.
+/// A fake SCM provider. It responds according to the request's path and query, and records all requests.
 #[derive(Clone)]
 pub(crate) struct Forge {
     pub(crate) address: SocketAddr,
