@@ -1,17 +1,21 @@
-//! The resource API over HTTPS on loopback: lists of many Applications, and many watchers while many writes arrive.
+//! Benchmarks the resource API over HTTPS on loopback: large Application lists, and many watchers during many writes.
 //!
-//! `cargo bench -p windlass-hub --bench api` runs one hub in a process of its own, so that its memory is its own, fills it with
-//! 10,000 Applications of about 1.5 KiB, and lists them whole, compressed, in pages of 500 and as a table; then 1,000 watchers
-//! read while 1,000 writes a second arrive for ten seconds. A lag is the time from before the write is sent until its event is
-//! read, both in the client's process. The client shares the machine with the hub: its work is in the figures.
-//! The whole list is also asked for by somebody with 1,000 lines of policy, in turn with the admin, of whom nothing is checked.
-//! `WINDLASS_BENCH_{APPLICATIONS,ROUNDS,WATCHERS,WRITES,SECONDS}` change the sizes.
+//! `cargo bench -p windlass-hub --bench api` runs one hub in a separate process, so that its memory can be measured,
+//! and creates 10,000 Applications of about 1.5 KiB. It lists them in one response, compressed, in pages of 500 and as
+//! a table. It also compares the list time of a user with 1,000 lines of RBAC policy with that of the admin, who
+//! bypasses RBAC.
+//!
+//! Then 1,000 watchers read while 1,000 writes per second arrive for ten seconds. Lag is the time from just before a
+//! write is sent until its event is read, both measured in the client. The client shares the machine with the hub, so
+//! its work affects the results.
+//!
+//! Set `WINDLASS_BENCH_{APPLICATIONS,ROUNDS,WATCHERS,WRITES,SECONDS}` to change the sizes.
 
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::print_stdout,
-    reason = "a measurement that fails has nothing to say"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[allow(dead_code, reason = "another benchmark uses the rest")]
@@ -38,18 +42,18 @@ use windlass_protocol::resource::Kind;
 
 use self::stage::create;
 
-/// Set in the process that is the hub: the folder of the run.
+/// The environment variable that makes this binary run as the hub. Its value is the working directory.
 const HUB: &str = "WINDLASS_BENCH_HUB";
 const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/applications";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
-/// Each has ten lines of the policy.
+/// The number of AppProjects. Each has ten lines in the RBAC policy.
 const PROJECTS: u64 = 100;
-/// Objects that are written in turn.
+/// The number of ConfigMaps that the writers update in turn.
 const WRITTEN: u64 = 100;
-/// Writes under way at a time.
+/// The maximum number of concurrent writes.
 const WRITERS: usize = 64;
-/// Lags are counted in tenths of a millisecond, up to a minute.
+/// The number of buckets in the lag histogram. Each is 0.1 ms wide, so together they cover one minute.
 const BUCKETS: usize = 600_000;
 
 fn main() {
@@ -64,7 +68,7 @@ fn main() {
         permissions(&hub).await;
         watches(&hub).await;
     });
-    // Its input ends, and so does the hub.
+    // The hub exits when its stdin is closed.
     drop(hub.child.stdin.take());
     hub.child.wait().unwrap();
 }
@@ -74,7 +78,8 @@ fn size(name: &str, default: u64) -> u64 {
     text.ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// The hub's process: fills itself, says where it is, and serves until its input ends.
+/// Runs the hub process: creates the Applications, prints the address and admin token, and serves until stdin is
+/// closed.
 async fn hub(folder: &Path) {
     let config = stage::config(folder, Flags::default());
     let made = init::init(&config).await.unwrap();
@@ -108,7 +113,7 @@ fn application(index: u64) -> Value {
     })
 }
 
-/// The hub as its clients see it.
+/// The hub's child process and an HTTP client for its API.
 struct Hub {
     child: Child,
     client: Client,
@@ -135,12 +140,12 @@ impl Hub {
         self.client.get(format!("{}{path}", self.url)).bearer_auth(&self.token)
     }
 
-    /// A line of `/proc/PID/status` in MiB.
+    /// Returns a field of the hub's `/proc/PID/status`, in MiB.
     fn memory(&self, field: &str) -> u64 {
         stage::memory(self.child.id(), field)
     }
 
-    /// Lets the peak of memory begin anew.
+    /// Resets the kernel's record of the hub's peak memory use.
     fn forget_peak(&self) {
         fs::write(format!("/proc/{}/clear_refs", self.child.id()), "5").unwrap();
     }
@@ -191,7 +196,7 @@ async fn permissions(hub: &Hub) {
         .await;
         let actions = ["get", "create", "update", "delete", "sync", "rollback", "override", "action/*"];
         lines.extend(actions.map(|action| format!("p, role:{team}, applications, {action}, {team}/*, allow")));
-        // With a denial of `get`, no project can be judged as a whole.
+        // A rule that denies `get` forces the hub to check each Application instead of the whole project.
         let denied = if size("HIDING", 1) == 0 { "delete" } else { "*" };
         lines.extend([
             format!("p, role:{team}, applications, {denied}, {team}/vault-*, deny"),
@@ -213,14 +218,14 @@ async fn permissions(hub: &Hub) {
     let mut ratios = Vec::new();
     let token = made.get("token").and_then(Value::as_str).unwrap();
     for round in 0..size("ROUNDS", 101) {
-        // Neither is always the first.
+        // Alternate the order, so that it favours neither user.
         let (admin, ann) = if round % 2 == 0 {
             (list(&hub.token).await, list(token).await)
         } else {
             let ann = list(token).await;
             (list(&hub.token).await, ann)
         };
-        assert!(ann.1 > admin.1 / 10 * 9, "she gets all of them");
+        assert!(ann.1 > admin.1 / 10 * 9, "the user must be able to list all Applications");
         ratios.push(ann.0 / admin.0);
     }
     ratios.sort_by(f64::total_cmp);
@@ -231,14 +236,14 @@ async fn permissions(hub: &Hub) {
     );
 }
 
-/// `metadata.continue`, which stands before the items.
+/// Returns `metadata.continue` of a list response. The field precedes the items, so only the first KiB is searched.
 fn continued(body: &[u8]) -> String {
     let head = String::from_utf8_lossy(body.get(..1024.min(body.len())).unwrap());
     let found = head.split_once("\"continue\":\"").and_then(|(_, rest)| rest.split_once('"'));
     found.map(|(token, _)| token.to_owned()).unwrap_or_default()
 }
 
-/// What the watchers have seen.
+/// Statistics of the events that all watchers have received.
 struct Seen {
     begun: Instant,
     events: AtomicU64,
@@ -320,8 +325,8 @@ async fn read(response: reqwest::Response, seen: Arc<Seen>) {
 }
 
 impl Seen {
-    /// A quantile of the lags, in milliseconds.
-    #[allow(clippy::cast_precision_loss, reason = "for people")]
+    /// Returns a quantile of the lag histogram, in milliseconds.
+    #[allow(clippy::cast_precision_loss, reason = "the result is only printed")]
     fn lag(&self, quantile: f64) -> f64 {
         let total: u64 = self.lags.iter().map(|bucket| bucket.load(Relaxed)).sum();
         let mut passed = 0;

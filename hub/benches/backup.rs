@@ -1,12 +1,13 @@
-//! Backup and restore of a large group: time, size and peak memory.
+//! Measures the time, file size and peak memory of a large backup and its restore.
 //!
-//! `cargo bench -p windlass-hub --bench backup` makes 10,000 Applications on 1,000 clusters, each with a bundle of its own (a
-//! Deployment of 2 KiB, a ConfigMap of 4 KiB, a Secret), as State and blobs; no network, no Git. The clock of a backup starts
-//! before the picture is taken and stops when the file is synced; that of a verification and of a restore covers the whole
-//! file. The restore runs in a process of its own, so that its peak memory is its own. `WINDLASS_BENCH_APPLICATIONS=100000`
-//! makes ten times as many.
+//! `cargo bench -p windlass-hub --bench backup` builds the state and blobs of 10,000 Applications on 1,000 clusters,
+//! without network or Git. Each Application has its own bundle: a 2 KiB Deployment, a 4 KiB ConfigMap and a Secret. The
+//! backup is timed from before the state is captured until the file is synced. Verification and restore are timed over
+//! the whole file. The restore runs in a separate process, so that its peak memory can be measured.
+//!
+//! Set `WINDLASS_BENCH_APPLICATIONS=100000` for ten times as many Applications.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a measurement that fails has nothing to say")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints its results and panics on failure")]
 
 use std::{
     fs::{self, File, Permissions},
@@ -41,9 +42,9 @@ use windlass_store::blobs::{BlobOptions, BlobStore};
 use windlass_transport::identity::{KeyMaterial, TrustDomain, TrustDomainName, Validity};
 
 const NOW: Millis = Millis::from_secs(1_767_323_045);
-/// Applications proposed at a time, as the planner does.
+/// The number of Applications per command, which matches the planner's batches.
 const BATCH: usize = 250;
-/// Set in the process that restores: the folder of the run.
+/// The environment variable that makes this binary run the restore. Its value is the working directory.
 const RESTORE: &str = "WINDLASS_BENCH_RESTORE";
 
 fn main() {
@@ -183,7 +184,8 @@ fn change(name: &str, cluster: &str, target: BundleRef) -> TargetChange {
     }
 }
 
-/// Three manifests that no other Application shares; the text is as hard to compress as hexadecimal digits are.
+/// Returns three manifests that are unique to the Application `name`. They are padded with hex digits to limit
+/// compression.
 fn manifests(name: &str) -> [Value; 3] {
     let noise = |count: usize| -> String {
         let mut text = String::new();
@@ -227,7 +229,7 @@ fn blob_mib(bundles: &Bundles) -> u64 {
     bundles.blobs().usage().bytes >> 20
 }
 
-/// A line of this process' status, in MiB.
+/// Returns a field of `/proc/self/status`, in MiB.
 fn memory_mib(name: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default();

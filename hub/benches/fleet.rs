@@ -1,19 +1,19 @@
-//! One ApplicationSet for 10,000 clusters: from a commit to what every cluster is to run.
+//! Measures how long one ApplicationSet for 10,000 clusters takes from a commit to every cluster's desired state.
 //!
-//! `cargo bench -p windlass-hub --bench fleet` starts one hub with its store and its blobs on disk, and a Git server with a directory
-//! for each cluster and one that all share; the repository is cloned before anything is measured. Then it measures, from the moment
-//! that the hub is told of something new until the state names the new manifests of the last cluster (they are synced to disk before):
+//! `cargo bench -p windlass-hub --bench fleet` starts one hub with its store and blobs on disk. A Git server has one
+//! directory per cluster and one shared base, and is cloned before measuring starts. Each case is timed from notifying
+//! the hub until the state references the last cluster's new manifests, which are synced to disk by then:
 //!
-//! - *set*: the ApplicationSet is written; every Application is generated, rendered and proposed;
-//! - *shared*: a commit changes what all of them include;
-//! - *one*: a commit changes the directory of one cluster, nine times; with all that follows until the hub is quiet again;
-//! - *label*: one cluster gets another label, which its Application uses; measured in the same way.
+//! - *set*: the ApplicationSet is created, and every Application is generated, rendered and proposed.
+//! - *shared*: a commit changes the base that all Applications include.
+//! - *one*: a commit changes the directory of one cluster, nine times. Timing continues until the hub is idle.
+//! - *label*: a cluster label that its Application uses changes. Timing continues until the hub is idle.
 //!
-//! Commits are announced by webhook, and fetched. Meanwhile, in the first two, one client reads an Application and writes a ConfigMap
-//! again and again, to see whether planning holds the API up. CPU is that of the whole process with that client, without `git`.
-//! `WINDLASS_BENCH_CLUSTERS` changes the size.
+//! Commits are announced by webhook and then fetched. During the first two cases, a client repeatedly reads an
+//! Application and writes a ConfigMap to show whether planning delays the API. CPU time covers the whole process,
+//! including that client but not `git`. Set `WINDLASS_BENCH_CLUSTERS` to change the size.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a measurement that fails has nothing to say")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints its results and panics on failure")]
 
 #[allow(dead_code, clippy::indexing_slicing, reason = "the tests of the sources use all of it, as tests do")]
 #[path = "../source/src/tests/fixture.rs"]
@@ -48,13 +48,13 @@ use windlass_source::{CommitId, RefState, Repository, SourceConfig, Sources};
 
 use self::stage::{Times, create, memory};
 
-/// Commits to one cluster's directory: what the hub does on a period falls into some of them.
+/// The number of single-cluster commits. Several are measured because the hub's periodic tasks affect some of them.
 const ROUNDS: usize = 9;
-/// Longer than any budget.
+/// The timeout of each wait, which is longer than any performance target.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// What the webhook proves itself with.
+/// The shared secret that authenticates webhook requests.
 const SECRET: &str = "bench";
-/// Between two requests of the client.
+/// The pause between the background client's requests, and between checks of the state.
 const PAUSE: Duration = Duration::from_millis(10);
 
 fn main() {
@@ -124,7 +124,7 @@ async fn run(count: usize) {
 struct Bench {
     node: Node,
     api: Api,
-    /// Of the repository.
+    /// The URL of the Git repository.
     url: String,
 }
 
@@ -135,13 +135,13 @@ struct Api {
     token: Arc<str>,
 }
 
-/// Somebody who works while the hub plans.
+/// A background client that sends API requests while the hub is planning.
 struct Busy {
     stop: CancellationToken,
     task: tokio::task::JoinHandle<(Times, Times)>,
 }
 
-/// What one change takes.
+/// The clock, CPU time and command count at the start of a measurement.
 struct Measure {
     began: Instant,
     cpu: Duration,
@@ -153,7 +153,7 @@ impl Bench {
         let secret = folder.join("webhook");
         fs::write(&secret, SECRET).unwrap();
         let config = stage::config(folder, Flags { webhook_secret_file: Some(secret), ..Flags::default() });
-        // Only the webhook makes it look.
+        // Poll so rarely that only the webhook triggers a fetch.
         let config = Config { git_poll: PATIENCE, ..config };
         let made = init::init(&config).await.unwrap();
         let node = Node::start(&config).await.unwrap();
@@ -166,7 +166,7 @@ impl Bench {
         self.node.replica.propose("bench", "bench", Vec::new(), Command::Write { writes: vec![write] }).await.unwrap();
     }
 
-    /// Says that something was pushed.
+    /// Sends a push webhook to the hub.
     async fn push(&self) {
         let body = json!({"ref": "refs/heads/main", "project": {"git_http_url": self.url}});
         let request = self.api.client.post(format!("{}/api/webhook", self.api.url));
@@ -174,20 +174,20 @@ impl Bench {
         request.body(body.to_string()).send().await.unwrap().error_for_status().unwrap();
     }
 
-    /// Waits until the state is as it should be.
+    /// Waits until `done` returns true for the hub's state.
     async fn until(&self, done: impl Fn(&State) -> bool) {
         let mut revision = self.node.replica.live().revision();
         let reached = async {
             while !done(&self.node.replica.state()) {
                 revision.changed().await.unwrap();
-                // Looking must not be what is measured.
+                // Check rarely, so that the checks do not distort the measurement.
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        tokio::time::timeout(PATIENCE, reached).await.expect("the fleet is never planned");
+        tokio::time::timeout(PATIENCE, reached).await.expect("timed out waiting for the hub to plan the change");
     }
 
-    /// Lets what follows from a change end: it belongs to the change.
+    /// Waits until the process is idle, so that follow-up work is included in the measurement.
     async fn settle(&self) {
         loop {
             let before = cpu();
@@ -214,7 +214,7 @@ impl Bench {
         println!("{what:8} {took:7.3} s, {:8.1} ms of CPU, {commands} commands, {memory} MiB resident", cpu * 1e3);
     }
 
-    /// Reads an Application and writes a ConfigMap in turn, until it is to tell.
+    /// Starts a client that alternately reads an Application and writes a ConfigMap until it is stopped.
     async fn client(&self) -> Busy {
         let (api, stop) = (self.api.clone(), CancellationToken::new());
         api.write(true).await;
@@ -286,7 +286,7 @@ async fn clusters(node: &Node, count: usize) {
     }
 }
 
-/// An Application that makes the hub know the repository.
+/// Returns an Application that makes the hub clone the repository before measuring starts.
 fn first(url: &str) -> Value {
     json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
@@ -321,7 +321,7 @@ fn set(url: &str) -> Value {
     })
 }
 
-/// A directory for each cluster over one that they share.
+/// Commits a shared Kustomize base and one overlay directory per cluster.
 fn fill(work: &fixture::Work, count: usize) {
     work.write("base/kustomization.yaml", "resources: [shared.yaml]\n");
     work.write("base/shared.yaml", shared("one"));
@@ -346,7 +346,7 @@ fn own(index: usize, version: &str) -> String {
     )
 }
 
-/// CPU time of all threads of this process so far; those of ended threads count too.
+/// Returns the CPU time that this process has used, including threads that have exited.
 fn cpu() -> Duration {
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let (_, fields) = stat.rsplit_once(')').unwrap();

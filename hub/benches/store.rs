@@ -1,14 +1,15 @@
-//! What durable writes and snapshots cost, beside what this disk allows:
+//! Measures the cost of durable writes and snapshots, compared with the raw speed of the disk.
 //!
 //! ```text
 //! cargo bench -p windlass-hub --bench store
 //! cargo bench -p windlass-hub --bench store -- 1000 10000     clusters, Applications
 //! ```
 //!
-//! Writes: the clock starts before the first proposal and ends with the last answer; each answer means applied and
-//! synced on the one node. Beside it, 4 KiB appended and synced, one at a time, on the same disk in the same run.
-//! Snapshots: 10,000 Clusters and 100,000 Applications, written, verified and restored through the same code as in a
-//! hub; memory is the resident set of this process.
+//! Writes are timed from the first proposal to the last response. A response means that the entry was synced and
+//! applied on the single node. The baseline appends and syncs 4 KiB at a time on the same disk in the same run.
+//!
+//! The snapshot of 10,000 Clusters and 100,000 Applications is written, verified and restored by the hub's own code.
+//! Memory is the resident set of this process.
 
 #![allow(
     clippy::unwrap_used,
@@ -49,7 +50,7 @@ fn main() {
     snapshots(clusters, applications);
 }
 
-/// Applies nothing: the log is what is measured.
+/// A state machine that only counts entries, so that the benchmark measures the Raft log alone.
 #[derive(Default)]
 struct Count(AtomicU64);
 
@@ -213,7 +214,7 @@ fn apply(live: &LiveState, number: u64, command: Command) {
     assert!(live.state().meta().revision.0 > number, "batch {number} was refused");
 }
 
-/// Resident now and at most, in MiB.
+/// Returns the current and the peak resident memory of this process, in MiB.
 fn memory_mib() -> (u64, u64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let field = |name: &str| {

@@ -1,4 +1,4 @@
-//! Puts the API over this node: its [`Backend`] is made of the blobs, Git, the agents' sessions, keys and backups here.
+//! Implements the API server's [`Backend`] trait with this hub's blobs, Git sources, agent sessions, keys and backups.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -53,7 +53,7 @@ use crate::{
     gateway::{Questions, Registry, new_join_token},
 };
 
-/// The parts of this node that answer the API.
+/// The components of this hub that the API server uses to handle requests.
 #[derive(Debug)]
 pub(crate) struct NodeBackend {
     pub(crate) replica: Replica,
@@ -64,7 +64,7 @@ pub(crate) struct NodeBackend {
     pub(crate) sealer: Arc<Sealer>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) trust: Arc<Trust>,
-    /// Where agents find this hub, while the state names no addresses.
+    /// This hub's addresses for agents, used until the replicated state lists hub addresses.
     pub(crate) hubs: Vec<String>,
     pub(crate) webhook_secret: Option<Vec<u8>>,
     pub(crate) backups: BackupDesk,
@@ -72,26 +72,29 @@ pub(crate) struct NodeBackend {
 }
 
 impl NodeBackend {
-    /// What webhooks hasten.
+    /// Returns the Git and SCM provider pollers, which a webhook can trigger immediately.
     pub(crate) fn polls(&self) -> Polls {
         Polls { sources: self.sources.clone(), providers: self.providers.clone() }
     }
 
-    /// Where agents find the hubs.
+    /// Returns the hub addresses that agents should connect to.
     fn hubs(&self) -> Vec<String> {
         let known = self.replica.state().hub_addresses();
         if known.is_empty() { self.hubs.clone() } else { known }
     }
 }
 
-/// The API over this node.
+/// Builds the API server of this hub, with the request limits from `config`.
 pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backend: Arc<NodeBackend>) -> ApiServer {
     let Limits { requests, watches, object_bytes, .. } = config.limits;
     if object_bytes > OBJECT_BYTES_MAX {
-        tracing::warn!(limit = OBJECT_BYTES_MAX, "limits.object_bytes is more than an entry of the log takes");
+        tracing::warn!(
+            limit = OBJECT_BYTES_MAX,
+            "limits.object_bytes exceeds the size of a Raft log entry; using the maximum instead"
+        );
     }
     let object_bytes = object_bytes.min(OBJECT_BYTES_MAX);
-    // Nobody takes all places.
+    // The per-account limits keep one account from using all request and watch slots.
     let limits = ApiLimits {
         in_flight: requests,
         in_flight_per_account: (requests.saturating_mul(3) / 4).max(1),
@@ -112,6 +115,16 @@ pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backen
     })
 }
 
+fn log_webhook(event: &Event) {
+    match event {
+        Event::Ping => {}
+        Event::Push(push) => {
+            tracing::info!(urls = push.urls.join(", "), reference = push.reference, "received a push webhook");
+        }
+        Event::PullRequest(pull) => tracing::info!(repository = pull.repository, "received a pull request webhook"),
+    }
+}
+
 fn preview_error(error: &GenerateError) -> BackendError {
     match error.cause.innermost() {
         GenerateCause::Interrupted(reason) => BackendError::Unavailable(reason.to_string()),
@@ -119,7 +132,7 @@ fn preview_error(error: &GenerateError) -> BackendError {
     }
 }
 
-/// Returns an `ApplicationList` as JSON. Each Application is freed once it is written, so that they never exist twice.
+/// Returns an `ApplicationList` as JSON. Each Application is freed once it is serialized, to limit peak memory.
 fn application_list(applications: Vec<Generated>) -> String {
     let mut list = String::from(
         r#"{"apiVersion":"argoproj.io/v1alpha1","kind":"ApplicationList","metadata":{"resourceVersion":""},"items":["#,
@@ -152,7 +165,8 @@ impl Backend for NodeBackend {
             let state = self.replica.state();
             let assignment = state.assignment(application).ok_or_else(|| {
                 BackendError::NotFound(format!(
-                    "{application} has no rendered manifests: see its conditions, or wait if it is new"
+                    "Application {application} has no rendered manifests: check its conditions, or wait if it was \
+                     just created"
                 ))
             })?;
             let Some(target) = assignment.target.clone() else { return Ok(Vec::new()) };
@@ -183,7 +197,7 @@ impl Backend for NodeBackend {
             let named = Named::asked(&render, &asked, &repositories);
             let mut commits = Vec::new();
             for Named { repository, reference } in &named {
-                // A first fetch may take long; a server that says nothing is told from that by a question of its own.
+                // A first fetch may take a long time, so check separately that the server responds at all.
                 self.sources.check(repository).await.map_err(git)?;
                 commits.push(self.sources.resolve(repository, reference).await.map_err(git)?);
             }
@@ -195,7 +209,7 @@ impl Backend for NodeBackend {
             .await
             .map_err(git)?;
             let rendering = self.renderer.render(&render, &opened, &repositories).await;
-            // Its lease keeps the bundle until it was read.
+            // `rendering` has a lease that protects the bundle from garbage collection until it is read.
             let rendering = rendering.map_err(|refused| BackendError::Invalid(refused.problems.join("; ")))?;
             let finished = render.finish(Ok(rendering.observed.clone()));
             let errors =
@@ -258,7 +272,7 @@ impl Backend for NodeBackend {
                 let (run, back) = generating.await.map_err(|error| BackendError::Internal(error.to_string()))?;
                 trees = back;
                 let asked = trees.take_asked();
-                // Each round has more trees, and their number is bounded.
+                // The loop ends because each round adds Git trees, and their number is limited.
                 let missing = trees.missing(&asked);
                 if missing.is_empty() {
                     break run;
@@ -296,7 +310,9 @@ impl Backend for NodeBackend {
     fn deliver_webhook(&self, headers: HeaderMap, body: Bytes) -> BoxFuture<'_, Result<String, BackendError>> {
         Box::pin(async move {
             let Some(secret) = &self.webhook_secret else {
-                return Err(BackendError::NotFound("no webhook secret is configured: webhook_secret_file".to_owned()));
+                return Err(BackendError::NotFound(
+                    "webhooks are disabled: set webhook_secret_file in the hub's configuration".to_owned(),
+                ));
             };
             let received = webhook::receive(secret, &headers, &body);
             if let Err(ignored @ WebhookError::Event(_)) = &received {
@@ -311,10 +327,10 @@ impl Backend for NodeBackend {
             if event == Event::Ping {
                 return Ok("pong".to_owned());
             }
-            tracing::info!(?event, "change announced by webhook");
+            log_webhook(&event);
             match self.polls().announce(&self.replica, event).await {
-                Ok(Some(polls)) => Ok(format!("{polls} sources are polled now")),
-                Ok(None) => Ok("the leader polls now".to_owned()),
+                Ok(Some(polls)) => Ok(format!("triggered an immediate poll of {polls} sources")),
+                Ok(None) => Ok("triggered an immediate poll on the leader hub".to_owned()),
                 Err(unheard) => Err(BackendError::Unavailable(unheard.to_string())),
             }
         })

@@ -1,16 +1,17 @@
-//! Applications that the hub syncs to its own API: app-of-apps. The engine that runs in every agent runs here too, on the leader,
-//! with this node's state as its cluster.
+//! Syncs app-of-apps Applications, whose resources are objects in the hub's own API.
 //!
-//! Level-triggered: changes of objects come as effects, everything else is read afresh. What must outlive a leader (inventory, the
-//! operation under way) is in the state; the next leader goes on from there, under a higher incarnation that makes this one's late
-//! words void.
+//! The leader runs the same sync engine as an agent, and uses the replicated state as the target cluster. Object
+//! changes arrive as effects of applied commands, and everything else is read from the current state.
 //!
-//! | file | part |
+//! The resource inventory and the running operation are stored in the replicated state. A new leader resumes from them
+//! with a higher incarnation number, so late reports from the previous leader are rejected.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | `compare` | what differs, for people |
-//! | `slot` | the machine of one Application, and its reports |
-//! | `port` | the hub's API as a cluster |
-//! | `part` | what the agent of `in-cluster` does of the same Application, wave by wave |
+//! | `compare` | Read-only comparison of desired and live objects, for API requests |
+//! | `slot` | The reconciler of one Application, and its status reports |
+//! | `port` | The adapter that presents the hub's API to the engine as a cluster |
+//! | `part` | The resources of the same Application that the `in-cluster` agent applies, wave by wave |
 
 mod compare;
 mod part;
@@ -45,16 +46,16 @@ use self::slot::Slot;
 
 pub(crate) use self::{compare::compare, port::Port};
 
-/// Signals within this time share a pass.
+/// The delay after a state change, so that a burst of changes is handled in one pass.
 const GATHER: Duration = Duration::from_millis(10);
-/// Between two looks without a signal.
+/// The interval at which assignments are reloaded even if no change was signalled.
 const PERIOD: Millis = Millis::from_secs(30);
-/// Before what could not be proposed is tried again, and before a new leader looks again whether there is anything to sync.
+/// The delay before a failed status report is retried, and between a new leader's checks for Applications to sync.
 const RETRY: Millis = Millis::from_secs(1);
-/// Machines at work at a time.
+/// The maximum number of Applications that are reconciled concurrently.
 const AT_WORK: usize = 8;
 
-/// Syncs while this node leads, until shutdown.
+/// Syncs app-of-apps Applications whenever this hub is the leader, until shutdown.
 pub(crate) async fn sync_parents(port: Port, shutdown: CancellationToken) {
     let mut effects = port.replica.live().effects();
     let mut status = port.replica.raft().status();
@@ -95,7 +96,7 @@ pub(crate) async fn sync_parents(port: Port, shutdown: CancellationToken) {
     }
 }
 
-/// Monotonic time that can be shown.
+/// A monotonic clock that starts at the wall-clock time, so that its readings can be displayed as timestamps.
 #[derive(Clone, Copy, Debug)]
 struct Clock {
     wall: Millis,
@@ -108,7 +109,7 @@ impl Clock {
     }
 }
 
-/// All machines of a leader.
+/// The reconcilers of all app-of-apps Applications. It exists only while this hub is the leader.
 #[derive(Debug)]
 struct Syncer {
     port: Port,
@@ -117,13 +118,14 @@ struct Syncer {
     incarnation: Incarnation,
     receipts: ReceiptSeq,
     slots: BTreeMap<(NamespacedName, String), Slot>,
-    /// Assignments may have changed.
+    /// Whether the assignments may have changed and must be reloaded in the next pass.
     assigned: bool,
     look_at: Millis,
 }
 
 impl Syncer {
-    /// Takes over from the leader before; `None` while there is nothing to sync, or another hub leads.
+    /// Takes over syncing from the previous leader. Returns `None` if there is nothing to sync or the takeover was not
+    /// committed.
     async fn begin(port: &Port) -> Option<Self> {
         let known = port.replica.state().cluster(app_of_apps::CLUSTER)?.incarnation;
         let clock = Clock { wall: wall_clock(), start: Instant::now() };
@@ -138,21 +140,23 @@ impl Syncer {
             look_at: clock.now(),
         };
         syncer.tell(Vec::new()).await.ok()?;
-        tracing::info!(incarnation = %syncer.incarnation, "this hub syncs to the hub's own API");
+        tracing::info!(incarnation = %syncer.incarnation, "this hub now syncs app-of-apps Applications");
         for (object, application) in hub_objects::managed_settings(&port.replica.state()) {
             let annotation = app_of_apps::HUB_OBJECTS;
-            tracing::warn!(%object, %application, annotation, "an Application manages a setting of the hub; its project should list it");
+            tracing::warn!(%object, %application, annotation, "an Application manages a hub settings object; list the object in this annotation on the \
+                 Application's AppProject");
         }
         Some(syncer)
     }
 
-    /// How long until something is due.
+    /// Returns the time until the next reconciler timer or periodic reload is due.
     fn wait(&self) -> Duration {
         let due = self.slots.values().filter_map(Slot::next_wake).min().unwrap_or(self.look_at).min(self.look_at);
         Duration::from_millis(due.since(self.clock.now()).0)
     }
 
-    /// Takes in what an apply has brought about; `None` when some of it was missed.
+    /// Passes the effects of an applied command to the reconcilers. `None` means that effects were missed, and
+    /// refreshes all Applications.
     fn notice(&mut self, effects: Option<&Vec<Effect>>) {
         let Some(effects) = effects else {
             self.assigned = true;
@@ -176,7 +180,7 @@ impl Syncer {
         }
     }
 
-    /// One round; `false` when another hub has taken over.
+    /// Runs all reconcilers that have work and reports their status. Returns `false` if another hub has taken over.
     async fn pass(&mut self) -> bool {
         let (state, now) = (self.port.replica.state(), self.clock.now());
         if std::mem::take(&mut self.assigned) || self.look_at <= now {
@@ -191,7 +195,7 @@ impl Syncer {
         self.report().await
     }
 
-    /// Makes, changes and ends machines as the state says.
+    /// Creates, updates and removes reconcilers to match the assignments and tombstones in the state.
     fn assign(&mut self, state: &State, now: Millis) {
         let Some(hub) = state.cluster(app_of_apps::CLUSTER) else { return };
         let resume = |application: &NamespacedName, uid: &str| {
@@ -210,7 +214,8 @@ impl Syncer {
             current.insert(key, slot);
         }
         for (application, record) in state.assignments_of(app_of_apps::CLUSTER) {
-            // The end of another of the same name comes first: its objects carry the same tracking.
+            // Finish deleting an earlier Application of the same name first, because its objects have the same tracking
+            // ID.
             if current.keys().any(|(name, _)| name == application) {
                 continue;
             }
@@ -229,7 +234,8 @@ impl Syncer {
         self.slots = current;
     }
 
-    /// Tells the group what is new.
+    /// Commits the status reports that are due. Returns `false` if they were rejected because another hub has taken
+    /// over.
     async fn report(&mut self) -> bool {
         let now = self.clock.now();
         let (mut receipts, mut leases) = (Vec::new(), Vec::new());
@@ -247,7 +253,7 @@ impl Syncer {
         let told = self.tell(receipts.clone()).await;
         drop(leases);
         if let Err(error) = &told {
-            tracing::warn!(%error, "the state of syncs cannot be told");
+            tracing::warn!(%error, "failed to record the sync status of app-of-apps Applications; retrying");
         }
         for receipt in receipts {
             let (Receipt::V1(AssignmentReceipt { application, uid, .. })

@@ -1,16 +1,19 @@
-//! Backups of a group, and a new group from one.
+//! Creates backups of a hub cluster, and restores a new hub cluster from one.
 //!
-//! A backup is one file: the state at one revision, every blob that it names, and the root of the trust domain; all of it
-//! sealed with the operator key, in the format of [`windlass_protocol::backup`] and `records`. It is written while the hub
-//! works: a state is a cheap clone, and the blobs are leased. Nothing is held in memory but a chunk and a record at a time.
+//! A backup is one file that contains the state at one revision, every blob that the state references, and the root CA.
+//! It is encrypted with the operator key. [`windlass_protocol::backup`] and `records` describe the format.
+//!
+//! The hub keeps serving during a backup, because the state is cheap to clone and the blobs are leased. Only one chunk
+//! and one record are in memory at a time.
 //!
 //! ```text
-//! Backup::take -> write -> chunks -> the API's answer, a file, S3
-//!                                     `-> read back -> verify -> older ones go
-//! a backup -> restore -> blobs, trust, a Raft snapshot of one voter, then the store's identity
+//! Backup::take -> write -> chunks -> API response, file or S3
+//!                                     `-> read back -> verify -> delete old backups
+//! backup -> restore -> blobs, CA, a Raft snapshot with one voter, then the store's identity
 //! ```
 //!
-//! A restore never deletes anything on a cluster: the epoch is raised, and what the backup does not know is Orphaned.
+//! A restore never deletes resources from a cluster. It raises the epoch, and agents report Applications that the
+//! backup does not contain as Orphaned.
 
 mod channel;
 mod destination;
@@ -57,25 +60,27 @@ pub use self::{
     task::{BACKUP_OBJECT, Backups},
 };
 
-/// Looks for a moment at which every blob of the state is here: a collection may run between two looks.
+/// The maximum number of attempts to capture a state whose blobs are all present. Garbage collection can delete a blob
+/// between cloning the state and leasing its blobs.
 const TAKE_ATTEMPTS: usize = 3;
 
-/// What backups are made of.
+/// The hub components that a backup reads from.
 #[derive(Clone, Debug)]
 pub struct BackupSource {
     pub replica: Replica,
     pub bundles: Bundles,
-    /// Seals the file; only who has the same operator key can read it.
+    /// Encrypts the backup with the operator key.
     pub sealer: Arc<Sealer>,
 }
 
-/// A picture of a group at one revision: whatever happens later, this is what is written.
+/// A point-in-time view of the replicated state and its blobs, ready to be written as a backup file.
 #[derive(Debug)]
 pub struct Backup {
     state: Arc<State>,
     bundles: Bundles,
     sealer: Arc<Sealer>,
-    /// The operator key that the header names. Blobs that another key still encrypts are re-encrypted with it.
+    /// The operator key that the header names. Blobs that are still encrypted with an older key are re-encrypted with
+    /// it.
     key: KeyId,
     trust: TrustMaterial,
     header: Header,
@@ -83,23 +88,23 @@ pub struct Backup {
     _lease: BlobLease,
 }
 
-/// What a whole backup holds.
+/// The header and the size statistics of a complete backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// What it says about itself.
     pub header: Header,
     pub bytes: u64,
     pub records: u64,
     pub blobs: u64,
-    /// Blobs that the state names and that were not on the node that wrote it: their manifests are rendered again.
+    /// The number of referenced blobs that the hub could not include. Their manifests are rendered again after a
+    /// restore.
     pub missing: u64,
 }
 
 impl Backup {
-    /// Takes the picture; blobs that only other hubs hold are fetched first.
+    /// Captures the current state for a backup, and fetches any blobs that only other hubs have.
     ///
     /// # Errors
-    /// [`BackupError`] when the blob store or the root key cannot be read.
+    /// Fails if the blob store or the root key cannot be read.
     pub async fn take(source: &BackupSource, now: Millis) -> Result<Self, BackupError> {
         let here = source.clone();
         let backup = blocking(move || Self::take_here(&here, now)).await?;
@@ -107,8 +112,12 @@ impl Backup {
             return Ok(backup);
         }
         match source.bundles.repair().await {
-            Ok(repaired) => tracing::debug!(?repaired, "blobs fetched for a backup"),
-            Err(error) => tracing::warn!(%error, "missing blobs could not be fetched"),
+            Ok(repaired) => {
+                tracing::debug!(missing = repaired.missing.len(), "fetched blobs from other hubs for a backup")
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to fetch missing blobs from other hubs; the backup may be incomplete")
+            }
         }
         let here = source.clone();
         blocking(move || Self::take_here(&here, now)).await
@@ -120,7 +129,8 @@ impl Backup {
             let state = source.replica.state();
             let trust = trust::root_material(&source.sealer, state.trust())?;
             let backup = Self::of(Arc::clone(&state), &source.bundles, &source.sealer, trust, now)?;
-            // What was collected since the state was taken is in no newer state either.
+            // A newer state no longer references blobs that were garbage-collected in the meantime, so try again with
+            // it.
             let outdated = source.replica.state().meta().revision != state.meta().revision;
             if attempt >= TAKE_ATTEMPTS || !outdated || backup.missing() == 0 {
                 return Ok(backup);
@@ -129,10 +139,10 @@ impl Backup {
         }
     }
 
-    /// The picture of one state. Blocks.
+    /// Prepares a backup of `state` and leases its blobs. Blocks the calling thread.
     ///
     /// # Errors
-    /// [`BackupError`] when the blob store cannot be read.
+    /// Fails if the blob store cannot be read.
     pub fn of(
         state: Arc<State>,
         bundles: &Bundles,
@@ -170,7 +180,7 @@ impl Backup {
         })
     }
 
-    /// What the file says about itself.
+    /// Returns the header that the backup file will have.
     #[must_use]
     pub const fn header(&self) -> &Header {
         &self.header
@@ -181,10 +191,10 @@ impl Backup {
         self.bundles.blobs().missing(&needed).len()
     }
 
-    /// Writes the whole file. Blocks.
+    /// Writes the complete backup to `out`. Blocks the calling thread.
     ///
     /// # Errors
-    /// [`BackupError`] when a blob cannot be read, or the output fails; what was written then has no end.
+    /// Fails if encoding or writing fails. The partial output then has no end record, so it cannot be restored.
     pub fn write<W: Write>(&self, out: W) -> Result<(W, Summary), BackupError> {
         let mut writer = RecordWriter::start(out, &self.header, &self.sealer)?;
         writer.trust(&self.trust)?;
@@ -195,9 +205,9 @@ impl Backup {
             end.records += 1;
             writer.state(&record)
         })?;
-        // The same state twice: whatever else this is, it must never be written down as a backup.
+        // Both hashes come from the same state. If they differ, the data is corrupt and must not be saved as a backup.
         if hash.finish() != self.header.state_hash {
-            return Err(BackupError::damaged("the state does not have the hash that its header says"));
+            return Err(BackupError::damaged("the hash of the state does not match the hash in the header"));
         }
         for digest in self.contents.needed.union(&self.contents.details) {
             match self.bundles.blobs().get(&BlobDigest(digest.0)) {
@@ -207,12 +217,12 @@ impl Backup {
                     end.blob_bytes += content.len() as u64;
                     writer.blob(digest, &content)?;
                 }
-                // A detail is a report: the agent sends it again.
+                // A missing status detail is harmless, because the agent sends it again.
                 Ok(None) if !self.contents.needed.contains(digest) => {}
                 Ok(None) => end.missing += 1,
-                // One damaged blob must not keep the rest from being saved; it is rendered again.
+                // One damaged blob must not fail the whole backup. Its manifests are rendered again.
                 Err(error) => {
-                    tracing::warn!(%error, "a blob is not in the backup");
+                    tracing::warn!(%error, "failed to read a blob; the backup continues without it");
                     end.missing += 1;
                 }
             }
@@ -228,11 +238,13 @@ impl Summary {
     }
 }
 
-/// Reads a backup from its first to its last byte with the key: every chunk opens, everything that was counted is there, and
-/// the state has the hash that the header says. Blocks; holds one record in memory.
+/// Verifies a whole backup: every chunk decrypts, the record counts match, and the state has the hash given in the
+/// header.
+///
+/// Blocks the calling thread and keeps one record in memory at a time.
 ///
 /// # Errors
-/// [`BackupError`]: what is wrong with it.
+/// Returns the first problem found in the backup.
 pub fn verify(input: impl Read, sealer: &Sealer) -> Result<Summary, BackupError> {
     let mut reader = RecordReader::start(input, sealer)?;
     let (mut hash, mut seen, mut trust) = (StateHash::default(), End::default(), 0);
@@ -249,10 +261,10 @@ pub fn verify(input: impl Read, sealer: &Sealer) -> Result<Summary, BackupError>
             }
             Record::End(end) => {
                 if trust != 1 || (End { missing: end.missing, ..seen }) != end {
-                    return Err(BackupError::damaged("it does not hold what it counts at its end"));
+                    return Err(BackupError::damaged("its contents do not match the counts in its end record"));
                 }
                 if hash.finish() != reader.header().state_hash {
-                    return Err(BackupError::damaged("the state does not have the hash that its header says"));
+                    return Err(BackupError::damaged("the hash of the state does not match the hash in the header"));
                 }
                 return Ok(Summary::new(reader.header().clone(), reader.bytes(), end));
             }
@@ -260,7 +272,7 @@ pub fn verify(input: impl Read, sealer: &Sealer) -> Result<Summary, BackupError>
     }
 }
 
-/// [`snapshot::hash`], record by record.
+/// An incremental version of [`snapshot::hash`] that takes one record at a time.
 #[derive(Default)]
 struct StateHash(blake3::Hasher);
 

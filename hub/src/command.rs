@@ -1,5 +1,6 @@
-//! The command line of `windlass-hub`. Data on stdout, talk on stderr.
+//! The command line of `windlass-hub`. Results go to stdout, and logs and hints go to stderr.
 
+mod examples;
 mod recovery;
 
 use std::{io::Write as _, process::ExitCode, time::Duration};
@@ -17,12 +18,12 @@ use crate::{
     telemetry,
 };
 
-/// How long work that nothing waits for may hold up the end of the program.
+/// The time that background work may delay the exit of the process.
 const LEFT_BEHIND: Duration = Duration::from_secs(2);
 
-/// The Windlass hub: computes what every cluster should run, and tells the agents.
+/// Run a Windlass hub, which computes each cluster's desired state and sends it to the agents.
 #[derive(Debug, Parser)]
-#[command(name = "windlass-hub", version)]
+#[command(name = "windlass-hub", version, after_help = examples::ROOT)]
 pub struct Cli {
     #[command(subcommand)]
     command: Subcommands,
@@ -30,15 +31,20 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Make a new group: trust domain, keys, admin account.
+    /// Create a new hub cluster with its certificate authority, keys and admin account.
+    #[command(after_help = examples::INIT)]
     Init(Flags),
-    /// Serve agents and users; with --join, become a member of a group first.
+    /// Start the hub and serve agents and API clients.
+    #[command(after_help = examples::SERVE)]
     Serve(Serve),
-    /// Print a join token for another hub; asks the hub that this directory's kubeconfig names.
+    /// Create a join token for another hub, using the admin kubeconfig in the data directory.
+    #[command(after_help = examples::TOKEN)]
     Token(Token),
-    /// Make the first node of a new group out of a backup, in an empty directory.
+    /// Restore a backup into an empty directory as the first hub of a new hub cluster.
+    #[command(after_help = examples::RESTORE)]
     Restore(RestoreFlags),
-    /// Read a backup from its first to its last byte with the operator key, and check all of it.
+    /// Check that a backup is complete and can be decrypted with the operator key.
+    #[command(after_help = examples::VERIFY_BACKUP)]
     VerifyBackup(VerifyFlags),
 }
 
@@ -46,13 +52,13 @@ enum Subcommands {
 struct Serve {
     #[command(flatten)]
     flags: Flags,
-    /// Peer address (`host:port`, UDP) of a hub of the group to join; without effect once this node has joined.
+    /// Join the hub cluster through the hub at this peer address (UDP). Ignored if this hub has already joined.
     #[arg(long, env = "WINDLASS_HUB_JOIN", value_name = "HOST:PORT", requires = "token")]
     join: Option<String>,
-    /// Token from `windlass hub token`.
+    /// Join token, created with `windlass hub token`.
     #[arg(long, env = "WINDLASS_HUB_TOKEN", value_name = "TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// Try to join for so many seconds.
+    /// Stop trying to join after this many seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     join_seconds: u64,
 }
@@ -61,12 +67,12 @@ struct Serve {
 struct Token {
     #[command(flatten)]
     flags: Flags,
-    /// How long it can be used.
+    /// Number of seconds until the token expires.
     #[arg(long, value_name = "SECONDS", default_value_t = 3_600)]
     expires: u64,
 }
 
-/// Runs a command line.
+/// Runs the parsed command and returns the exit code of the process.
 #[must_use]
 pub fn run(cli: Cli) -> ExitCode {
     let flags = match &cli.command {
@@ -89,7 +95,7 @@ pub fn run(cli: Cli) -> ExitCode {
                 Subcommands::VerifyBackup(flags) => verify_backup(config, flags).await,
             }
         });
-        // What still renders or reads from Git is of no use to anybody, and may take long.
+        // Do not wait for renders or Git fetches that are still running. Their results are no longer needed.
         runtime.shutdown_timeout(LEFT_BEHIND);
         done
     });
@@ -114,15 +120,20 @@ async fn initialize(config: &Config) -> anyhow::Result<()> {
         let key = key.display();
         writeln!(
             talk,
-            "\nAn operator key was made: {key}. Everything sealed is lost without it: keep a copy elsewhere."
+            "\nCreated the operator key {key}. Keep a copy in a safe place: Secrets and backups cannot be \
+             decrypted without it."
         )?;
     }
-    writeln!(talk, "\nThe token is shown once. Next:\n  {}", serve_command(config))?;
+    writeln!(
+        talk,
+        "\nThe admin token is shown only once. To start the hub and check its status, run:\n  {}",
+        serve_command(config)
+    )?;
     writeln!(talk, "  export WINDLASS_KUBECONFIG={}\n  windlass hub status", made.kubeconfig.display())?;
     Ok(())
 }
 
-/// How a hub with this configuration is started, without what is as it would be anyway.
+/// Returns the `windlass-hub serve` command line for `config`, omitting flags that have their default value.
 fn serve_command(config: &Config) -> String {
     let mut words = vec!["windlass-hub serve --data".to_owned(), config.data.display().to_string()];
     for (flag, address, port) in [

@@ -1,5 +1,6 @@
-//! File, environment and flags become one validated [`Config`]; every default says why. Later wins: default, file (TOML),
-//! environment (`WINDLASS_HUB_*`), flag.
+//! Merges the hub's settings into one validated [`Config`].
+//!
+//! Flags override environment variables (`WINDLASS_HUB_*`), which override the TOML file, which overrides the defaults.
 
 mod backup;
 mod limits;
@@ -25,64 +26,64 @@ pub use self::{
     schedule::{Schedule, ScheduleError},
 };
 
-/// Port of agents (UDP) and of the API (TCP).
+/// The default port for agent connections (UDP) and for the API (TCP).
 pub const DEFAULT_PORT: u16 = 7443;
-/// Port of the other hubs (UDP).
+/// The default port for connections between hubs (UDP).
 pub const DEFAULT_PEER_PORT: u16 = 7444;
 
-/// What `windlass-hub init` and `serve` take from the command line and the environment.
+/// The flags and environment variables that all `windlass-hub` commands accept.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Flags {
     /// Configuration file (TOML).
     #[arg(long, env = "WINDLASS_HUB_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Directory of everything that this node keeps.
+    /// Directory in which this hub stores its data.
     #[arg(long, env = "WINDLASS_HUB_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Address for agents, UDP [default: 0.0.0.0:7443].
+    /// Address to listen on for agents, UDP [default: 0.0.0.0:7443].
     #[arg(long, env = "WINDLASS_HUB_LISTEN_AGENTS", value_name = "ADDR")]
     pub listen_agents: Option<SocketAddr>,
-    /// Address of the API, TCP [default: 0.0.0.0:7443].
+    /// Address to listen on for API requests, TCP [default: 0.0.0.0:7443].
     #[arg(long, env = "WINDLASS_HUB_LISTEN_API", value_name = "ADDR")]
     pub listen_api: Option<SocketAddr>,
-    /// `host:port` under which agents and users reach this hub; may be repeated.
+    /// Address at which agents and users reach this hub. Can be repeated.
     #[arg(long, env = "WINDLASS_HUB_ADVERTISE", value_name = "HOST:PORT", value_delimiter = ',')]
     pub advertise: Vec<String>,
-    /// Address for the other hubs, UDP [default: 0.0.0.0:7444].
+    /// Address to listen on for other hubs, UDP [default: 0.0.0.0:7444].
     #[arg(long, env = "WINDLASS_HUB_LISTEN_PEERS", value_name = "ADDR")]
     pub listen_peers: Option<SocketAddr>,
-    /// `host:port` under which the other hubs reach this hub.
+    /// Address at which other hubs reach this hub.
     #[arg(long, env = "WINDLASS_HUB_ADVERTISE_PEERS", value_name = "HOST:PORT")]
     pub advertise_peers: Option<String>,
-    /// Refuse a data directory that is not this node's.
+    /// Refuse to start unless the data directory belongs to this node ID.
     #[arg(long, env = "WINDLASS_HUB_NODE", value_name = "ID")]
     pub node: Option<u64>,
-    /// Name of this hub for people [default: hub-<node>].
+    /// Display name of this hub [default: hub-<node>].
     #[arg(long, env = "WINDLASS_HUB_NAME", value_name = "NAME")]
     pub name: Option<String>,
-    /// File with the operator key (64 hex digits): seals secrets and the root key at rest.
+    /// File with the operator key (64 hex digits), which encrypts Secrets and the root CA key at rest.
     #[arg(long, env = "WINDLASS_HUB_OPERATOR_KEY_FILE", value_name = "FILE")]
     pub operator_key_file: Option<PathBuf>,
-    /// File with the secret of webhooks (GitHub, GitLab, Gitea).
+    /// File with the shared secret that authenticates GitHub, GitLab and Gitea webhooks.
     #[arg(long, env = "WINDLASS_HUB_WEBHOOK_SECRET_FILE", value_name = "FILE")]
     pub webhook_secret_file: Option<PathBuf>,
-    /// Form of the logs on stderr: text or json.
+    /// Format of the logs on stderr: text or json.
     #[arg(long, env = "WINDLASS_HUB_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
 }
 
-/// Form of the logs.
+/// The output format of the logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable lines.
     #[default]
     Text,
-    /// For machines.
+    /// One JSON object per line.
     Json,
 }
 
-/// The file, before anything is checked.
+/// The contents of the configuration file, before validation.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct File {
@@ -133,78 +134,82 @@ struct GitFile {
 /// The validated configuration of a hub.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Directory of everything that this node keeps.
+    /// The directory in which this hub stores its data.
     pub data: PathBuf,
-    /// Address for agents, UDP.
+    /// The UDP address to listen on for agents.
     pub listen_agents: SocketAddr,
-    /// Address of the API, TCP.
+    /// The TCP address to listen on for API requests.
     pub listen_api: SocketAddr,
-    /// `host:port` under which agents and users reach this hub.
+    /// The `host:port` addresses at which agents and users reach this hub.
     pub advertise: Vec<String>,
-    /// Address for the other hubs, UDP.
+    /// The UDP address to listen on for other hubs.
     pub listen_peers: SocketAddr,
-    /// `host:port` under which the other hubs reach this hub; without it, where it listens, if that is one address.
+    /// The `host:port` at which other hubs reach this hub. Defaults to `listen_peers` if that is a specific address,
+    /// and otherwise to the first advertised host with the peer port.
     pub advertise_peers: Option<String>,
-    /// The node whose data directory this must be, if that is to be checked.
+    /// The node ID that the data directory must belong to. `None` skips the check.
     pub node: Option<u64>,
-    /// Name of this hub for people.
+    /// The display name of this hub.
     pub name: Option<String>,
-    /// File of the operator key; `<data>/operator.key` unless it is kept elsewhere.
+    /// The path of the operator key file. Defaults to `<data>/operator.key`.
     pub operator_key_file: PathBuf,
-    /// File with the secret of webhooks (GitHub, GitLab, Gitea); without it the webhook is closed.
+    /// The file with the shared secret for GitHub, GitLab and Gitea webhooks. `None` disables webhooks.
     pub webhook_secret_file: Option<PathBuf>,
-    /// File with the authorities whose certificates sign clients of the API in, and their revocation lists.
+    /// The file with the CA certificates and revocation lists for authenticating API clients by certificate.
     pub client_ca_file: Option<PathBuf>,
-    /// Form of the logs.
     pub log_format: LogFormat,
-    /// Name in all certificates; made at `init` when unset.
+    /// The trust domain name that appears in all certificates. `init` generates one if it is unset.
     pub trust_domain: Option<String>,
-    /// Between two heartbeats of the leader, 100 ms; an election begins after three to six of them without one. It must exceed
-    /// the longest round trip between hubs and the longest sync: raise it where hubs are in several regions. The same on all.
+    /// The Raft heartbeat interval (default 100 ms). An election starts after three to six missed heartbeats.
+    ///
+    /// It must exceed the longest round trip between hubs and the longest fsync, so raise it if the hubs span regions.
+    /// Use the same value on all hubs.
     pub heartbeat: Duration,
-    /// Between two polls of a repository's ref, 120 s as Argo CD.
+    /// The polling interval for each Git reference (default 120 s, as in Argo CD).
     pub git_poll: Duration,
-    /// Random addition to it, up to 60 s: refs of one server are not asked at once.
+    /// The maximum random delay added to `git_poll` (default 60 s). It spreads out the requests to one Git server.
     pub git_jitter: Duration,
-    /// How long somebody who asks for a sync or a comparison waits for Git that cannot be reached, 30 s: longer than a host restarts.
+    /// How long a requested sync or refresh waits for an unreachable Git server. The default of 30 s outlasts a server
+    /// restart.
     pub git_wait: Duration,
-    /// Whether `file://` repositories may be read; a hub for many tenants says no.
+    /// Whether `file://` repositories are allowed. Disable this on a multi-tenant hub.
     pub git_local: bool,
-    /// What generators may ask of forges.
+    /// The settings for ApplicationSet generators that call SCM providers.
     pub providers: ProviderSettings,
-    /// Servers that repositories, files and forges may be at.
+    /// The network addresses that the hub may connect to for repositories, remote files and SCM providers.
     pub addresses: Addresses,
     pub limits: Limits,
-    /// Life of an agent's certificate, 24 h: a lost disk is worth a day. Renewed at two thirds.
+    /// The lifetime of an agent certificate, which is renewed after two thirds of it. The default of 24 h limits how
+    /// long a stolen certificate is useful.
     pub agent_certificate: Duration,
-    /// An agent that says nothing for so long, 90 s, leaves its Applications Unknown: a restart or a change of hubs is shorter. The same
-    /// on all hubs, as the leader's counts.
+    /// How long an agent may be disconnected before its Applications become Unknown. The default of 90 s outlasts an
+    /// agent restart or a switch to another hub. Only the leader's value applies, so use the same value on all hubs.
     pub agent_silence: Duration,
-    /// Scheduled backups, if any.
+    /// The settings for scheduled backups, or `None` if no schedule is configured.
     pub backup: Option<BackupSettings>,
-    /// The S3 of `[backup.s3]`, for a restore too.
+    /// The `[backup.s3]` settings. A restore uses them even if no backups are scheduled.
     pub backup_s3: S3Settings,
-    /// Between two looks at everything, 10 s, besides the signals: what a signal missed is found then.
+    /// The interval of the planner's full pass (10 s), which catches any change whose notification was missed.
     pub plan_period: Duration,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("configuration file {}: {source}", path.display())]
+    #[error("cannot read the configuration file {}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
     /// The file is not TOML, or has an unknown field or a wrong type.
-    #[error("configuration file {}: {message}", path.display())]
+    #[error("invalid configuration file {}: {message}", path.display())]
     Parse {
         path: PathBuf,
-        /// With line and column.
+        /// The parser's message, including line and column.
         message: String,
     },
     /// A value is missing or out of range.
     #[error("{name}: {message}")]
     Value {
-        /// Name in the file.
+        /// The key in the configuration file.
         name: &'static str,
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
 }
@@ -220,10 +225,10 @@ impl Config {
         }
     }
 
-    /// Reads the file, if one is named, and puts environment and flags over it.
+    /// Reads the configuration file, if one is specified, and overrides its values with `flags`.
     ///
     /// # Errors
-    /// [`ConfigError`] naming file, line or value.
+    /// Fails if the file cannot be read or parsed, or if a value is invalid.
     pub fn load(flags: &Flags) -> Result<Self, ConfigError> {
         let file = match &flags.config {
             Some(path) => read(path)?,
@@ -232,8 +237,8 @@ impl Config {
         Self::resolve(flags, file)
     }
 
-    /// Where agents and users are told to find this hub, once it is known where it listens; before, as far as the
-    /// configuration says.
+    /// Returns this hub's addresses for agents, as far as the configuration determines them. The list is empty if
+    /// nothing is advertised and the listen address is a wildcard or has port 0.
     #[must_use]
     pub fn agent_addresses(&self) -> Vec<String> {
         match &self.advertise {
@@ -246,7 +251,7 @@ impl Config {
     fn resolve(flags: &Flags, file: File) -> Result<Self, ConfigError> {
         let data = flags.data.clone().or(file.data).ok_or_else(|| ConfigError::Value {
             name: "data",
-            message: "the directory of this node is not given: use --data DIR or WINDLASS_HUB_DATA".to_owned(),
+            message: "no data directory is configured: use --data DIR or set WINDLASS_HUB_DATA".to_owned(),
         })?;
         let any = |port| SocketAddr::from(([0, 0, 0, 0], port));
         let listen_agents = flags.listen_agents.or(file.listen_agents).unwrap_or_else(|| any(DEFAULT_PORT));
@@ -273,7 +278,7 @@ impl Config {
             None => Duration::from_millis(100),
             Some(milliseconds @ 50..=5_000) => Duration::from_millis(milliseconds),
             Some(milliseconds) => {
-                let message = format!("{milliseconds} is out of range: 50 to 5000");
+                let message = format!("{milliseconds} is out of range: use a value from 50 to 5000");
                 return Err(ConfigError::Value { name: "raft.heartbeat_milliseconds", message });
             }
         };
@@ -317,7 +322,7 @@ fn addresses(file: OutgoingFile) -> Result<Addresses, ConfigError> {
         let one = network.parse::<IpAddr>().map(IpNet::from);
         network.parse().or(one).map_err(|_| ConfigError::Value {
             name: "outgoing.private_networks",
-            message: format!("{network:?} is no network, such as 10.20.0.0/16 or fd12::/64"),
+            message: format!("{network:?} is not an IP address or a CIDR range such as 10.20.0.0/16 or fd12::/64"),
         })
     };
     Ok(Addresses::within(networks.iter().map(read).collect::<Result<_, _>>()?))
@@ -325,13 +330,13 @@ fn addresses(file: OutgoingFile) -> Result<Addresses, ConfigError> {
 
 fn duration(name: &'static str, seconds: u64, range: RangeInclusive<u64>) -> Result<Duration, ConfigError> {
     if !range.contains(&seconds) {
-        let message = format!("{seconds} is out of range: {} to {}", range.start(), range.end());
+        let message = format!("{seconds} is out of range: use a value from {} to {}", range.start(), range.end());
         return Err(ConfigError::Value { name, message });
     }
     Ok(Duration::from_secs(seconds))
 }
 
-/// Seconds of a day.
+/// The number of seconds in a day.
 const DAY: u64 = 86_400;
 
 fn read(path: &Path) -> Result<File, ConfigError> {
@@ -385,7 +390,7 @@ mod tests {
         for (section, expect) in [
             ("directory = '/b'", Err("0 3 * * *")),
             ("schedule = '0 3 * * *'", Err("backup.directory")),
-            ("schedule = 'nightly'\ndirectory = '/b'", Err("no cron pattern")),
+            ("schedule = 'nightly'\ndirectory = '/b'", Err("invalid cron")),
             ("every_seconds = 0\ndirectory = '/b'", Err("backup.every_seconds")),
             ("every_seconds = 5\ndirectory = '/b'\nkeep = 0", Err("backup.keep")),
             ("every_seconds = 5\n[backup.s3]\nprefix = 'x'", Err("backup.s3.bucket")),

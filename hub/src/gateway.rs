@@ -1,7 +1,8 @@
-//! The agents' side of the hub: enrolment of strangers, one session per admitted agent, and who is connected.
+//! The gateway that agents connect to. It enrols new agents, runs one session per admitted agent and tracks
+//! connections.
 //!
-//! A session is level-triggered: it is woken when its cluster's desired state may have changed, and reads the state afresh.
-//! Everything that an agent says about itself is checked against the state before it counts.
+//! Sessions are level-triggered: a session is woken when its cluster's desired state may have changed, and then reads
+//! the current state. An agent's claims about its identity are checked against the replicated state.
 
 mod ask;
 mod balance;
@@ -45,16 +46,16 @@ pub use self::{
     registry::{Registry, SessionCommand},
 };
 
-/// The session ends because the hub says so; the reason text tells why.
+/// The QUIC close code that the hub uses when it ends a session.
 pub(crate) const CLOSE_SESSION: CloseCode = CloseCode(CloseCode::FIRST_FREE);
-/// Wait for a frame that says goodbye before the connection is closed.
+/// How long to wait for the last frame to be delivered before closing a connection.
 const GOODBYE: Duration = Duration::from_millis(500);
-/// At shutdown, agents that were sent away have this long to go.
+/// How long agents have to disconnect after the hub announces its shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
-/// At shutdown, the last batch has this long.
+/// How long shutdown waits for the last batch of session changes to be committed.
 const LAST_BATCH: Duration = Duration::from_millis(500);
 
-/// What every session needs. Cheap to clone.
+/// The server for agent connections, with the components that all sessions share. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Gateway {
     pub replica: Replica,
@@ -63,16 +64,17 @@ pub struct Gateway {
     pub registry: Arc<Registry>,
     /// This hub's node id.
     pub node: u64,
-    /// Where agents find this hub, while the state names no addresses.
+    /// This hub's addresses for agents, used until the replicated state lists hub addresses.
     hubs: Arc<[String]>,
     outbox: Arc<Outbox>,
     rules: Arc<RulesCache>,
-    /// No leader for too long: nobody is admitted.
+    /// Whether this hub has been without a leader for too long. No agents are admitted while it is set.
     cut_off: Arc<AtomicBool>,
 }
 
 impl Gateway {
-    /// A gateway of node `node`; agents are told `hubs` while the state names no addresses.
+    /// Creates the gateway of the hub with ID `node`. Agents receive `hubs` as the hub addresses until the state lists
+    /// some.
     #[must_use]
     pub fn new(
         replica: Replica,
@@ -97,7 +99,7 @@ impl Gateway {
         }
     }
 
-    /// Accepts agents until shutdown, then sends them away.
+    /// Accepts agent connections until shutdown, then asks the connected agents to move to another hub.
     pub async fn run(self, mut listener: Listener, shutdown: CancellationToken) {
         let stop = CancellationToken::new();
         let force = CancellationToken::new();
@@ -126,11 +128,14 @@ impl Gateway {
         stop.cancel();
         outbox_stop.cancel();
         if tokio::time::timeout(LAST_BATCH, outbox).await.is_err() {
-            tracing::info!("the ends of sessions were not recorded: the next start does it");
+            tracing::info!(
+                "timed out recording agent disconnections during shutdown; they will be recorded after the next \
+                 start"
+            );
         }
         let control = listener.control();
-        control.close(CloseCode::DONE, "the hub shuts down");
-        // Peers hear of it, and the socket is free afterwards.
+        control.close(CloseCode::DONE, "the hub is shutting down");
+        // Wait until the agents have been notified and the socket is released.
         let _ = tokio::time::timeout(GOODBYE, control.wait_idle()).await;
     }
 
@@ -139,36 +144,38 @@ impl Gateway {
         match connection.peer().clone() {
             Peer::Unauthenticated => {
                 if let Err(error) = enrol::serve(&self, &connection).await {
-                    tracing::debug!(%remote, %error, "enrolment ended");
+                    tracing::debug!(%remote, %error, "agent enrolment failed");
                 }
                 connection.close(CloseCode::DONE, "done");
             }
             Peer::Authenticated(identity) => match &identity.subject {
                 Subject::Cluster { name, uid } => {
-                    // Boxed: what a session keeps while it is idle should not hold what it needs while it begins.
+                    // Box the session's large future, so that connections that only enrol do not pay for its size.
                     let result = Box::pin(session::serve(&self, &connection, uid, &identity, force)).await;
                     match result {
-                        Ok(()) => tracing::info!(cluster = name, %remote, "session ended"),
+                        Ok(()) => tracing::info!(cluster = name, %remote, "agent session ended"),
                         Err(error) if session::is_probe(&error) => {
-                            tracing::debug!(cluster = name, %remote, "probe of a standby");
+                            tracing::debug!(cluster = name, %remote, "responded to a standby agent's probe");
                         }
                         Err(error) => {
-                            tracing::info!(cluster = name, %remote, error = format!("{error:#}"), "session ended");
+                            tracing::info!(cluster = name, %remote, error = format!("{error:#}"), "agent session ended");
                         }
                     }
                     connection.close(CLOSE_SESSION, "the session ended");
                 }
-                Subject::Hub { .. } => connection.close(CloseCode::IDENTITY, "hubs talk to hubs on the peer port"),
+                Subject::Hub { .. } => {
+                    connection.close(CloseCode::IDENTITY, "this port is for agents; hubs must connect to the peer port")
+                }
             },
         }
     }
 
-    /// Without a leader for too long.
+    /// Returns whether this hub has been without a leader for too long to serve agents.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.cut_off.load(Ordering::Relaxed)
     }
 
-    /// What agents should trust (PEM), and the hubs that they should dial.
+    /// Returns the root certificates (PEM) that agents should trust, and the hub addresses that they should connect to.
     fn trusted(&self, state: &State) -> (String, Vec<String>) {
         let record = state.trust();
         let roots = if record.version > 0 { record.roots.clone() } else { self.trust.bundle().pem().to_owned() };
@@ -176,7 +183,7 @@ impl Gateway {
         (roots, if hubs.is_empty() { self.hubs.to_vec() } else { hubs })
     }
 
-    /// Tells sessions what concerns them; after falling behind, tells all of them to look.
+    /// Forwards state changes to the affected sessions. If changes were missed, makes every session reread the state.
     async fn follow_effects(self, stop: CancellationToken) {
         let mut effects = self.replica.live().effects();
         loop {

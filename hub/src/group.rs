@@ -1,18 +1,18 @@
-//! The hubs as a group: asking the leader, joining, and keeping Raft's members equal to the hubs that the state knows.
+//! Manages the hub cluster: requests between hubs, joins, and Raft membership.
 //!
-//! | module | what it does |
+//! | module | purpose |
 //! |---|---|
-//! | [`service`] | answers what hubs ask each other beside Raft |
-//! | [`join`] | a new hub: token, issuing key, node id |
-//! | [`announce`] | this hub says where it is and what it runs |
-//! | [`members`] | the leader adds, promotes and removes nodes, and raises the state's version |
-//! | [`clock`] | this hub says what its clock shows |
-//! | [`elections`] | says what to do where there are too many |
-//! | `keys` | everything is sealed with the group's operator key |
-//! | [`compare`] | replicas state the hash of their state; one that differs stops |
+//! | [`service`] | Handles requests from other hubs |
+//! | [`join`] | Exchanges a new hub's join token for a node ID and an issuing certificate |
+//! | [`announce`] | Publishes this hub's addresses and version |
+//! | [`members`] | Adds, promotes and removes Raft members, and raises the state version |
+//! | [`clock`] | Publishes this hub's wall-clock time |
+//! | [`elections`] | Warns about frequent leader elections |
+//! | `keys` | Re-encrypts stored data after an operator key rotation |
+//! | [`compare`] | Compares state hashes, and stops a hub whose state has diverged |
 //!
-//! Membership is decided in the state (by commands that `apply` checks); Raft's own configuration follows it, level by
-//! level, so that a leader that dies in the middle leaves the rest to the next one.
+//! The replicated state defines the membership. The leader reconciles Raft's configuration with it one step at a time,
+//! so a new leader can finish an interrupted change.
 
 pub mod announce;
 pub mod clock;

@@ -1,6 +1,6 @@
-//! `windlass-hub init`: makes a new group of one node: trust domain, root, cluster id, first voter, admin account.
+//! Implements `windlass-hub init`, which creates a single-hub cluster with its trust domain, root CA and admin account.
 //!
-//! A directory with data is never initialised again: a node with data never bootstraps.
+//! A directory that already contains a hub is never initialized again.
 
 use std::{collections::BTreeMap, os::unix::fs::DirBuilderExt as _, path::PathBuf, sync::Arc};
 
@@ -20,43 +20,47 @@ use windlass_transport::identity::RootPin;
 
 use crate::{config::Config, group::announce::announcement};
 
-/// A restore makes everything in this folder of the data directory first: while it is there, the directory is no place for a new
-/// group.
+/// The subdirectory of the data directory in which a restore builds its files. `init` refuses to run while it exists.
 pub(crate) const RESTORING: &str = ".restoring";
 const FIRST_NODE: u64 = 1;
 
+/// The credentials and file paths that `init` created.
 #[derive(Debug)]
 pub struct Initialized {
-    /// What agents check before they trust.
+    /// The fingerprint of the root CA, which agents use to verify the hub when they enrol.
     pub pin: RootPin,
     pub trust_domain: String,
-    /// The administrator's bearer token; kept nowhere but in the kubeconfig.
+    /// The admin's bearer token. Only the kubeconfig stores it in plain text.
     pub admin_token: AdminToken,
-    /// A kubeconfig with the administrator's token.
+    /// The path of the kubeconfig that contains the admin token.
     pub kubeconfig: PathBuf,
-    /// The operator key, if `init` made one.
+    /// The path of the operator key file, if `init` created it.
     pub operator_key: Option<PathBuf>,
 }
 
-/// Makes a new group in an empty directory.
+/// Creates a new hub cluster in `config.data`, with this hub as its only member.
 ///
 /// # Errors
-/// When the directory holds a group already, or something cannot be made; nothing is left half done that `serve` would take.
+/// Fails if the directory already contains a hub or an interrupted restore, or if a file cannot be created.
 pub async fn init(config: &Config) -> anyhow::Result<Initialized> {
     let store_folder = config.data.join("store");
     if let Some(identity) = Store::peek(&store_folder)? {
         bail!(
-            "{} holds node {} of the group {} already: use `windlass-hub serve`, or another --data directory",
+            "{} already contains node {} of hub cluster {}: start it with `windlass-hub serve`, or choose another \
+             --data directory",
             config.data.display(),
             identity.node,
             identity.cluster
         );
     }
     if config.data.join(RESTORING).exists() {
-        bail!("{} holds an interrupted restore: run it again, or empty the directory", config.data.display());
+        bail!(
+            "{} contains an interrupted restore: run `windlass-hub restore` again, or empty the directory",
+            config.data.display()
+        );
     }
     disk::check_free(&config.data, disk::START_BYTES)?;
-    // Keys and everybody's objects lie in it.
+    // The directory will contain private keys and all API objects.
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.data);
     made.with_context(|| format!("cannot create {}", config.data.display()))?;
     disk::keep_private(&config.data);
@@ -72,7 +76,7 @@ pub async fn init(config: &Config) -> anyhow::Result<Initialized> {
     let identity = Identity { cluster, node: FIRST_NODE, store: StoreId::random()? };
     let store = tokio::task::spawn_blocking(move || Store::create(&store_folder, identity, &StoreOptions::default()))
         .await
-        .context("the store's worker ended")??;
+        .context("the thread that creates the Raft store failed")??;
     let admin_token = AdminToken::new(random_bytes(&random)?);
     found(config, store, &trust, &trust_domain, &sealer, &admin_token).await?;
     let kubeconfig = write_kubeconfig(config, trust.bundle().pem(), &admin_token)?;
@@ -80,7 +84,7 @@ pub async fn init(config: &Config) -> anyhow::Result<Initialized> {
     Ok(Initialized { pin: trust.pin(), trust_domain, admin_token, kubeconfig, operator_key })
 }
 
-/// Writes the first entries of the log.
+/// Bootstraps Raft and commits the initial entries: the cluster ID, the root CA, this hub and the admin account.
 async fn found(
     config: &Config,
     store: Store,
@@ -115,10 +119,11 @@ async fn found(
     Ok(())
 }
 
-/// Writes the administrator's kubeconfig into the data directory: for the first advertised address, else for this machine.
+/// Writes the admin kubeconfig into the data directory and returns its path. The server is the first advertised
+/// address, or 127.0.0.1.
 ///
 /// # Errors
-/// [`TrustError::Io`].
+/// Returns [`TrustError::Io`] if the file cannot be written.
 pub(crate) fn write_kubeconfig(config: &Config, roots: &str, token: &AdminToken) -> Result<PathBuf, TrustError> {
     let port = config.listen_api.port();
     let server = config.advertise.first().cloned().unwrap_or_else(|| format!("127.0.0.1:{port}"));
@@ -129,6 +134,6 @@ pub(crate) fn write_kubeconfig(config: &Config, roots: &str, token: &AdminToken)
 
 fn random_bytes<const N: usize>(random: &SystemRandom) -> anyhow::Result<[u8; N]> {
     let mut bytes = [0; N];
-    random.fill(&mut bytes).ok().context("the operating system gives no random numbers")?;
+    random.fill(&mut bytes).ok().context("failed to get random bytes from the operating system")?;
     Ok(bytes)
 }

@@ -1,4 +1,4 @@
-//! `windlass-hub`: parses the command line and runs what it says.
+//! The entry point of the `windlass-hub` binary.
 
 use std::process::ExitCode;
 

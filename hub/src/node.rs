@@ -1,4 +1,4 @@
-//! A running hub: builds the parts, starts their tasks, and drains them in order.
+//! Starts a hub's components and background tasks, and shuts them down in order.
 
 use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -54,23 +54,24 @@ use crate::{
     },
 };
 
-/// Sessions and requests get this long to end by themselves.
+/// How long shutdown waits for sessions, requests and background tasks to finish.
 const DRAIN: Duration = Duration::from_secs(5);
 
+/// A running hub.
 #[derive(Debug)]
 pub struct Node {
     pub replica: Replica,
-    /// Where the API listens.
+    /// The address on which the API server listens.
     pub api_address: SocketAddr,
-    /// Where agents are served.
+    /// The address on which the hub listens for agents.
     pub agents_address: SocketAddr,
-    /// What agents check before they trust.
+    /// The fingerprint of the root CA, which agents use to verify the hub when they enrol.
     pub pin: RootPin,
-    /// The roots of the trust domain (PEM).
+    /// The root CA certificates in PEM format.
     pub roots: String,
-    /// Where agents are told to find this hub.
+    /// The addresses of this hub that are advertised to agents.
     pub hubs: Vec<String>,
-    /// Where the other hubs are served.
+    /// The address on which the hub listens for other hubs.
     pub peers_address: SocketAddr,
     failure: watch::Receiver<Option<String>>,
     tasks: TaskTracker,
@@ -78,19 +79,22 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a hub on the data that `init` made.
+    /// Starts a hub from a data directory that `init`, a join or a restore has prepared.
     ///
     /// # Errors
-    /// What is missing or in the way, and what to do about it.
+    /// Fails if the data or keys cannot be loaded, or a listen address is unavailable.
     pub async fn start(config: &Config) -> anyhow::Result<Self> {
         let data = config.data.display();
         match std::fs::read_dir(config.data.join("store")) {
             Ok(_) => {}
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => anyhow::bail!(
-                "{data} holds no hub: check the name, make one with `windlass-hub init`, or join a group with --join"
+                "{data} contains no hub data: check the path, run `windlass-hub init`, or join an existing hub \
+                 cluster with --join"
             ),
             Err(error) => {
-                anyhow::bail!("cannot read {data}: {error}. It has to belong to the user that the hub runs as")
+                anyhow::bail!(
+                    "cannot read the data directory {data}: {error}. It must belong to the user that runs the hub"
+                )
             }
         }
         let sealer = operator_key(&config.trust(), None)?;
@@ -108,7 +112,7 @@ impl Node {
         let parts = Parts::build(config, &replica, &trust, &sealer, node, hubs.clone())?;
         parts.bundles.join(Arc::new(Hubs { replica: replica.clone(), peers: peers.clone() }));
         replica.raft().gate_snapshots(Arc::new(parts.bundles.clone()));
-        // Only now may others send anything: a snapshot must not pass its gate.
+        // Accept peer requests only now, so that no snapshot is installed before its blobs can be checked.
         peers.serve(Arc::new(parts.group_service()));
         let bundles = parts.bundles.clone();
         let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
@@ -139,7 +143,8 @@ impl Node {
         Ok(Self { replica, api_address, agents_address, pin, roots, hubs, peers_address, failure, tasks, shutdown })
     }
 
-    /// Waits until this hub must not go on: its disk failed, or its state differs from that of the others.
+    /// Waits for a fatal error, such as a disk failure or a state that differs from the other hubs, and returns its
+    /// message.
     pub async fn failed(&mut self) -> String {
         match self.failure.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),
@@ -147,17 +152,18 @@ impl Node {
         }
     }
 
-    /// Lets another hub lead, ends sessions and requests, then Raft, the store and the peers.
+    /// Shuts the hub down: transfers leadership, ends sessions and requests, then stops Raft, the store and peer
+    /// connections.
     pub async fn stop(self) {
-        // Before anything is closed: writes that wait for the new leader are still answered here.
+        // Transfer leadership first, so that pending writes can still be forwarded to the new leader and completed.
         if self.replica.leads()
             && let Err(reason) = membership::yield_leadership(&self.replica, None).await
         {
-            tracing::debug!(reason, "leadership not handed over");
+            tracing::debug!(reason, "failed to transfer leadership before shutdown");
         }
         self.shutdown.cancel();
         if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
-            tracing::warn!("some tasks did not end in time");
+            tracing::warn!("timed out waiting for background tasks to stop; continuing the shutdown");
         }
         self.replica.raft().shutdown().await;
         if let Some(peers) = self.replica.peers() {
@@ -166,7 +172,7 @@ impl Node {
     }
 }
 
-/// Everything that runs on top of the replica.
+/// The hub components that depend on the Raft replica, before their tasks are started.
 struct Parts {
     replica: Replica,
     gateway: Gateway,
@@ -300,7 +306,7 @@ impl Parts {
     }
 }
 
-/// Opens the store, and takes part in the group over the peers' own threads.
+/// Opens the store and starts Raft on the dedicated runtime for connections between hubs.
 async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyhow::Result<(Replica, Peers)> {
     let folder = config.data.join("store");
     let options = StoreOptions { expect_node: config.node, ..StoreOptions::default() };
@@ -308,7 +314,7 @@ async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyho
         disk::check_free(&folder, disk::START_BYTES)?;
         Store::open(&folder, &options).inspect(|_| disk::keep_private(&folder))
     });
-    let store = opening.await.context("the store's worker ended")??;
+    let store = opening.await.context("the thread that opens the Raft store failed")??;
     let live = Arc::new(LiveState::default());
     sealer.follow(Arc::clone(&live));
     let peers = start_peers(config, trust, store.identity(), &live)?;
@@ -319,7 +325,7 @@ async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyho
         ..RaftConfig::new(config.data.join("snapshots"))
     };
     let starting = RaftNode::start(raft_config, store, Arc::clone(&live) as _, peers.network());
-    let raft = peers.runtime().spawn(starting).await.context("Raft ended while it started")??;
+    let raft = peers.runtime().spawn(starting).await.context("the task that starts Raft failed")??;
     Ok((Replica::new(live, raft).with_peers(peers.clone()), peers))
 }
 
@@ -347,7 +353,7 @@ fn start_peers(config: &Config, trust: &Trust, identity: Identity, live: &Arc<Li
     Peers::start(peers).with_context(|| format!("cannot listen for the other hubs on {listen}/udp"))
 }
 
-/// Says once why this hub must not go on.
+/// Waits until Raft fails or this hub's state diverges, then sends the reason on `failed`.
 async fn watch_failure(replica: Replica, failed: watch::Sender<Option<String>>, shutdown: CancellationToken) {
     let mut status = replica.raft().status();
     let stopped = async {
@@ -361,12 +367,12 @@ async fn watch_failure(replica: Replica, failed: watch::Sender<Option<String>>, 
         reason = stopped => reason,
     };
     if let Some(reason) = reason {
-        tracing::error!(reason, "this hub stops");
+        tracing::error!(reason, "stopping this hub after a fatal error");
         failed.send_replace(Some(reason));
     }
 }
 
-/// Names in this hub's certificate, for clients that check them.
+/// Returns the host names and IP addresses for this hub's TLS certificate.
 fn names(config: &Config) -> Vec<String> {
     let mut names: Vec<String> = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
     names.extend(config.advertise.iter().filter_map(|address| {
@@ -407,7 +413,8 @@ fn listen(
     Ok((listener, https))
 }
 
-/// Lets agents notice a killed and restarted hub with their next packet. Cluster and store id are random.
+/// Derives the key for QUIC stateless resets from the random cluster and store IDs. It survives a restart, so agents
+/// detect a restarted hub with their next packet.
 fn restart_key(identity: &Identity) -> RestartKey {
     let secret = [identity.cluster.as_bytes().as_slice(), identity.store.as_bytes()].concat();
     RestartKey::new(blake3::derive_key("windlass 2026 agent listener stateless reset", &secret))
@@ -415,7 +422,8 @@ fn restart_key(identity: &Identity) -> RestartKey {
 
 fn webhook_secret(config: &Config) -> anyhow::Result<Option<Vec<u8>>> {
     let Some(path) = &config.webhook_secret_file else { return Ok(None) };
-    let secret = std::fs::read_to_string(path).with_context(|| format!("webhook secret {}", path.display()))?;
+    let secret =
+        std::fs::read_to_string(path).with_context(|| format!("cannot read webhook_secret_file {}", path.display()))?;
     Ok(Some(secret.trim().as_bytes().to_vec()))
 }
 
@@ -430,7 +438,7 @@ fn source_config(config: &Config) -> SourceConfig {
     sources
 }
 
-/// An address that something on this live can dial.
+/// Replaces a wildcard listen address with 127.0.0.1, so that local clients can connect to it.
 fn reachable(address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() { SocketAddr::from(([127, 0, 0, 1], address.port())) } else { address }
 }

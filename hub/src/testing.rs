@@ -1,9 +1,9 @@
-//! What tests of several modules need.
+//! Helpers that the unit tests of several modules share.
 
 use windlass_hub_core::{Command, Envelope, State};
 use windlass_protocol::{ids::RequestId, time::Millis};
 
-/// Applies a command, which must be accepted, as if Raft had committed it.
+/// Applies a command as if Raft had committed it. Panics if the command is rejected.
 pub(crate) fn apply(state: &mut State, now: Millis, command: Command) {
     let envelope = Envelope {
         request: RequestId(u128::from(state.meta().applied).to_be_bytes()),

@@ -1,4 +1,4 @@
-//! `windlass-hub token`: asks a running hub for a join token, with the administrator's kubeconfig that `init` wrote.
+//! Implements `windlass-hub token`, which requests a join token from a running hub with the admin kubeconfig.
 
 use std::{path::Path, time::Duration};
 
@@ -7,30 +7,32 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_protocol::{json, yaml};
 
-/// A hub answers within this time, also across an election.
+/// The request timeout, which is long enough to outlast a leader election.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// A new hub token.
+/// Requests a hub join token that expires after `seconds`.
 ///
 /// # Errors
-/// When the kubeconfig cannot be used, or the hub does not give one.
+/// Fails if the kubeconfig is unusable, or the hub is unreachable or rejects the request.
 pub(crate) async fn hub_token(kubeconfig: &Path, seconds: u64) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(kubeconfig).with_context(|| {
         format!(
-            "cannot read {}: run this on the node where `init` ran, or use `windlass hub token`",
+            "cannot read {}: run this command on the machine where you ran `windlass-hub init`, or use `windlass \
+             hub token`",
             kubeconfig.display()
         )
     })?;
-    let config = yaml::value(&text).with_context(|| format!("{} is no kubeconfig", kubeconfig.display()))?;
+    let config = yaml::value(&text).with_context(|| format!("{} is not a valid kubeconfig", kubeconfig.display()))?;
     let first = |list: &str, path: &[&str]| -> Option<String> {
         let entry = config.get(list)?.get(0)?;
         Some(json::text(entry, path).to_owned()).filter(|text| !text.is_empty())
     };
-    let server = first("clusters", &["cluster", "server"]).context("the kubeconfig names no server")?;
+    let server = first("clusters", &["cluster", "server"]).context("the admin kubeconfig has no server address")?;
+    let roots = first("clusters", &["cluster", "certificate-authority-data"])
+        .context("the admin kubeconfig has no certificate-authority-data")?;
+    let token = first("users", &["user", "token"]).context("the admin kubeconfig has no token")?;
     let roots =
-        first("clusters", &["cluster", "certificate-authority-data"]).context("the kubeconfig holds no root")?;
-    let token = first("users", &["user", "token"]).context("the kubeconfig holds no token")?;
-    let roots = STANDARD.decode(roots).context("the kubeconfig's root is damaged")?;
+        STANDARD.decode(roots).context("certificate-authority-data in the admin kubeconfig is not valid base64")?;
     let client = reqwest::Client::builder()
         .tls_certs_only(reqwest::Certificate::from_pem_bundle(&roots)?)
         .timeout(ANSWER_TIME_MAX)
@@ -39,11 +41,11 @@ pub(crate) async fn hub_token(kubeconfig: &Path, seconds: u64) -> anyhow::Result
     let question = json!({"spec": {"expirationSeconds": seconds}});
     let body = serde_json::to_vec(&question)?;
     let request = client.post(&url).bearer_auth(token).header("content-type", "application/json").body(body);
-    let answer = request.send().await.with_context(|| format!("no hub answers at {server}"))?;
+    let answer = request.send().await.with_context(|| format!("cannot reach the hub at {server}"))?;
     let code = answer.status();
     let answer: Value = serde_json::from_slice(&answer.bytes().await?).unwrap_or_default();
     if !code.is_success() {
-        bail!("the hub refused ({code}): {}", json::text(&answer, &["message"]));
+        bail!("the hub refused to create a join token ({code}): {}", json::text(&answer, &["message"]));
     }
     Ok(json::text(&answer, &["status", "token"]).to_owned())
 }

@@ -1,4 +1,4 @@
-//! A hub on loopback with a folder of its own, and its API's client.
+//! Shared benchmark helpers: the configuration of a loopback hub, an API client and latency statistics.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use windlass_hub::config::{Config, Flags};
 use windlass_hub_core::{ObjectKey, command::Write};
 use windlass_protocol::{ids::uuid_v4, resource::Kind};
 
-/// Everything in `folder`, on ports that the system gives.
+/// Returns a hub configuration that keeps all files in `folder` and listens on free loopback ports.
 pub(crate) fn config(folder: &Path, flags: Flags) -> Config {
     let any = "127.0.0.1:0".parse().unwrap();
     let flags = Flags {
@@ -34,14 +34,14 @@ pub(crate) fn create(kind: Kind, namespace: &str, body: &Value) -> Write {
     Write::Create { key, uid, body: body.to_string(), sealed: None }
 }
 
-/// One connection for each request under way, as many clients have.
+/// Returns an HTTP/1 client. It uses one connection per concurrent request, which simulates many separate clients.
 pub(crate) fn client(roots: &str) -> Client {
     windlass_transport::install_crypto_provider();
     let root = reqwest::Certificate::from_pem(roots.as_bytes()).unwrap();
     Client::builder().tls_certs_only([root]).http1_only().build().unwrap()
 }
 
-/// A line of `/proc/PID/status` in MiB.
+/// Returns a field of `/proc/PID/status`, in MiB.
 pub(crate) fn memory(process: u32, field: &str) -> u64 {
     let text = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(field)).unwrap();
@@ -49,7 +49,7 @@ pub(crate) fn memory(process: u32, field: &str) -> u64 {
     kib / 1024
 }
 
-/// How long something takes, again and again.
+/// The measured durations of a repeated operation.
 #[derive(Debug, Default)]
 pub(crate) struct Times(Vec<Duration>);
 
@@ -58,7 +58,7 @@ impl Times {
         self.0.push(begun.elapsed());
     }
 
-    /// Median, 99th of 100 and longest, in milliseconds.
+    /// Formats the count and the median, 99th percentile and maximum in milliseconds.
     pub(crate) fn describe(mut self) -> String {
         self.0.sort();
         let count = self.0.len();

@@ -1,4 +1,4 @@
-//! What an Application wants of the hub's own API beside what is there, for people who ask. Nothing is changed, so any hub may look.
+//! Compares an Application's desired and live objects in the hub's own API. It is read-only, so any hub can run it.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use windlass_protocol::{
 
 use super::port;
 
-/// One look at each kind of the hub, and what the machine wants kept between them.
+/// The maximum number of engine actions in one comparison: enough to list each kind and save progress in between.
 const ACTIONS_MAX: usize = 64;
 
-/// The objects of an Application in the hub's API; none where it has none there.
+/// Returns the desired and live state of the objects that an Application manages in the hub's own API, if any.
 ///
 /// # Errors
-/// Its manifests cannot be read.
+/// Fails if the Application's manifests cannot be read.
 pub(crate) async fn compare(
     state: &State,
     bundles: &Bundles,
@@ -61,7 +61,7 @@ pub(crate) async fn compare(
             Work::Pods { .. } => Outcome::Observed(Vec::new()),
             Work::RefreshKinds | Work::Persist(_) => Outcome::Done,
             Work::Apply(_) | Work::Delete { .. } | Work::Untrack { .. } | Work::LetGo { .. } => {
-                Outcome::Failed(Failure::new(FailureReason::Rejected, "this only looks"))
+                Outcome::Failed(Failure::new(FailureReason::Rejected, "a comparison cannot modify objects"))
             }
         };
         machine.handle_outcome(action.id, outcome, Millis(0));
@@ -70,7 +70,7 @@ pub(crate) async fn compare(
     Ok(managed.filter_map(|(key, managed)| Some((port::object_key(&key).ok()?, managed))).collect())
 }
 
-/// The assignment without anything that would have it synced.
+/// Returns the assignment with automated sync and any pending operation removed, so that the engine only compares.
 fn looking(assignment: Assignment) -> Assignment {
     let policy = AssignmentPolicy { automated: None, ..assignment.policy };
     Assignment { released: None, operation: None, policy, ..assignment }

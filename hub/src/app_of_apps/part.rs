@@ -1,8 +1,9 @@
-//! The agent's part of an Application that goes to `in-cluster` and to the hub's own API at once.
+//! Syncs an Application that has both objects in the hub's own API and resources for the `in-cluster` agent.
 //!
-//! It is one operation, the hub's. For each wave in which the agent has something to do, the engine gets an object of the kind
-//! `Part` beside the hub's own: applying it releases to the agent what it runs up to that wave, and it is healthy when the agent says
-//! so. Waves of the two wait for each other in this way, and the agent needs to know nothing of it: it gets bundles that grow.
+//! The hub runs the whole sync as one operation. For each sync wave with resources for the agent, it gives the engine a
+//! synthetic object of kind `Part`. Applying a `Part` sends the agent all of its resources up to that wave, and the
+//! `Part` becomes healthy when the agent reports them healthy. The hub's and the agent's waves therefore wait for each
+//! other, while the agent only sees a series of growing bundles.
 
 use std::sync::Arc;
 
@@ -31,21 +32,22 @@ use super::port::Port;
 const GROUP: &str = "windlass.io";
 const VERSION: &str = "v1alpha1";
 const KIND: &str = "Part";
-/// Bundles whose waves are remembered: the target, the released one, and one under way.
+/// The number of bundles whose waves are cached. It covers the target, the released bundle and one that is being
+/// synced.
 const BUNDLES_MAX: usize = 4;
 
-/// The waves of the agent in the bundles of one Application.
+/// The sync waves that the agent applies, for each recent bundle of one Application.
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     bundles: Vec<(Digest, Vec<Stage>)>,
 }
 
-/// What the agent runs once a wave is reached.
+/// One sync wave of the agent: the synthetic `Part` object and the bundle of all resources up to that wave.
 #[derive(Debug)]
 struct Stage {
     manifest: Value,
     bundle: Digest,
-    /// Keeps the blobs until the state names them.
+    /// Protects the bundle's blobs from garbage collection until the replicated state references them.
     lease: BlobLease,
 }
 
@@ -61,15 +63,18 @@ pub(super) fn is_part_kind(kind: &GroupKind) -> bool {
     kind.group == GROUP && kind.kind == KIND
 }
 
-/// Parts are ours: no project has to list them. What is in them is the project's business, and the agent asks.
+/// Returns the assignment with the synthetic `Part` kind permitted, so that no AppProject has to list it. The agent
+/// still checks the resources inside each `Part` against the project.
 pub(super) fn permit(mut assignment: Assignment) -> Assignment {
     let part = KindPattern { group: GROUP.to_owned(), kind: KIND.to_owned() };
     assignment.policy.permitted.cluster_allow.push(part);
     assignment
 }
 
-/// What the agent runs at each of its waves, by wave: everything up to there, and the hooks of just this wave. What comes before all
-/// waves or after them gets a wave of its own.
+/// Returns the agent's manifests for each of its sync waves: all resources up to that wave, plus that wave's hooks.
+///
+/// `hubs` lists the waves of the hub's own objects. PreSync and PostSync hooks get an extra wave before and after all
+/// other waves.
 fn waves(manifests: &[Value], hubs: impl Iterator<Item = i64>) -> Vec<(i64, Vec<Value>)> {
     let roles: Vec<(Role, i64)> = manifests.iter().map(|it| (hook::role(it), order::wave(it))).collect();
     let is_in = |role: &Role, phase: Phase| matches!(role, Role::Hook(phases) if phases.contains(&phase));
@@ -80,7 +85,7 @@ fn waves(manifests: &[Value], hubs: impl Iterator<Item = i64>) -> Vec<(i64, Vec<
     at.extend(roles.iter().any(|(role, _)| is_in(role, Phase::PreSync)).then_some(first));
     at.extend(roles.iter().any(|(role, _)| is_in(role, Phase::PostSync)).then_some(last));
     if at.is_empty() {
-        // Nothing is left for the agent: that has to reach it, too.
+        // Send an empty bundle, so that the agent learns that it has no resources left.
         at.push(0);
     }
     at.sort_unstable();
@@ -105,8 +110,10 @@ fn waves(manifests: &[Value], hubs: impl Iterator<Item = i64>) -> Vec<(i64, Vec<
 }
 
 impl Parts {
-    /// What the engine applies of a bundle: the hub's own manifests, and a `Part` for each wave of the agent's. `shared`: the agent
-    /// runs something of this Application already.
+    /// Returns the manifests that the hub's engine applies: objects of the hub's API, plus one `Part` per wave of the
+    /// agent.
+    ///
+    /// `shared` is true if the agent already runs resources of this Application.
     pub(super) async fn split(
         &mut self,
         port: &Port,
@@ -148,7 +155,7 @@ impl Parts {
         Ok(own)
     }
 
-    /// The waves up to the one that the agent was given, as objects; later ones are not there yet.
+    /// Returns a live `Part` object for each wave up to the one that was last sent to the agent.
     pub(super) fn live(&self, state: &State, assignment: &Assignment) -> Vec<Arc<Value>> {
         let record = state.parent(&assignment.application).filter(|record| record.uid == assignment.uid);
         let Some(part) = record.and_then(|record| record.part.as_ref()) else { return Vec::new() };
@@ -167,7 +174,8 @@ impl Parts {
         stages.iter().take(current + 1).enumerate().map(object).collect()
     }
 
-    /// The wave with this bundle, the whole that it belongs to, and whether it is the last one.
+    /// Finds the wave whose bundle digest is `bundle`. Returns the digest of the full bundle, the wave, and whether it
+    /// is the last wave.
     fn find(&self, bundle: &str) -> Option<(&Digest, &Stage, bool)> {
         self.bundles.iter().rev().find_map(|(whole, stages)| {
             let index = stages.iter().position(|stage| stage.bundle.to_string() == bundle)?;
@@ -175,7 +183,7 @@ impl Parts {
         })
     }
 
-    /// Gives the agent what it runs up to a wave.
+    /// Applies a `Part` object by assigning the bundle of its wave to the `in-cluster` agent.
     pub(super) async fn apply(
         &self,
         port: &Port,
@@ -187,7 +195,10 @@ impl Parts {
         let failed = |reason, message: String| Outcome::Failed(Failure::new(reason, message));
         let wanted = fields::text(&apply.manifest, &["spec", "bundle"]);
         let Some((whole, stage, is_last)) = self.find(wanted) else {
-            return failed(FailureReason::Rejected, format!("bundle {wanted} is not known any more"));
+            return failed(
+                FailureReason::Rejected,
+                format!("cannot send this sync wave to the in-cluster agent: its bundle {wanted} is no longer cached"),
+            );
         };
         let (assignment, state) = (machine.assignment(), port.replica.state());
         let application = assignment.application.clone();
@@ -196,7 +207,9 @@ impl Parts {
         let Some(cluster) = cluster else {
             return failed(
                 FailureReason::Rejected,
-                "no Cluster in-cluster is registered for the rest of it".to_owned(),
+                "cannot apply the resources that do not belong to the hub's own API: no Cluster named in-cluster \
+                 is registered"
+                    .to_owned(),
             );
         };
         if let Err(error) = port.bundles.secure([&stage.lease]).await {
@@ -213,11 +226,16 @@ impl Parts {
         }
         let mut live = self.live(&port.replica.state(), assignment).into_iter();
         let applied = live.find(|live| fields::text(live, &["spec", "bundle"]) == wanted);
-        applied.map_or_else(|| failed(FailureReason::Conflict, "another leader took over".to_owned()), Outcome::Applied)
+        applied.map_or_else(
+            || failed(FailureReason::Conflict, "another hub became the leader during the sync".to_owned()),
+            Outcome::Applied,
+        )
     }
 }
 
-/// The agent's rules for one wave: it applies it at once and by itself. Only the last wave knows everything, so only it prunes and heals.
+/// Returns the sync policy for one wave, which makes the agent apply it automatically.
+///
+/// Only the last wave contains all resources, so only that wave may prune and self-heal.
 fn policy(machine: &Reconciler, whole: &Digest, bundle: &BundleRef, is_last: bool, now: Millis) -> AssignmentPolicy {
     let (assignment, report) = (machine.assignment(), machine.status().operation);
     let asked = assignment.operation.as_ref().filter(|asked| report.is_some_and(|report| report.id == Some(asked.id)));
@@ -228,20 +246,20 @@ fn policy(machine: &Reconciler, whole: &Digest, bundle: &BundleRef, is_last: boo
         automated: Some(Automated {
             prune: prune && is_last,
             self_heal: automated.self_heal && is_last,
-            // Whether everything may go was decided for the whole.
+            // The hub has already checked `allowEmpty` against the full bundle.
             allow_empty: true,
         }),
-        // A wave that others wait for fails the whole operation, which is repeated.
+        // If an earlier wave fails, the hub retries the whole operation, so the agent must not retry it too.
         retry: if is_last { assignment.policy.retry } else { RetryPolicy { limit: 0, ..assignment.policy.retry } },
         held: None,
         prune_approval: approved.then(|| bundle.digest.to_string()),
-        // An attempt of its own, also where the manifests are the same.
+        // A new value makes the agent start a new attempt even if the manifests are unchanged.
         parameters: now.0,
         ..assignment.policy.clone()
     }
 }
 
-/// How the agent stands with the wave that it was given last.
+/// Returns the `Ready` or `Stalled` condition of the current `Part`, based on the agent's last status report.
 fn condition(part: &AssignmentRecord) -> Value {
     let released = part.released.as_ref().map(|bundle| bundle.digest);
     let Some(receipt) = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal) else {
@@ -261,7 +279,7 @@ fn condition(part: &AssignmentRecord) -> Value {
     json!({"type": kind, "status": status, "message": receipt.message})
 }
 
-/// An operation succeeds when the agent has applied the last of it, too.
+/// Changes `view` so that the operation is not reported as succeeded until the agent has applied its last wave.
 fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
     let released = part.released.as_ref().map(|bundle| bundle.digest);
     let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
@@ -285,7 +303,7 @@ fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
     }
 }
 
-/// Shows the agent's objects in the place of the parts.
+/// Replaces the synthetic `Part` objects in `view` with the resources and status that the agent reported.
 pub(super) async fn merge(view: &mut StatusView, port: &Port) {
     let state = port.replica.state();
     let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
@@ -339,7 +357,7 @@ mod tests {
     fn the_agent_gets_bundles_that_grow() {
         let all = [manifest("a", 0, ""), manifest("b", 2, ""), manifest("c", 2, "")];
         check(&all, &[1], &[(0, &["a"]), (2, &["a", "b", "c"])]);
-        // Nothing is left for the agent: it has to hear of it.
+        // An agent without resources must still receive an empty bundle.
         check(&[], &[1], &[(0, &[])]);
     }
 

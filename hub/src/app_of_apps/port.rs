@@ -1,5 +1,7 @@
-//! The hub's own API as a cluster: reads come from this node's state, writes go through the API with all of its rules, after the
-//! parent's project was asked.
+//! Presents the hub's own API to the sync engine as a cluster.
+//!
+//! Reads come from this hub's state. Writes are checked against the parent Application's project, and then go through
+//! the API server with its usual validation.
 
 use std::sync::Arc;
 
@@ -24,11 +26,11 @@ use windlass_protocol::{
 
 use super::part;
 
-/// Kinds that an Application may have here; Namespaces for `CreateNamespace=true`.
+/// The kinds that an Application can manage in the hub's API. Namespace is included for `CreateNamespace=true`.
 const SERVED: [Kind; 6] =
     [Kind::Namespace, Kind::Secret, Kind::ConfigMap, Kind::Application, Kind::ApplicationSet, Kind::AppProject];
 
-/// The ways to the hub's own objects. Cheap to clone.
+/// The adapter through which the sync engine reads and writes objects in the hub's own API. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Port {
     pub(crate) replica: Replica,
@@ -37,14 +39,14 @@ pub(crate) struct Port {
     pub(crate) api: Arc<ApiServer>,
 }
 
-/// An object as the engine sees it.
+/// An object of the hub's API in the form that is passed to the sync engine.
 pub(super) struct Live {
     pub(super) object: Arc<Value>,
-    /// An Application, or an ApplicationSet, whose object shows more than is true for its newest spec.
+    /// Whether this is an Application or ApplicationSet whose stored status does not reflect its latest spec yet.
     pub(super) is_unready: bool,
 }
 
-/// What the engine finds by discovery.
+/// Returns the kinds of the hub's API, in place of Kubernetes API discovery.
 pub(super) fn kinds() -> Arc<Kinds> {
     let mut kinds = Kinds::new();
     for info in SERVED.map(Kind::info) {
@@ -66,12 +68,17 @@ fn kind_of(group: &str, name: &str) -> Option<Kind> {
 
 pub(super) fn object_key(key: &ResourceKey) -> Result<ObjectKey, Failure> {
     let kind = kind_of(&key.group, &key.kind).filter(|kind| SERVED.contains(kind));
-    let unknown =
-        || Failure::new(FailureReason::NoMatch, format!("the hub's API has no kind {}/{}", key.group, key.kind));
+    let unknown = || {
+        Failure::new(
+            FailureReason::NoMatch,
+            format!("the hub's API does not support the kind {}/{}", key.group, key.kind),
+        )
+    };
     Ok(ObjectKey::new(kind.ok_or_else(unknown)?, key.namespace.as_str(), key.name.as_str()))
 }
 
-/// One object as it is now.
+/// Returns the current object for `key`, with Secret data decrypted and the health of Applications and ApplicationSets
+/// updated.
 pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Live> {
     let record = state.object(key)?;
     let mut object = record.value();
@@ -80,7 +87,7 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
         Kind::Secret => {
             let sealed = record.sealed.as_ref()?;
             if let Err(error) = sealer.join_secret(&mut object, sealed) {
-                tracing::warn!(object = %key, %error, "a Secret cannot be opened");
+                tracing::warn!(object = %key, %error, "failed to decrypt a Secret that an app-of-apps Application manages");
             }
         }
         Kind::Application => {
@@ -88,7 +95,7 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
             let own = ApplicationStatus::of(&object).health();
             is_unready = own.status() != Some(health.status);
             if is_unready || own.message() != health.message {
-                // What it compares with is not what its spec asks for by now.
+                // The stored sync status describes an older spec.
                 ApplicationStatusMut::of(&mut object).remove_sync();
             }
             ApplicationStatusMut::of(&mut object).set_health(json!(health));
@@ -110,7 +117,7 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
     Some(Live { object: Arc::new(object), is_unready })
 }
 
-/// The objects of a kind that carry an owner label, and those that are named.
+/// Returns the objects of `kind` whose owner label equals `label`, plus the existing objects listed in `keys`.
 pub(super) fn observe(
     sealer: &Sealer,
     state: &State,
@@ -128,14 +135,14 @@ pub(super) fn observe(
 }
 
 impl Port {
-    /// Writes one object, if the Application may.
+    /// Applies one object if the Application is authorized to write it.
     pub(super) async fn apply(&self, application: &NamespacedName, apply: &Apply) -> Outcome {
         let applied = async {
             let key = object_key(&apply.key)?;
             let allowed = hub_objects::authorize(&self.replica.state(), application, &key, &apply.manifest);
             allowed.map_err(|error| Failure::new(FailureReason::Rejected, error.to_string()))?;
             let written = self.api.apply_for(application, &key, apply).await?;
-            // As the next observation shows it: what was healthy before a change is not therefore healthy after it.
+            // Return the object with recomputed health, because the health from before the change may be stale.
             let live = live(&self.sealer, &self.replica.state(), &key).filter(|_| apply.dry_run == DryRun::No);
             Ok(live.map_or_else(|| Arc::new(written), |live| live.object))
         };
@@ -153,7 +160,7 @@ impl Port {
             let key = object_key(key)?;
             match self.api.delete_for(application, &key, uid, propagation).await {
                 Err(error) if matches!(error.reason, FailureReason::NotFound | FailureReason::Conflict) => {
-                    // Gone, or another object of that name by now.
+                    // The object is gone, unless one with the expected UID still exists.
                     let same = |state: Arc<State>| {
                         state.object(&key).is_some_and(|record| uid.is_none_or(|uid| record.uid == uid))
                     };
@@ -167,7 +174,9 @@ impl Port {
         deleted.await.unwrap_or_else(Outcome::Failed)
     }
 
-    /// Changes one object as it is at this moment, while its uid is this one and there is something to change.
+    /// Patches an object with the result of calling `patch` on its current value.
+    ///
+    /// Returns `Outcome::Gone` if the object is missing, its UID differs from `uid`, or `patch` returns `None`.
     pub(super) async fn patch(
         &self,
         application: &NamespacedName,
@@ -187,7 +196,7 @@ impl Port {
         patched.await.unwrap_or_else(Outcome::Failed)
     }
 
-    /// Remembers in the state what the next leader needs.
+    /// Stores the sync progress in the replicated state, so that the next leader can resume the operation.
     pub(super) async fn keep(
         &self,
         application: &NamespacedName,
@@ -195,7 +204,7 @@ impl Port {
         point: &ResumePoint,
     ) -> Outcome {
         let Ok(resume) = serde_json::to_string(point) else {
-            return Outcome::Failed(Failure::new(FailureReason::Rejected, "the resume point cannot be written"));
+            return Outcome::Failed(Failure::new(FailureReason::Rejected, "failed to serialize the sync progress"));
         };
         let (application, uid) = (application.clone(), point.uid.clone());
         self.propose(Command::KeepParent { application, uid, incarnation, resume })

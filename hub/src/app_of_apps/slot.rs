@@ -1,4 +1,5 @@
-//! The machine of one Application that the hub syncs itself: what it is told, what it asks for, and what is reported of it.
+//! Drives the reconciler of one app-of-apps Application: feeds it changes, performs its actions and builds its status
+//! reports.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -23,32 +24,34 @@ use super::{
     port::{self, Port},
 };
 
-/// Actions of one machine before others get their turn.
+/// The maximum number of actions that one reconciler performs before other Applications get a turn.
 const ACTIONS_PER_TURN: usize = 256;
-/// Between two details of one Application.
+/// The minimum interval between two writes of an Application's per-resource status.
 const DETAIL_EVERY: Millis = Millis::from_secs(1);
-/// Between two looks at what no event tells: a bundle that could not be read, a child that is not ready.
+/// The polling interval for conditions that raise no event: an unreadable bundle, or a child Application that is not
+/// ready.
 const LOOK_EVERY: Millis = Millis::from_secs(1);
-/// A smaller change of the time of day is rounding, and no correction of the clock.
+/// The smallest change of the wall-clock offset that is treated as a clock correction. Smaller changes are rounding
+/// errors.
 const CORRECTION_MIN: Millis = Millis::from_secs(1);
 
-/// An Application at work.
+/// The reconciler and reporting state of one app-of-apps Application.
 #[derive(Debug)]
 pub(super) struct Slot {
     reconciler: Reconciler,
-    /// Value of the owner label of its objects.
+    /// The value of the owner label on the objects that this Application manages.
     label: String,
     parts: Parts,
     /// Bundles that could not be read.
     failed: BTreeSet<Digest>,
-    /// Children that wait for more than their object shows.
+    /// Child Applications and ApplicationSets whose status does not reflect their latest spec yet. They are polled.
     unready: BTreeSet<ObjectKey>,
     dirty: bool,
     look_at: Millis,
     report_at: Option<Millis>,
-    /// The last receipt that was taken.
+    /// The last status report that was committed.
     told: Option<Receipt>,
-    /// Why the end does not go on, as told.
+    /// The last reported reason why the Application's deletion is failing.
     end_told: String,
     detail_at: Millis,
     /// The offset from monotonic time to the hub's time of day.
@@ -64,7 +67,7 @@ impl Slot {
     ) -> Self {
         let resume = resume.filter(|text| !text.is_empty()).and_then(|text| {
             let read = serde_json::from_str::<ResumePoint>(&text);
-            read.inspect_err(|error| tracing::error!(application = %assignment.application, %error, "no resume point"))
+            read.inspect_err(|error| tracing::error!(application = %assignment.application, %error, "failed to parse the saved sync progress; starting without it"))
                 .ok()
         });
         let label = owner_label(&assignment.tracking_name);
@@ -86,7 +89,7 @@ impl Slot {
         }
     }
 
-    /// The assignment as it is in the state now.
+    /// Passes the assignment to the reconciler if it has changed.
     pub(super) fn assign(&mut self, assignment: Assignment) {
         let assignment = part::permit(assignment);
         if *self.reconciler.assignment() != assignment {
@@ -96,7 +99,7 @@ impl Slot {
         }
     }
 
-    /// What else holds for the Application.
+    /// Passes the Application's current rules, such as sync windows and pauses, to the reconciler.
     pub(super) fn follow(&mut self, rules: ApplicationRules) {
         self.dirty |= self.reconciler.handle_rules(rules);
     }
@@ -106,13 +109,13 @@ impl Slot {
         self.dirty = true;
     }
 
-    /// Compares everything again.
+    /// Makes the reconciler compare all resources again.
     pub(super) fn look_again(&mut self) {
         self.reconciler.handle_refresh();
         self.dirty = true;
     }
 
-    /// Takes in the change of an object, if it concerns this Application.
+    /// Passes an object change to the reconciler if the Application owns or needs the object.
     pub(super) fn notice(&mut self, port: &Port, state: &State, change: &Change) {
         let key = port::resource_key(&change.key);
         let records = std::iter::once(&change.object).chain(&change.previous);
@@ -130,7 +133,7 @@ impl Slot {
     }
 
     fn look_at_one(&mut self, port: &Port, state: &State, key: &ObjectKey) {
-        // What is gone meanwhile has an event of its own.
+        // If the object was deleted in the meantime, a separate event reports that.
         if let Some(live) = port::live(&port.sealer, state, key) {
             self.note_unready(key, live.is_unready);
             self.reconciler.handle_live(LiveChange::Present(live.object));
@@ -145,7 +148,7 @@ impl Slot {
         }
     }
 
-    /// Looks at what is due.
+    /// Handles clock corrections and expired timers, and marks the reconciler as dirty if it has work.
     pub(super) fn wake(&mut self, port: &Port, state: &State, now: Millis) {
         let offset = ClockOffset::between(now, port.replica.time_of_day());
         if offset.distance(self.clock_offset) >= CORRECTION_MIN {
@@ -167,14 +170,14 @@ impl Slot {
         self.dirty
     }
 
-    /// When something is due although nothing comes in.
+    /// Returns the time of the next timer, poll or status report, if any is pending.
     pub(super) fn next_wake(&self) -> Option<Millis> {
         let look = (!self.failed.is_empty() || !self.unready.is_empty()).then_some(self.look_at);
         let now = self.dirty.then_some(Millis(0));
         [self.reconciler.poll_timeout(), self.report_at, look, now].into_iter().flatten().min()
     }
 
-    /// Does what the machine asks for, one thing after the other.
+    /// Performs the reconciler's actions in order, until it is idle or reaches `ACTIONS_PER_TURN`.
     pub(super) async fn drive(&mut self, port: &Port, clock: Clock, incarnation: Incarnation) {
         self.report_at = Some(Millis(0));
         for _ in 0..ACTIONS_PER_TURN {
@@ -201,7 +204,7 @@ impl Slot {
                 Err(error) => Err(error),
             };
             let manifests = manifests.map_err(|error| {
-                tracing::warn!(application = %assignment.application, bundle = %digest.short(), %error, "bundle cannot be used");
+                tracing::warn!(application = %assignment.application, bundle = %digest.short(), %error, "failed to load the Application's manifests; retrying");
                 self.failed.insert(digest);
                 error.to_string()
             });
@@ -234,7 +237,7 @@ impl Slot {
             Work::LetGo { key, uid } => {
                 port.patch(&application, &key, uid.as_deref(), |live| Some(releasing(live))).await
             }
-            // Nothing of the hub's own runs in Pods.
+            // Objects of the hub's API have no Pods.
             Work::Pods { .. } => Outcome::Observed(Vec::new()),
             Work::Persist(point) => port.keep(&application, incarnation, &point).await,
         }
@@ -261,7 +264,8 @@ impl Slot {
         self.report_at = Some(at);
     }
 
-    /// What is new, with the lease of its detail.
+    /// Returns a status report if the status has changed, with a lease on the blob that contains the per-resource
+    /// status.
     pub(super) async fn receipt(&mut self, port: &Port, now: Millis) -> Option<(Receipt, Option<BlobLease>)> {
         self.report_at = None;
         let mut view = self.reconciler.status();
@@ -276,7 +280,8 @@ impl Slot {
             Some(End::Failing(_) | End::Pending(_)) => return None,
         }
         if let Some(ended) = view.ended.pop().filter(|ended| view.operation.as_ref() != Some(ended)) {
-            // Who asked for it waits for this; what has begun since is told next.
+            // Report the finished operation first, because a client may be waiting for it. The next report covers the
+            // new one.
             view.operation = Some(ended);
             self.report_at = Some(now);
         }
@@ -296,7 +301,9 @@ impl Slot {
         if known != Some(digest) && (ended || due <= now) {
             match port.bundles.put_detail(digest, content).await {
                 Ok(stored) => (lease, detail, self.detail_at) = (Some(stored), Some(digest), now),
-                Err(error) => tracing::warn!(%application, %error, "the detail of a sync cannot be stored"),
+                Err(error) => {
+                    tracing::warn!(%application, %error, "failed to store the Application's per-resource sync status")
+                }
             }
         }
         if detail != Some(digest) {
@@ -306,7 +313,7 @@ impl Slot {
         self.told.as_ref().is_none_or(|told| receipt.is_news_after(told)).then_some((receipt, lease))
     }
 
-    /// The group has this receipt: only what differs from it is reported next.
+    /// Records that `receipt` was committed, so that only later changes are reported.
     pub(super) fn told(&mut self, receipt: &Receipt) {
         if receipt.assignment().is_some() {
             self.reconciler.acknowledge_report();

@@ -1,4 +1,4 @@
-//! Between the threads that write and read backups and the tasks that move bytes: bounded channels with the face of a file.
+//! Bounded channels that implement `Read` and `Write`. They connect blocking backup threads to async network tasks.
 
 use std::io::{self, Read, Write};
 
@@ -6,22 +6,22 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use windlass_protocol::backup::CHUNK_BYTES;
 
-/// Pieces on their way: with the pieces' size this bounds the memory.
+/// The channel capacity in chunks, which limits memory use.
 const PIECES_MAX: usize = 4;
 
-/// A writer for a blocking thread, and where its pieces come out.
+/// Returns a writer for a blocking thread, and the receiver of the chunks that it writes.
 pub(crate) fn writer() -> (PieceWriter, mpsc::Receiver<Bytes>) {
     let (pieces, receiver) = mpsc::channel(PIECES_MAX);
     (PieceWriter { pieces, pending: BytesMut::with_capacity(CHUNK_BYTES) }, receiver)
 }
 
-/// A reader for a blocking thread, and where its pieces go in.
+/// Returns a sender of chunks, and a reader from which a blocking thread reads them.
 pub(crate) fn reader() -> (mpsc::Sender<io::Result<Bytes>>, PieceReader) {
     let (sender, pieces) = mpsc::channel(PIECES_MAX);
     (sender, PieceReader { pieces, piece: Bytes::new() })
 }
 
-/// Hands over what is written in pieces; fails when nobody takes them any longer.
+/// A `Write` implementation that sends chunks to a channel. It fails with `BrokenPipe` once the receiver is dropped.
 #[derive(Debug)]
 pub(crate) struct PieceWriter {
     pieces: mpsc::Sender<Bytes>,
@@ -48,7 +48,7 @@ impl Write for PieceWriter {
     }
 }
 
-/// Reads pieces as one stream; a piece that is an error ends it.
+/// A `Read` implementation that reads chunks from a channel, and returns any error that it receives.
 #[derive(Debug)]
 pub(crate) struct PieceReader {
     pieces: mpsc::Receiver<io::Result<Bytes>>,

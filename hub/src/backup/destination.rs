@@ -1,4 +1,5 @@
-//! Where backups are kept: a directory, or S3. Each is written under an unfinished name or not at all, read back, and pruned.
+//! Writes, verifies and prunes backups in a directory or an S3 bucket. An incomplete backup never appears under its
+//! final name.
 
 use std::{
     collections::BTreeSet,
@@ -15,9 +16,9 @@ use windlass_store::disk;
 use super::{Backup, BackupError, Summary, channel, s3::S3, verify};
 use crate::config::S3Settings;
 
-/// Ends the name of a file that is not whole yet.
+/// The file name suffix of a backup that is still being written.
 const PARTIAL: &str = ".partial";
-/// Bytes read or written at once.
+/// The buffer size for reading and writing backup files.
 const BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ pub(super) enum Destination {
 }
 
 impl Destination {
-    /// `/backups/NAME` or `s3://bucket/prefix/NAME`.
+    /// Returns the full location of a backup, such as `/backups/NAME` or `s3://bucket/prefix/NAME`.
     pub(super) fn address(&self, name: &str) -> String {
         match self {
             Self::Directory(directory) => directory.join(name).display().to_string(),
@@ -35,7 +36,7 @@ impl Destination {
         }
     }
 
-    /// Writes a backup, reads it back from there and verifies it to its last byte.
+    /// Writes a backup, then reads it back from the destination and verifies all of it.
     pub(super) async fn save(&self, name: &str, backup: &Arc<Backup>) -> Result<Summary, BackupError> {
         let written = match self {
             Self::Directory(directory) => {
@@ -49,7 +50,7 @@ impl Destination {
             return Ok(read);
         }
         let address = self.address(name);
-        Err(BackupError::damaged(&format!("{address} does not hold what was written to it")))
+        Err(BackupError::damaged(&format!("the data read back from {address} differs from the data written")))
     }
 
     async fn verify(&self, name: &str, sealer: &Arc<Sealer>) -> Result<Summary, BackupError> {
@@ -68,7 +69,8 @@ impl Destination {
         }
     }
 
-    /// Removes all but the newest of these backups; nothing else. Returns those that stay, newest first.
+    /// Deletes all but the newest `keep` of the backups listed in `own`, and touches no other file. Returns the
+    /// remaining names, newest first.
     pub(super) async fn prune(&self, keep: usize, own: &BTreeSet<String>) -> Result<Vec<String>, BackupError> {
         let mut names = match self {
             Self::Directory(directory) => names_in(directory)?,
@@ -78,12 +80,12 @@ impl Destination {
         names.sort_unstable_by(|left, right| right.cmp(left));
         for name in names.split_off(keep.min(names.len())) {
             self.remove(&name).await?;
-            tracing::info!(backup = self.address(&name), "old backup removed");
+            tracing::info!(backup = self.address(&name), "deleted an old backup");
         }
         Ok(names)
     }
 
-    /// Removes one backup; one that is not there is fine.
+    /// Deletes one backup. Succeeds if it does not exist.
     pub(super) async fn remove(&self, name: &str) -> Result<(), BackupError> {
         match self {
             Self::Directory(directory) => Ok(disk::remove_file(&directory.join(name))?),
@@ -92,10 +94,10 @@ impl Destination {
     }
 }
 
-/// Opens a backup for a restore: `FILE`, `-` for standard input, or `s3://bucket/NAME`.
+/// Opens a backup for reading. `source` is a file path, `-` for standard input, or `s3://bucket/NAME`.
 ///
 /// # Errors
-/// [`BackupError`] when it is not there.
+/// Fails if the file cannot be opened, or if the S3 URL or settings are invalid.
 pub(crate) fn open_source(source: &str, s3: &S3Settings) -> Result<Box<dyn Read + Send>, BackupError> {
     if source == "-" {
         return Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, io::stdin())));
@@ -104,7 +106,7 @@ pub(crate) fn open_source(source: &str, s3: &S3Settings) -> Result<Box<dyn Read 
     let bad = || {
         BackupError::S3(super::S3Error::Settings {
             name: "address",
-            message: format!("{source:?} is no address of an object: write s3://BUCKET/PREFIX/NAME"),
+            message: format!("{source:?} is not a valid S3 object URL: use s3://BUCKET/PREFIX/NAME"),
         })
     };
     let (bucket, path) = address.split_once('/').ok_or_else(bad)?;
@@ -143,7 +145,7 @@ fn write_file(directory: &Path, name: &str, backup: &Backup) -> Result<Summary, 
         Ok(summary)
     })();
     result.map_err(|error| {
-        // Nothing unfinished stays; the next run tries again.
+        // Remove the partial file. The next attempt starts from scratch.
         let _ = fs::remove_file(&partial);
         match error {
             BackupError::Outside(windlass_protocol::backup::BackupError::Io(source)) => {
@@ -154,7 +156,7 @@ fn write_file(directory: &Path, name: &str, backup: &Backup) -> Result<Summary, 
     })
 }
 
-/// What an interrupted run left.
+/// Deletes the partial backup files that an interrupted run left in `directory`.
 fn remove_partial(directory: &Path) -> Result<(), BackupError> {
     for entry in fs::read_dir(directory).map_err(BackupError::file("list", directory))? {
         let path = entry.map_err(BackupError::file("list", directory))?.path();
@@ -191,14 +193,14 @@ async fn upload(s3: &S3, name: &str, backup: &Arc<Backup>) -> Result<Summary, Ba
     let (uploaded, written) = tokio::join!(s3.put(name, pieces, whole), writing);
     match (uploaded, written) {
         (Ok(_), Ok(summary)) => Ok(summary),
-        // A writer without a reader only says so; the reason is the upload's.
+        // If the upload fails, the writer only sees a broken pipe. Report its error only if it caused the abort.
         (Err(super::S3Error::GivenUp), Err(error)) => Err(error),
         (Err(error), _) => Err(error.into()),
         (Ok(_), Err(error)) => Err(error),
     }
 }
 
-/// Runs blocking work off the async threads.
+/// Runs `work` on Tokio's blocking thread pool.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {

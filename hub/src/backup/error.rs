@@ -1,4 +1,4 @@
-//! Why a backup was not made, or could not be used: one sentence each, with what to do.
+//! Errors of backup, verification and restore.
 
 use std::path::PathBuf;
 
@@ -9,55 +9,57 @@ use windlass_store::{StoreError, blobs::BlobError};
 
 use super::s3::S3Error;
 
-/// Why a backup was not made, or could not be used.
+/// An error while creating, verifying or restoring a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file as such: cut, damaged, of a newer format, or not a backup.
+    /// The file is truncated, damaged, in a newer format, or not a backup.
     #[error(transparent)]
     Outside(#[from] Outside),
-    /// Sealed with another key.
+    /// The backup was encrypted with a different operator key.
     #[error(
-        "the backup was sealed with operator key {found}, the given one is {given}: name the file of the right key with --operator-key-file"
+        "the backup was encrypted with operator key {found}, but key {given} was provided: pass the matching key \
+         file with --operator-key-file"
     )]
     WrongKey {
-        /// Id of the key that it was sealed with.
+        /// The ID of the key that encrypted the backup.
         found: String,
-        /// Id of the key that was given.
+        /// The ID of the key that the user provided.
         given: String,
     },
-    /// The content was written by a later release.
+    /// The backup was written by a newer Windlass version.
     #[error(
-        "the backup has state version {version} (release {software}), this release reads up to {known}: use that release, or a newer one"
+        "the backup has state version {version} (Windlass {software}), but this binary supports only up to state \
+         version {known}: use Windlass {software} or newer"
     )]
     NewerState {
         version: u32,
         known: u32,
-        /// The release that wrote it.
+        /// The Windlass version that wrote the backup.
         software: String,
     },
-    #[error("the backup could not be sealed")]
+    #[error("failed to encrypt the backup")]
     Cipher,
-    /// One blob or record is larger than any may be.
-    #[error("a record of {bytes} bytes does not fit into a backup; the limit is {maximum}")]
+    /// A blob or state record exceeds the size limit of the backup format.
+    #[error("cannot back up a record of {bytes} bytes: the limit is {maximum} bytes")]
     Record { bytes: usize, maximum: usize },
-    #[error("cannot {action} {}: {source}{}", path.display(), advice(source))]
-    File { action: &'static str, path: PathBuf, source: std::io::Error },
-    /// A directory that must be there.
-    #[error("the directory {} does not exist: create it, or mount what belongs there", .0.display())]
+    #[error("cannot {action} {}: {cause}{}", path.display(), advice(cause))]
+    File { action: &'static str, path: PathBuf, cause: std::io::Error },
+    /// The configured backup directory does not exist.
+    #[error("the backup directory {} does not exist: create it, or mount its volume", .0.display())]
     NoDirectory(PathBuf),
-    #[error("{0} is there already")]
+    #[error("the backup {0} already exists")]
     Exists(String),
-    /// The directory to restore into is in use.
-    #[error("{} is not empty (it holds {found}): restore into an empty directory", directory.display())]
+    /// The data directory for a restore is not empty.
+    #[error("{} is not empty (it contains {found}): restore into an empty directory", directory.display())]
     NotEmpty { directory: PathBuf, found: String },
     #[error(transparent)]
     S3(#[from] S3Error),
-    /// The state refused a step of the restore.
-    #[error("the state of the backup cannot be taken over: {0}")]
-    Refused(#[from] Rejection),
-    #[error("the backup is damaged ({0}): fetch it again, or take the one before")]
-    State(#[from] SnapshotError),
-    /// A snapshot could not be written.
+    /// The state machine rejected a command that the restore applied.
+    #[error("failed to update the state in the backup: {0}")]
+    Refused(Rejection),
+    #[error("the backup is damaged ({0}): copy it again, or use an earlier backup")]
+    State(SnapshotError),
+    /// The Raft snapshot for the restored hub could not be written.
     #[error(transparent)]
     Snapshot(#[from] windlass_raft::SnapshotError),
     #[error(transparent)]
@@ -70,30 +72,43 @@ pub enum BackupError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// As many as may be are being streamed.
-    #[error("{limit} backups are being made: try again when one is done")]
+    /// The limit of concurrent on-demand backups is reached.
+    #[error("{limit} backups are already in progress: try again when one has finished")]
     Busy { limit: usize },
-    #[error("the worker of the backup ended: {0}")]
+    #[error("the backup thread failed: {0}")]
     Worker(String),
+}
+
+// Not `#[from]`: that would also make the cause a source, and `{:#}` would print it twice.
+impl From<Rejection> for BackupError {
+    fn from(rejection: Rejection) -> Self {
+        Self::Refused(rejection)
+    }
+}
+
+impl From<SnapshotError> for BackupError {
+    fn from(error: SnapshotError) -> Self {
+        Self::State(error)
+    }
 }
 
 impl BackupError {
     pub(super) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.into();
-        move |source| Self::File { action, path, source }
+        move |cause| Self::File { action, path, cause }
     }
 }
 
-/// What to do about an error of a file.
+/// Returns a suggested fix to append to the message of a file error, or an empty string.
 fn advice(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
-            "; free space there, or lower `keep` of [backup]"
+            "; free space on that volume, or lower backup.keep"
         }
         std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::ReadOnlyFilesystem => {
-            "; let the user of this process write there"
+            "; check the permissions of the user that runs the hub"
         }
-        std::io::ErrorKind::NotFound => "; check the name",
+        std::io::ErrorKind::NotFound => "; check the path",
         _ => "",
     }
 }

@@ -1,4 +1,4 @@
-//! Backups that somebody asks for through the API: one at a time, streamed while they are made.
+//! On-demand backups, which are streamed to an API client while they are written.
 
 use std::{io, sync::Arc};
 
@@ -11,10 +11,10 @@ use windlass_protocol::backup::file_name;
 
 use super::{Backup, BackupError, BackupSource, channel};
 
-/// Backups being streamed at a time: each reads every blob.
+/// The maximum number of concurrent on-demand backups. It is low because each backup reads every blob.
 const STREAMS_MAX: usize = 2;
 
-/// Makes backups for who asks for one, so many at a time.
+/// Creates backups for API requests, and limits how many run concurrently.
 #[derive(Clone, Debug)]
 pub(crate) struct BackupDesk {
     source: BackupSource,
@@ -26,29 +26,33 @@ impl BackupDesk {
         Self { source, places: Arc::new(Semaphore::new(STREAMS_MAX)) }
     }
 
-    /// A backup of what this node holds when this is called.
+    /// Starts a backup of this hub's current state and returns it as a stream.
     ///
     /// # Errors
-    /// [`BackupError::Busy`] when it is to be asked again, any other when no backup can be made.
+    /// Returns [`BackupError::Busy`] if too many backups are running, or another error if the backup cannot be started.
     pub(crate) async fn stream(&self) -> Result<BackupStream, BackupError> {
         let place = Arc::clone(&self.places).try_acquire_owned();
         let place = place.map_err(|_| BackupError::Busy { limit: STREAMS_MAX })?;
         let backup = Backup::take(&self.source, wall_clock()).await?;
-        // Before the first byte, so that the client learns why.
+        // Check before streaming starts, while the client can still receive the error message.
         backup.sealer.require_in_file()?;
         let name = file_name(backup.header().created_at);
         let (out, pieces) = channel::writer();
         let writing = tokio::task::spawn_blocking(move || -> Result<(), BackupError> {
-            // Held until the last byte is on its way, whoever asked for it is gone or not.
+            // Keep the permit until writing stops, even if the client has disconnected.
             let _place = place;
             let (_, summary) = backup.write(out)?;
             if summary.missing > 0 {
-                tracing::warn!(missing = summary.missing, "blobs are missing in the backup");
+                tracing::warn!(
+                    missing = summary.missing,
+                    "the backup is missing some blobs; their manifests will be rendered again after a restore"
+                );
             }
             Ok(())
         });
         let pieces = stream::unfold(pieces, |mut pieces| async move { Some((pieces.recv().await?, pieces)) }).map(Ok);
-        // After the last piece: a client must not take a backup without its end for a short one.
+        // End the stream with the writer's error, so that the client cannot mistake a truncated backup for a complete
+        // one.
         let end = stream::once(async move {
             match writing.await {
                 Ok(Ok(())) => Ok(Bytes::new()),

@@ -1,4 +1,4 @@
-//! What is inside of a backup once it is opened: a sequence of records, compressed as one stream.
+//! The decrypted content of a backup: a sequence of records, compressed as one stream.
 //!
 //! ```text
 //! size  field
@@ -7,7 +7,7 @@
 //!    n  trust: JSON of Trust; state: as in a snapshot; blob: 32 bytes of name, then the content; end: JSON of End
 //! ```
 //!
-//! Kinds are append only; a new one raises the version of the format. Records of the state come before the blobs.
+//! Kinds may only be appended, and a new kind requires a new format version. State records precede the blobs.
 
 use std::io::{self, Read, Write};
 
@@ -25,19 +25,20 @@ const TRUST: u8 = 1;
 const STATE: u8 = 2;
 const BLOB: u8 = 3;
 const END: u8 = 4;
-/// Bytes of one record: the largest blob that a hub can be configured to keep, with room.
+/// The maximum size of one record. It exceeds the largest blob that a hub can be configured to store.
 pub(super) const RECORD_BYTES_MAX: usize = 256 << 20;
-/// First allocation for a record: grows as its bytes arrive.
+/// The initial buffer size for reading a record. The buffer grows as data arrives, so a corrupt length allocates
+/// little.
 const FIRST_RESERVE: usize = 64 << 10;
 
-/// The last record: what came before it.
+/// The last record of a backup, with the counts that a reader checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct End {
     pub(super) records: u64,
     pub(super) blobs: u64,
     pub(super) blob_bytes: u64,
-    /// Blobs that the state names and that were not on the node that wrote this.
+    /// The number of blobs that the state references but that the hub could not include.
     pub(super) missing: u64,
 }
 
@@ -72,7 +73,7 @@ impl<W: Write> RecordWriter<W> {
         self.put(BLOB, &[&digest.0, content])
     }
 
-    /// Gives the output back, and the bytes of the whole file.
+    /// Writes the end record. Returns the output and the total file size in bytes.
     pub(super) fn finish(mut self, end: &End) -> Result<(W, u64), BackupError> {
         self.put(END, &[&json(end)?])?;
         self.out.finish().map_err(BackupError::from_io)?.finish()
@@ -104,7 +105,7 @@ impl<R: Read> RecordReader<R> {
         self.input.get_ref().header()
     }
 
-    /// Bytes of the file read so far.
+    /// Returns the number of bytes read from the file so far.
     pub(super) fn bytes(&self) -> u64 {
         self.input.get_ref().bytes()
     }
@@ -115,19 +116,19 @@ impl<R: Read> RecordReader<R> {
         let [kind, length @ ..] = head;
         let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
         if length > RECORD_BYTES_MAX {
-            return Err(BackupError::damaged("a record is longer than any record"));
+            return Err(BackupError::damaged("a record exceeds the maximum record size"));
         }
         let mut content = Vec::with_capacity(length.min(FIRST_RESERVE));
         let read = (&mut self.input).take(length as u64).read_to_end(&mut content).map_err(BackupError::from_io)?;
         if read != length {
-            return Err(BackupError::damaged("a record is cut off"));
+            return Err(BackupError::damaged("a record is truncated"));
         }
         match kind {
             TRUST => Ok(Record::Trust(parse(&content)?)),
             STATE => Ok(Record::State(content)),
             BLOB => {
                 let name = content.get(..32).and_then(|name| <[u8; 32]>::try_from(name).ok());
-                let name = name.ok_or_else(|| BackupError::damaged("a blob has no name"))?;
+                let name = name.ok_or_else(|| BackupError::damaged("a blob record has no digest"))?;
                 content.drain(..32);
                 Ok(Record::Blob(Digest(name), content))
             }
@@ -136,20 +137,20 @@ impl<R: Read> RecordReader<R> {
                 self.end()?;
                 Ok(Record::End(end))
             }
-            _ => Err(BackupError::damaged("a record is of no known kind")),
+            _ => Err(BackupError::damaged("a record has an unknown type")),
         }
     }
 
     fn end(&mut self) -> Result<(), BackupError> {
         if self.input.read(&mut [0]).map_err(BackupError::from_io)? > 0 {
-            return Err(BackupError::damaged("there is a record after the last one"));
+            return Err(BackupError::damaged("data follows the end record"));
         }
         self.input.get_mut().finish()
     }
 
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), BackupError> {
         self.input.read_exact(buffer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => BackupError::damaged("its last record is missing"),
+            io::ErrorKind::UnexpectedEof => BackupError::damaged("the end record is missing"),
             _ => BackupError::from_io(error),
         })
     }
@@ -160,5 +161,6 @@ fn json(value: &impl Serialize) -> Result<Vec<u8>, BackupError> {
 }
 
 fn parse<T: serde::de::DeserializeOwned>(content: &[u8]) -> Result<T, BackupError> {
-    serde_json::from_slice(content).map_err(|error| BackupError::damaged(&format!("a record: {error}")))
+    serde_json::from_slice(content)
+        .map_err(|error| BackupError::damaged(&format!("a record cannot be parsed: {error}")))
 }

@@ -1,9 +1,11 @@
-//! A new group from a backup: its first node, made in an empty directory.
+//! Restores a backup into an empty directory as the first hub of a new hub cluster.
 //!
-//! The new group has its own cluster id, store and issuing key, the trust domain and root of the old one, and the state of
-//! the backup with [`Command::Restored`] applied: a raised epoch, a revision past anything that the old group can have handed
-//! out, and this node as the only hub. Everything is made in a folder beside, and moved into place with the store last:
-//! what `serve` would take is either whole or not there.
+//! The new hub cluster has its own cluster ID, store and issuing key, and keeps the old trust domain and root CA. Its
+//! state is the backup's state after [`Command::Restored`], which raises the epoch, advances the revision past any that
+//! the old hubs can have issued, and makes this hub the only member.
+//!
+//! All files are built in a temporary subdirectory and then moved into place. The store is moved last, so `serve` never
+//! starts on a partial restore.
 
 use std::{
     fs,
@@ -46,42 +48,43 @@ use crate::{
     init::{RESTORING, write_kubeconfig},
 };
 
-/// The parts, in the order in which they are moved: with the last one the directory belongs to a node.
+/// The subdirectories of a restore, in the order in which they are moved into place. `store` completes the restore.
 const PARTS: [&str; 4] = ["blobs", "trust", "snapshots", "store"];
 const NODE: u64 = 1;
-/// Blobs of one batch: one file and one sync.
+/// The size at which a batch of restored blobs is written. Each batch costs one file and one fsync.
 const BATCH_BYTES: usize = 16 << 20;
 const BATCH_BLOBS: usize = 10_000;
 
+/// The result of a successful restore.
 #[derive(Debug)]
 pub struct Restored {
-    /// What the backup says about itself.
+    /// The header of the restored backup.
     pub header: Header,
     pub cluster_id: String,
     pub epoch: Epoch,
     pub revision: StateRevision,
-    /// What agents check before they trust: that of the old group.
+    /// The fingerprint of the root CA that agents pin. A restore does not change it.
     pub pin: RootPin,
-    /// Blobs that came with it.
+    /// The number of blobs restored.
     pub blobs: u64,
-    /// Blobs that the backup lacks.
+    /// The number of referenced blobs that the backup did not contain.
     pub missing: u64,
-    /// A new administrator's token, where one was asked for, and the kubeconfig with it.
+    /// The new admin token and the path of its kubeconfig, if a new token was requested.
     pub admin: Option<(AdminToken, PathBuf)>,
 }
 
-/// Whether the administrator gets a new token; the old one stays valid otherwise.
+/// Whether a restore keeps the admin token from the backup or replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminAccess {
-    /// Tokens stay as they are in the backup.
+    /// Keep the admin token from the backup.
     Keep,
     NewToken,
 }
 
-/// Makes the first node of a new group in `config.data` out of a backup. Blocks.
+/// Restores a backup into `config.data` as the first hub of a new hub cluster. Blocks the calling thread.
 ///
 /// # Errors
-/// [`BackupError`]; then the directory is as it was before.
+/// Fails if the directory is not empty or the backup cannot be read. A partial restore is removed.
 pub fn restore(
     config: &Config,
     sealer: &Arc<Sealer>,
@@ -90,7 +93,7 @@ pub fn restore(
     now: Millis,
 ) -> Result<Restored, BackupError> {
     check_target(config)?;
-    // The key is checked before anything is made.
+    // Check the key before creating any files.
     let reader = RecordReader::start(input, sealer)?;
     let made = !config.data.exists();
     let partial = config.data.join(RESTORING);
@@ -112,7 +115,7 @@ pub fn restore(
             Ok(restored)
         }
         Err(error) => {
-            // The first error counts; what cannot be removed now is removed by the next attempt.
+            // Report the original error. The next attempt removes any files that cannot be removed now.
             let _ = clear(&config.data);
             if made {
                 let _ = fs::remove_dir(&config.data);
@@ -122,11 +125,11 @@ pub fn restore(
     }
 }
 
-/// Only the operator key, and the rest of a restore that was interrupted, may be there.
+/// Checks that the data directory is empty, except for the operator key and the leftovers of an interrupted restore.
 fn check_target(config: &Config) -> Result<(), BackupError> {
     let directory = &config.data;
     if let Some(identity) = Store::peek(&directory.join("store"))? {
-        let found = format!("node {} of the group {}", identity.node, identity.cluster);
+        let found = format!("node {} of hub cluster {}", identity.node, identity.cluster);
         return Err(BackupError::NotEmpty { directory: directory.clone(), found });
     }
     let interrupted = directory.join(RESTORING).exists();
@@ -146,7 +149,7 @@ fn check_target(config: &Config) -> Result<(), BackupError> {
     Ok(())
 }
 
-/// Removes what an interrupted restore left; without its folder nothing is touched.
+/// Removes the files of an interrupted restore. Does nothing unless the `.restoring` subdirectory exists.
 fn clear(directory: &Path) -> Result<(), BackupError> {
     let partial = directory.join(RESTORING);
     if !partial.exists() {
@@ -163,7 +166,7 @@ fn clear(directory: &Path) -> Result<(), BackupError> {
     Ok(())
 }
 
-/// Moves everything into place, the store last.
+/// Moves the restored subdirectories from `partial` into `directory`, with the store last.
 fn publish(directory: &Path, partial: &Path) -> Result<(), BackupError> {
     for part in PARTS {
         let from = partial.join(part);
@@ -212,7 +215,7 @@ struct Content {
     end: End,
 }
 
-/// Reads the whole backup: the state into memory, the blobs into their folder.
+/// Reads a whole backup, loading the state into memory and writing the blobs to the `blobs` directory.
 fn read<R: Read>(blobs: &Path, mut reader: RecordReader<R>) -> Result<Content, BackupError> {
     let largest = super::records::RECORD_BYTES_MAX;
     let options = BlobOptions { blob_bytes_max: largest, batch_bytes_max: largest.saturating_mul(2) };
@@ -244,16 +247,16 @@ fn read<R: Read>(blobs: &Path, mut reader: RecordReader<R>) -> Result<Content, B
     let header = reader.header().clone();
     let whole = (End { missing: end.missing, ..seen }) == end && hash.finish() == header.state_hash;
     if !whole {
-        return Err(BackupError::damaged("it does not hold what it counts at its end"));
+        return Err(BackupError::damaged("its contents do not match the counts in its end record"));
     }
     let state = state.finish()?;
     if root.as_ref() != Some(&state.trust().roots) {
-        return Err(BackupError::damaged("its root is not that of its state"));
+        return Err(BackupError::damaged("its root certificate differs from the one in its state"));
     }
     Ok(Content { header, state, end })
 }
 
-/// The new group's first node.
+/// The identity and addresses of the first hub of the restored hub cluster.
 struct Founder<'a> {
     identity: Identity,
     key: Digest,
@@ -261,7 +264,7 @@ struct Founder<'a> {
     now: Millis,
 }
 
-/// Makes the state that of the new group.
+/// Updates the restored state for the new hub cluster. Returns a new admin token if `access` requests one.
 fn take_over(
     sealer: &Sealer,
     state: &mut State,
@@ -296,7 +299,7 @@ fn take_over(
         removed: false,
     };
     apply(state, Command::Restored { cluster_id: founder.identity.cluster.to_string(), node: NODE, hub })?;
-    // The only hub of the new group understands it.
+    // The version can be raised at once, because this hub is the only member.
     apply(state, Command::RaiseVersion { version: known })?;
     if access == AdminAccess::Keep {
         return Ok(None);
@@ -307,7 +310,7 @@ fn take_over(
     Ok(Some(token))
 }
 
-/// Replaces the administrator's token; other accounts stay.
+/// Returns the write that replaces the admin token and leaves other accounts unchanged.
 fn admit(state: &State, sealer: &Sealer, token: &AdminToken) -> Result<Write, BackupError> {
     let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, ACCOUNTS_SECRET);
     let Some(record) = state.object(&key) else {

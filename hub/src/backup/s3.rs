@@ -1,7 +1,7 @@
-//! Backups in an S3-compatible store: the only file that names the client.
+//! Stores backups in an S3-compatible service. No other module uses the S3 client library.
 //!
-//! Requests are signed with version 4 (AWS, "Signing AWS API requests"). Uploads are multipart, one part in memory at a time; a
-//! failed one is aborted. Credentials are read again for each run, so that they can be exchanged.
+//! Requests use AWS Signature Version 4. Uploads are multipart, with one part in memory at a time, and a failed upload
+//! is aborted. Credentials are read for each run, so they can be rotated without a restart.
 
 use std::{fs, io, sync::Arc, time::Duration};
 
@@ -18,18 +18,20 @@ use windlass_protocol::backup::is_file_name;
 
 use crate::config::S3Settings;
 
-/// Bytes of a part: at most 10,000 parts make a file, so this one is up to 80 GiB; the smallest that S3 takes is 5 MiB.
+/// The size of one multipart upload part. S3 requires at least 5 MiB and allows 10,000 parts, so a backup can reach
+/// about 80 GiB.
 const PART_BYTES: usize = 8 << 20;
-/// Names listed of one prefix: a retention of far less is usual.
+/// The maximum number of objects listed under the prefix, which is far above any usual retention.
 const NAMES_MAX: usize = 100_000;
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// A part must be taken, and the next piece of a download must come, within this time; a whole download may take as long as it likes.
+/// The S3 read timeout. It applies to each uploaded part and each downloaded chunk, not to a whole transfer.
 const SILENCE_MAX: &str = "300 seconds";
-/// Where S3 is when no endpoint is configured.
+/// The region that is used if none is configured.
 const REGION: &str = "us-east-1";
-/// What the client finds in the environment besides keys: identities of the machine or Pod that it runs in.
+/// Environment variables from which the S3 client can obtain credentials: an access key, or the identity of the Pod or
+/// container.
 const AMBIENT: [&str; 4] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_WEB_IDENTITY_TOKEN_FILE",
@@ -37,37 +39,40 @@ const AMBIENT: [&str; 4] = [
     "AWS_CONTAINER_CREDENTIALS_FULL_URI",
 ];
 
-/// Why S3 did not do what was asked.
+/// An error of an S3 request or of the S3 settings.
 #[derive(Debug, thiserror::Error)]
 pub enum S3Error {
     #[error("[backup.s3] {name}: {message}")]
     Settings {
         name: &'static str,
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
-    /// Wrong keys, or not allowed.
+    /// The credentials are invalid or lack permission.
     #[error(
-        "S3 at {service} refuses these credentials for bucket {bucket:?}: check access_key_file, secret_key_file and the bucket's policy ({detail})"
+        "S3 at {service} rejected the credentials for bucket {bucket:?}: check access_key_file, secret_key_file \
+         and the bucket policy ({detail})"
     )]
     Refused { service: String, bucket: String, detail: String },
-    /// The bucket is not there.
-    #[error("S3 at {service} has no bucket {bucket:?}: create it, or correct `bucket` of [backup.s3]")]
+    #[error("S3 at {service} has no bucket {bucket:?}: create it, or correct backup.s3.bucket")]
     NoBucket { service: String, bucket: String },
-    /// The object is not there.
     #[error(
-        "S3 at {service} has no object {name:?} in bucket {bucket:?}: `windlass admin backup list` names those that are there"
+        "S3 at {service} has no object {name:?} in bucket {bucket:?}: run `windlass admin backup list` to see the \
+         available backups"
     )]
     NoObject { service: String, bucket: String, name: String },
-    /// No answer, or none that makes sense.
-    #[error("S3 at {service} cannot be reached, or answers with an error: check `endpoint` and the network ({detail})")]
+    /// The service did not respond, or returned an unexpected error.
+    #[error(
+        "S3 at {service} cannot be reached or returned an error: check backup.s3.endpoint and the network \
+         ({detail})"
+    )]
     Unreachable { service: String, detail: String },
-    /// The side that makes the content ended early.
-    #[error("the upload was given up: the backup could not be written")]
+    /// The upload was aborted because writing the backup failed.
+    #[error("aborted the S3 upload because the backup could not be written")]
     GivenUp,
 }
 
-/// One bucket and prefix.
+/// An S3 client for the backups under one bucket and prefix.
 #[derive(Clone, Debug)]
 pub(super) struct S3 {
     client: Arc<AmazonS3>,
@@ -75,7 +80,7 @@ pub(super) struct S3 {
 }
 
 impl S3 {
-    /// Reads the credentials; does not connect yet.
+    /// Reads the credentials and builds the client, without connecting.
     pub(super) fn open(settings: &S3Settings) -> Result<Self, S3Error> {
         let bad = |name: &'static str, message: String| S3Error::Settings { name, message };
         let mut options = ClientOptions::new()
@@ -108,10 +113,16 @@ impl S3 {
                 }
             }
             (None, None) => {
-                let message = "there are no credentials: set access_key_file and secret_key_file, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+                let message = "no S3 credentials are configured: set access_key_file and secret_key_file, or \
+                     AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
                 return Err(bad("access_key_file", message.to_owned()));
             }
-            _ => return Err(bad("access_key_file", "set it and secret_key_file together".to_owned())),
+            _ => {
+                return Err(bad(
+                    "access_key_file",
+                    "set both access_key_file and secret_key_file, or neither".to_owned(),
+                ));
+            }
         };
         let (endpoint, is_in_host) = address(settings);
         builder = builder
@@ -119,7 +130,7 @@ impl S3 {
             .with_virtual_hosted_style_request(is_in_host)
             .with_client_options(options)
             .with_retry(retry)
-            // Not every compatible service has it; retention removes one file a day.
+            // Some S3-compatible services lack bulk delete, and retention usually deletes one file per day.
             .with_disable_bulk_delete(true);
         if let Some(endpoint) = endpoint {
             builder = builder.with_allow_http(endpoint.starts_with("http://")).with_endpoint(endpoint);
@@ -128,12 +139,13 @@ impl S3 {
         Ok(Self { client: Arc::new(client), settings: settings.clone() })
     }
 
-    /// `s3://bucket/prefix/NAME`, for people.
+    /// Returns the URL `s3://bucket/prefix/NAME` for messages.
     pub(super) fn address(&self, name: &str) -> String {
         format!("s3://{}/{}", self.settings.bucket, self.path(name))
     }
 
-    /// Stores what comes, under a name; returns the number of bytes. `whole` says whether everything came.
+    /// Uploads the received chunks as the object `name` and returns its size. Aborts the upload if `whole` resolves to
+    /// false.
     pub(super) async fn put(
         &self,
         name: &str,
@@ -163,16 +175,16 @@ impl S3 {
         }
         .await;
         if let Err(error) = sent {
-            // What cannot be aborted is left to the bucket's own rules.
+            // If the abort fails too, only the bucket's lifecycle rules can remove the parts.
             if let Err(error) = upload.abort().await {
-                tracing::warn!(error = %self.error(name, error), "a failed upload could not be aborted");
+                tracing::warn!(error = %self.error(name, error), "failed to abort an incomplete S3 upload; its parts may remain in the bucket");
             }
             return Err(error);
         }
         Ok(bytes)
     }
 
-    /// Hands over the content of an object; an error is the last piece.
+    /// Downloads an object into `pieces`. If the download fails, the error is sent as the last item.
     pub(super) async fn get(&self, name: &str, pieces: mpsc::Sender<io::Result<Bytes>>) {
         let result = async {
             let found = self.client.get(&self.path(name)).await.map_err(|error| self.error(name, error))?;
@@ -190,7 +202,7 @@ impl S3 {
         }
     }
 
-    /// Names of backups in the prefix, in no order; others are not shown.
+    /// Returns the names of the backups directly under the prefix, in no particular order. Other objects are skipped.
     pub(super) async fn names(&self) -> Result<Vec<String>, S3Error> {
         let prefix = Path::from(self.settings.prefix.as_str());
         let prefix = (!prefix.as_ref().is_empty()).then_some(prefix);
@@ -233,7 +245,8 @@ impl S3 {
     }
 }
 
-/// Where requests go, and whether the bucket is a part of that host. AWS wants it there; compatible services take it in the path.
+/// Returns the endpoint URL, and whether to use virtual-hosted-style requests. AWS expects the bucket in the host name,
+/// while most compatible services expect it in the path.
 fn address(settings: &S3Settings) -> (Option<String>, bool) {
     let Some(url) = settings.endpoint.as_deref().map(|url| url.trim_end_matches('/')) else {
         return (None, !settings.path_style);
@@ -250,13 +263,14 @@ fn address(settings: &S3Settings) -> (Option<String>, bool) {
     }
 }
 
-/// The innermost causes, which are what an operator can act on; bounded, since a service may answer with a page.
+/// Returns the innermost causes of an S3 error as one line. It is limited to 300 characters, because a service may
+/// return a whole HTML page.
 fn detail(error: &Error) -> String {
     let mut texts: Vec<String> = Vec::new();
     let mut cause: Option<&dyn std::error::Error> = Some(error);
     while let Some(error) = cause {
         let text = error.to_string();
-        // Many layers repeat what is inside of them.
+        // Drop outer errors that only repeat this cause.
         texts.retain(|outer| !outer.contains(&text));
         texts.push(text);
         cause = error.source();
@@ -275,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_stand_where_the_service_looks_for_them() {
+    fn the_bucket_goes_in_the_host_or_the_path_as_the_service_expects() {
         let at = |endpoint: Option<&str>, bucket: &str, path_style: bool| {
             let endpoint = endpoint.map(str::to_owned);
             let (endpoint, is_in_host) =

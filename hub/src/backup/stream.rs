@@ -1,7 +1,7 @@
-//! The inside of a backup on its way through the cipher: chunks of 256 KiB, each sealed and numbered.
+//! Encrypts and decrypts the content of a backup in numbered chunks of 256 KiB.
 //!
-//! The nonce is eleven bytes of counter and one that says whether the chunk is the last (STREAM, as cited in
-//! [`windlass_protocol::backup`]); the key belongs to this one file, so no nonce is ever used twice under it.
+//! The nonce is an eleven-byte counter plus one byte that marks the last chunk (the STREAM construction, cited in
+//! [`windlass_protocol::backup`]). Each file has its own key, so no nonce is reused.
 
 use std::io::{self, Read, Write};
 
@@ -11,7 +11,7 @@ use windlass_protocol::backup::{BackupError as Outside, CHUNK_BYTES, FrameReader
 
 use super::BackupError;
 
-/// Seals what is written to it.
+/// A writer that encrypts the content of a backup chunk by chunk.
 pub(super) struct SealedWriter<W: Write> {
     frames: FrameWriter<W>,
     key: LessSafeKey,
@@ -28,7 +28,7 @@ impl<W: Write> SealedWriter<W> {
         Ok(Self { frames, key, associated, content: Vec::with_capacity(CHUNK_BYTES + TAG_BYTES), number: 0 })
     }
 
-    /// Seals what is left; gives the output back, and the bytes of the whole file.
+    /// Encrypts the last chunk. Returns the output and the total file size in bytes.
     pub(super) fn finish(mut self) -> Result<(W, u64), BackupError> {
         self.seal(true)?;
         Ok(self.frames.finish()?)
@@ -48,7 +48,7 @@ impl<W: Write> SealedWriter<W> {
 
 impl<W: Write> Write for SealedWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // A full chunk waits until something follows: only then is it known not to be the last.
+        // Write a full chunk only when more data arrives, because until then it could be the last chunk.
         if self.content.len() == CHUNK_BYTES && !bytes.is_empty() {
             self.seal(false).map_err(io::Error::other)?;
         }
@@ -59,12 +59,12 @@ impl<W: Write> Write for SealedWriter<W> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        // Chunks do not depend on when somebody flushes.
+        // Do nothing, so that chunk boundaries do not depend on calls to `flush`.
         Ok(())
     }
 }
 
-/// Opens what a [`SealedWriter`] sealed.
+/// A reader that decrypts the output of a [`SealedWriter`].
 pub(super) struct OpenedReader<R: Read> {
     frames: FrameReader<R>,
     key: LessSafeKey,
@@ -76,7 +76,7 @@ pub(super) struct OpenedReader<R: Read> {
 }
 
 impl<R: Read> OpenedReader<R> {
-    /// Reads the header and checks that the key is the right one.
+    /// Reads the header, and checks that this hub has the operator key and supports the state version.
     pub(super) fn start(input: R, sealer: &Sealer) -> Result<Self, BackupError> {
         let frames = FrameReader::start(input)?;
         let header = frames.header();
@@ -97,15 +97,15 @@ impl<R: Read> OpenedReader<R> {
         self.frames.header()
     }
 
-    /// Bytes of the file read so far.
+    /// Returns the number of bytes read from the file so far.
     pub(super) const fn bytes(&self) -> u64 {
         self.frames.bytes()
     }
 
-    /// After the content has been read: nothing may follow it, and the end of the file must be right.
+    /// Checks that no data follows the content and that the file ends correctly.
     pub(super) fn finish(&mut self) -> Result<(), BackupError> {
         if self.read(&mut [0]).map_err(BackupError::from_io)? > 0 || !self.frames.ended() {
-            return Err(BackupError::damaged("there is content after its end"));
+            return Err(BackupError::damaged("data follows the end record"));
         }
         Ok(())
     }
@@ -115,11 +115,10 @@ impl<R: Read> OpenedReader<R> {
             return Ok(false);
         }
         let nonce = nonce(self.number, self.frames.ended());
-        // The hash over the file cannot tell who wrote it; this can.
-        let opened = self
-            .key
-            .open_in_place(nonce, Aad::from(self.associated), &mut self.chunk)
-            .map_err(|_| BackupError::damaged("a chunk does not open: it was changed after it was sealed"))?;
+        // Anyone can recompute the file's checksum. Only authenticated decryption detects tampering.
+        let opened = self.key.open_in_place(nonce, Aad::from(self.associated), &mut self.chunk).map_err(|_| {
+            BackupError::damaged("a chunk failed authentication because the file was modified after encryption")
+        })?;
         self.content = opened.len();
         self.taken = 0;
         self.number += 1;
@@ -156,7 +155,7 @@ impl BackupError {
         Self::Outside(Outside::Damaged { reason: reason.to_owned() })
     }
 
-    /// Our own errors travel through `Read` and `Write` and come out as themselves.
+    /// Converts an I/O error, unwrapping a `BackupError` that was passed through `Read` or `Write`.
     pub(super) fn from_io(error: io::Error) -> Self {
         match error.downcast::<Self>() {
             Ok(inner) => inner,

@@ -1,8 +1,8 @@
-//! Scheduled backups: made by the leader, remembered in the state.
+//! Scheduled backups, which the leader creates and records in the replicated state.
 //!
-//! The ConfigMap [`BACKUP_OBJECT`] of the control namespace says when the last good backup was begun, what failed since, and
-//! when the next attempt is: a new leader goes on where the last one was. Whatever fails is logged, written there, and tried
-//! again later; older backups are removed only after the new one was read back whole from everywhere.
+//! The ConfigMap [`BACKUP_OBJECT`] in the control namespace records the start of the last successful backup, any
+//! failure since then, and the time of the next attempt. A new leader continues the schedule from it. Failures are
+//! logged and retried. Old backups are deleted only after the new one has been verified at every destination.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,55 +28,56 @@ use windlass_protocol::{
 use super::{Backup, BackupError, BackupSource, Summary, destination::Destination, s3::S3};
 use crate::config::BackupSettings;
 
-/// Name of the ConfigMap in the control namespace that says how scheduled backups went.
+/// The name of the ConfigMap in the control namespace that records the status of scheduled backups.
 pub const BACKUP_OBJECT: &str = "windlass-backup";
-/// Between two looks at the schedule.
+/// The interval at which the hub checks whether a backup is due.
 const LOOK: Duration = Duration::from_secs(1);
-/// After the first failure; doubled with each that follows.
+/// The retry delay after the first failed backup. It doubles with each further failure.
 const RETRY_FIRST: Millis = Millis::from_secs(5);
-/// A destination that is away for days is asked this often.
+/// The maximum delay between retries of a failed backup.
 const RETRY_MAX: Millis = Millis::from_secs(1_800);
-/// Names of backups shown in the object.
+/// The maximum number of backup names listed in the status ConfigMap.
 const SHOWN_MAX: usize = 100;
-/// Names that are remembered as made by the schedule, for each that is kept: every hub may keep its own. What is older stays for ever.
+/// The number of scheduled backup names to remember, as a multiple of `backup.keep`. Each of up to seven hubs may have
+/// its own directory. A backup whose name is forgotten is never deleted.
 const MADE_FOR_EACH: usize = 7;
-/// Characters of an error shown in the object.
+/// The maximum length, in characters, of the error message in the status ConfigMap.
 const ERROR_CHARS_MAX: usize = 1_000;
 
-/// Makes scheduled backups while this node leads.
+/// The task that creates scheduled backups while this hub is the leader.
 #[derive(Clone, Debug)]
 pub struct Backups {
     source: BackupSource,
     settings: BackupSettings,
 }
 
-/// What the ConfigMap says.
+/// The progress of the backup schedule, as read from the status ConfigMap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Remembered {
     last: Option<Millis>,
     attempts: u32,
     next_attempt: Option<Millis>,
-    /// A backup that only some places hold.
+    /// The name of the last backup that reached only some destinations, or an empty string.
     partial: String,
-    /// What the schedule has made: whatever else lies beside that is somebody else's.
+    /// The names of the backups that the schedule created. Retention deletes no other files.
     made: BTreeSet<String>,
 }
 
-/// A backup that is everywhere it should be.
+/// A backup that was written to and verified at every destination.
 struct Made {
     name: String,
     addresses: Vec<String>,
     summary: Summary,
     kept: Vec<String>,
-    /// By the schedule, this one and those before it.
+    /// The names of all backups that the schedule created, including this one.
     own: BTreeSet<String>,
 }
 
-/// Why a backup is not everywhere it should be.
+/// A backup attempt that failed, with the step that failed.
 struct Unmade {
     step: &'static str,
     error: BackupError,
-    /// Where it is, if some place holds it whole.
+    /// The locations that did receive a complete copy.
     addresses: Vec<String>,
 }
 
@@ -87,13 +88,13 @@ impl Unmade {
 }
 
 impl Backups {
-    /// Of this source, by these settings.
+    /// Creates the backup task. Call `run` to start it.
     #[must_use]
     pub const fn new(source: BackupSource, settings: BackupSettings) -> Self {
         Self { source, settings }
     }
 
-    /// Works until shutdown.
+    /// Creates a backup whenever one is due, until shutdown.
     pub async fn run(self, shutdown: CancellationToken) {
         loop {
             tokio::select! {
@@ -114,7 +115,7 @@ impl Backups {
         if !self.source.replica.leads() || now < self.next(&self.source.replica.state()) {
             return false;
         }
-        // What another leader has made and remembered must be seen before one is made again.
+        // Catch up with the log first, because the previous leader may have just recorded a backup.
         self.source.replica.read_barrier().await.is_ok()
             && self.source.replica.leads()
             && now >= self.next(&self.source.replica.state())
@@ -134,14 +135,16 @@ impl Backups {
             Ok(made) => {
                 let Made { name, addresses, summary, .. } = &made;
                 let (bytes, revision) = (summary.bytes, summary.header.revision.0);
-                tracing::info!(backup = name, bytes, revision, at = ?addresses, "backup made and verified");
+                let at = addresses.join(", ");
+                tracing::info!(backup = name, bytes, revision, at, "created and verified a scheduled backup");
                 made.facts(self.settings.schedule.due(Some(now)))
             }
             Err(Unmade { step, error, addresses }) => {
                 let error = error.to_string();
                 let doubled = RETRY_FIRST.0.saturating_mul(1 << attempts.saturating_sub(1).min(16));
                 let next = now.plus(Millis(doubled).min(RETRY_MAX));
-                tracing::error!(step, error, attempts, next = %next, held = ?addresses, "backup failed, it will be tried again");
+                let held = addresses.join(", ");
+                tracing::error!(step, error, attempts, next = %next, held, "the scheduled backup failed and will be retried");
                 let mut facts = failure(now, step, &error, attempts, next);
                 if !addresses.is_empty() {
                     facts.insert("partialBackup", file_name(now));
@@ -151,12 +154,14 @@ impl Backups {
             }
         };
         if let Err(error) = self.remember(told).await {
-            tracing::error!(%error, "what became of the backup could not be remembered");
+            tracing::error!(%error, "failed to record the backup result in the ConfigMap windlass-backup");
         }
     }
 
-    /// Each place gets its copy, whatever the others do; older backups go only when all have it. What an earlier attempt left in some
-    /// places goes where the new one is, or each attempt would leave one.
+    /// Writes a backup to every destination, even if one fails, and prunes old backups only if all succeed.
+    ///
+    /// The copy from an earlier, partly failed attempt is deleted wherever the new backup was written. Otherwise each
+    /// retry would leave another file.
     async fn make(&self, now: Millis, remembered: Remembered) -> Result<Made, Unmade> {
         let Remembered { partial: before, made: mut own, .. } = remembered;
         let mut places = Vec::new();
@@ -169,7 +174,7 @@ impl Backups {
             Some(Err(error)) => unmade = Some(Unmade::at("open the destination")(error.into())),
             None => {}
         }
-        let backup = Backup::take(&self.source, now).await.map_err(Unmade::at("take the picture"))?;
+        let backup = Backup::take(&self.source, now).await.map_err(Unmade::at("capture the state"))?;
         let (backup, name) = (Arc::new(backup), file_name(now));
         let mut summary = None;
         let mut written = Vec::new();
@@ -196,8 +201,11 @@ impl Backups {
             own.pop_first();
         }
         if summary.missing > 0 {
-            // The older ones may hold what this one lacks.
-            tracing::warn!(missing = summary.missing, "blobs are missing in the backup: none is removed");
+            // Older backups may contain the blobs that this one lacks.
+            tracing::warn!(
+                missing = summary.missing,
+                "the new backup is missing some blobs, so no old backups are deleted"
+            );
         } else {
             for place in &places {
                 kept = place.prune(self.settings.keep, &own).await.map_err(Unmade::at("remove old backups"))?;
@@ -210,12 +218,12 @@ impl Backups {
     async fn withdraw(&self, name: &str, written: &[&Destination]) {
         for place in written {
             if let Err(error) = place.remove(name).await {
-                tracing::warn!(%error, backup = place.address(name), "a backup that not every place has could not be removed");
+                tracing::warn!(%error, backup = place.address(name), "failed to delete a backup left by an earlier, partly failed attempt");
             }
         }
     }
 
-    /// Puts facts over those in the object; an empty text removes one.
+    /// Merges `facts` into the data of the status ConfigMap. An empty value removes its key.
     async fn remember(&self, facts: BTreeMap<&'static str, String>) -> anyhow::Result<()> {
         let replica = &self.source.replica;
         let key = object();
@@ -247,7 +255,7 @@ impl Backups {
 }
 
 impl Remembered {
-    /// What cannot be read counts as nothing: a backup too many does no harm.
+    /// Reads the status ConfigMap. Missing or invalid values get their defaults, which at worst causes an extra backup.
     fn of(state: &State) -> Self {
         let Some(record) = state.object(&object()) else { return Self::default() };
         let value = record.value();
@@ -257,7 +265,7 @@ impl Remembered {
             attempts: text("attempts").parse().unwrap_or_default(),
             next_attempt: Millis::parse_rfc3339(text("nextAttempt")),
             partial: text("partialBackup").to_owned(),
-            // The release before noted only what it had kept.
+            // Older Windlass versions wrote only `backups`.
             made: Some(text("made"))
                 .filter(|made| !made.is_empty())
                 .unwrap_or_else(|| text("backups"))

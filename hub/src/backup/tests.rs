@@ -1,4 +1,4 @@
-//! Backups of a small group: what comes back, and what every kind of bad input is told.
+//! Tests of backup and restore with a small state, and the fixtures that the submodules share.
 
 mod bad_input;
 mod scheduled;
@@ -138,7 +138,7 @@ impl World {
         self.backup().write(Vec::new()).unwrap()
     }
 
-    /// A directory that nobody has used, with this world's operator key.
+    /// Returns the configuration for an unused data directory, with this fixture's operator key.
     fn target(&self, name: &str) -> Config {
         target(&self.folder.path().join(name), &KEY)
     }
@@ -169,7 +169,7 @@ fn root() -> TrustMaterial {
     TrustMaterial { roots: root.certificate_pem().to_owned(), root_key: root.key().expose_pem() }
 }
 
-/// What lies below a folder: names and contents.
+/// Returns the paths and contents of all entries under `folder`, recursively.
 fn listing(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     let Ok(entries) = std::fs::read_dir(folder) else { return found };
@@ -186,7 +186,7 @@ fn listing(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     found
 }
 
-/// Starts Raft on a restored directory; gives the state of the node once it leads.
+/// Starts Raft on a restored directory, and returns the state once the node is the leader.
 async fn started(config: &Config) -> (State, RaftNode) {
     let store = Store::open(&config.data.join("store"), &StoreOptions::default()).unwrap();
     let live = Arc::new(LiveState::default());
@@ -199,7 +199,7 @@ async fn started(config: &Config) -> (State, RaftNode) {
 }
 
 #[test]
-fn a_backup_is_unreadable_without_its_key_and_whole_with_it() {
+fn a_backup_is_encrypted_and_verifies_with_its_key() {
     let mut world = World::new();
     for number in 0..50 {
         world.deploy(&format!("app-{number}"));
@@ -219,7 +219,7 @@ fn a_backup_is_unreadable_without_its_key_and_whole_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_group_has_everything_and_a_later_epoch() {
+async fn a_restore_keeps_all_data_and_raises_the_epoch() {
     let mut world = World::new();
     world.deploy("shop");
     world.deploy("web");
@@ -238,27 +238,27 @@ async fn a_restored_group_has_everything_and_a_later_epoch() {
     assert_eq!(state.assignments().count(), 2);
     raft.shutdown().await;
 
-    // Every manifest is there, the Secret too, and readable.
+    // All manifests are readable, including the Secret.
     let restored = bundles(&config.data.join("blobs"), &world.sealer);
     for (_, assignment) in state.assignments() {
         let digest = assignment.target.as_ref().unwrap().digest;
         let manifests = restored.manifests(&digest).await.unwrap();
         assert_eq!(manifests[1]["data"]["k"], "aHVudGVyMg==");
     }
-    // Certificates of the old group stay good: the root is the same, the issuing key is new.
+    // Existing certificates stay valid, because only the issuing key is new and the root CA is unchanged.
     let trust = trust::Trust::load(&config.trust(), &world.sealer).unwrap();
     assert_eq!(trust.bundle().pem(), world.trust.roots);
     let (_, kubeconfig) = made.admin.unwrap();
     assert!(std::fs::read_to_string(kubeconfig).unwrap().contains("wla_"));
 
-    // It goes on from there, also after a restart.
+    // A restart loads the same state.
     let (again, raft) = started(&config).await;
     assert_eq!(snapshot::hash(&again), snapshot::hash(&state));
     raft.shutdown().await;
 }
 
 #[test]
-fn a_missing_blob_is_counted_and_keeps_nothing_else_from_being_saved() {
+fn a_missing_blob_is_counted_and_does_not_fail_the_backup() {
     let mut world = World::new();
     world.deploy("shop");
     world.deploy("web");
@@ -272,16 +272,16 @@ fn a_missing_blob_is_counted_and_keeps_nothing_else_from_being_saved() {
     drop(others);
     world.bundles = bundles(&world.folder.path().join("others"), &world.sealer);
     let (file, summary) = world.file();
-    // What the index names is not known without it.
+    // Without the index, the bundle's manifests cannot be found either.
     assert_eq!((summary.missing, summary.blobs), (1, 3));
     assert_eq!(verify(file.as_slice(), &world.sealer).unwrap().missing, 1);
     let made = restore(&world.target("new"), &world.sealer, file.as_slice(), AdminAccess::Keep, NOW).unwrap();
     assert_eq!(made.missing, 1);
 }
 
-/// Within a day it can be brought back, from nothing but its blobs.
+/// A deleted Application can be undeleted for a day, which needs its blobs.
 #[test]
-fn what_a_set_took_away_is_kept_with_all_that_it_names() {
+fn blobs_of_an_application_deleted_by_its_set_survive_garbage_collection() {
     let mut world = World::new();
     world.deploy("web");
     let digest = world.state.bundles().next().unwrap();
@@ -303,7 +303,7 @@ fn what_a_set_took_away_is_kept_with_all_that_it_names() {
     assert_eq!(world.state.assignments().count(), 0);
 
     world.bundles.collect(&world.state).unwrap();
-    assert!(world.bundles.lease(&digest).unwrap().is_some(), "all of it is here");
+    assert!(world.bundles.lease(&digest).unwrap().is_some(), "all blobs of the bundle must still exist");
 }
 
 #[test]

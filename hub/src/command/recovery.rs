@@ -1,4 +1,4 @@
-//! `windlass-hub restore` and `verify-backup`: what somebody does who has lost a group, or fears to.
+//! The disaster recovery commands `windlass-hub restore` and `windlass-hub verify-backup`.
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -10,19 +10,19 @@ use crate::{
     config::{Config, Flags, S3Settings},
 };
 
-/// What `restore` takes.
+/// The flags of `windlass-hub restore`.
 #[derive(Args, Debug)]
 pub(super) struct RestoreFlags {
     #[command(flatten)]
     pub(super) hub: Flags,
     #[command(flatten)]
     source: SourceFlags,
-    /// Make a new token for the account `admin`, and a kubeconfig with it; without this the old token stays valid.
+    /// Replace the token of the `admin` account and write a new kubeconfig. By default the old token stays valid.
     #[arg(long)]
     new_admin_token: bool,
 }
 
-/// What `verify-backup` takes.
+/// The flags of `windlass-hub verify-backup`.
 #[derive(Args, Debug)]
 pub(super) struct VerifyFlags {
     #[command(flatten)]
@@ -31,34 +31,34 @@ pub(super) struct VerifyFlags {
     source: SourceFlags,
 }
 
-/// Where a backup is.
+/// The flags that specify the location of a backup.
 #[derive(Args, Debug)]
 struct SourceFlags {
-    /// The backup: a file, `-` for standard input, or s3://BUCKET/PREFIX/NAME.
+    /// Backup to read: a file, `-` for standard input, or s3://BUCKET/PREFIX/NAME.
     #[arg(long, value_name = "BACKUP")]
     backup: String,
-    /// URL of the S3 service [default: that of [backup.s3], else AWS].
+    /// URL of the S3 service [default: backup.s3.endpoint, or AWS].
     #[arg(long, env = "AWS_ENDPOINT_URL", value_name = "URL")]
     s3_endpoint: Option<String>,
-    /// Region of the bucket.
+    /// Region of the S3 bucket.
     #[arg(long, value_name = "REGION")]
     s3_region: Option<String>,
-    /// The bucket stands in the path of the URL.
+    /// Use path-style S3 URLs, which have the bucket in the path instead of the host name.
     #[arg(long)]
     s3_path_style: bool,
-    /// File of certificates (PEM) that the service's certificate must chain to.
+    /// PEM file with the CA certificates that verify the S3 service.
     #[arg(long, value_name = "FILE")]
     s3_ca_file: Option<PathBuf>,
-    /// File with the id of the access key [default: AWS_ACCESS_KEY_ID].
+    /// File that contains the S3 access key ID [default: AWS_ACCESS_KEY_ID].
     #[arg(long, value_name = "FILE", requires = "s3_secret_key_file")]
     s3_access_key_file: Option<PathBuf>,
-    /// File with the secret access key [default: AWS_SECRET_ACCESS_KEY].
+    /// File that contains the S3 secret access key [default: AWS_SECRET_ACCESS_KEY].
     #[arg(long, value_name = "FILE", requires = "s3_access_key_file")]
     s3_secret_key_file: Option<PathBuf>,
 }
 
 impl SourceFlags {
-    /// Flags go before the section `[backup.s3]`.
+    /// Returns the `[backup.s3]` settings with any values overridden by flags.
     fn s3(&self, config: &Config) -> S3Settings {
         let known = config.backup_s3.clone();
         S3Settings {
@@ -73,7 +73,7 @@ impl SourceFlags {
     }
 }
 
-/// Restores, and says what came of it.
+/// Runs `windlass-hub restore`, and prints a summary and the next steps.
 pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow::Result<()> {
     let access = if flags.new_admin_token { AdminAccess::NewToken } else { AdminAccess::Keep };
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
@@ -84,8 +84,8 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     });
     let made = restoring.await??;
     let mut out = std::io::stdout().lock();
-    writeln!(out, "backup         {} of group {}", made.header.created_at, made.header.cluster_id)?;
-    writeln!(out, "group          {}", made.cluster_id)?;
+    writeln!(out, "backup         {} of hub cluster {}", made.header.created_at, made.header.cluster_id)?;
+    writeln!(out, "hub cluster    {}", made.cluster_id)?;
     writeln!(out, "trust domain   {}", made.header.trust_domain)?;
     writeln!(out, "root pin       {}", made.pin)?;
     writeln!(out, "epoch          {} (was {})", made.epoch, made.header.epoch)?;
@@ -97,23 +97,32 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     }
     let mut talk = std::io::stderr().lock();
     if made.missing > 0 {
-        writeln!(talk, "\nThe backup lacks {} blobs: their manifests are rendered again from Git.", made.missing)?;
+        writeln!(
+            talk,
+            "\nThe backup is missing {} blobs. The hub will render their manifests again from Git.",
+            made.missing
+        )?;
     }
-    writeln!(talk, "\nNothing on any cluster is deleted. Next, on the addresses that agents know:")?;
+    writeln!(
+        talk,
+        "\nThe restore deletes no resources from your clusters. Start the hub at an address that the agents \
+         already use:"
+    )?;
     writeln!(talk, "  {serve}")?;
-    writeln!(talk, "Keep every node of the old group switched off.")?;
+    writeln!(talk, "Do not start any hub of the old hub cluster again.")?;
     Ok(())
 }
 
 impl VerifyFlags {
-    /// Only the key matters, and where S3 is: a directory need not be named.
+    /// Returns the flags for loading the configuration. Verification needs no data directory, so it defaults to the
+    /// current one.
     pub(super) fn config_flags(&self) -> Flags {
         let data = self.hub.data.clone().or_else(|| self.hub.config.is_none().then(|| PathBuf::from(".")));
         Flags { data, ..self.hub.clone() }
     }
 }
 
-/// Verifies, and says what was found.
+/// Runs `windlass-hub verify-backup` and prints a summary of the backup.
 pub(super) async fn verify_backup(config: Config, flags: VerifyFlags) -> anyhow::Result<()> {
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
     let verifying = tokio::task::spawn_blocking(move || -> anyhow::Result<_> {
@@ -124,16 +133,20 @@ pub(super) async fn verify_backup(config: Config, flags: VerifyFlags) -> anyhow:
     let mut out = std::io::stdout().lock();
     let header = &found.header;
     writeln!(out, "created        {}", header.created_at)?;
-    writeln!(out, "group          {}", header.cluster_id)?;
+    writeln!(out, "hub cluster    {}", header.cluster_id)?;
     writeln!(out, "trust domain   {}", header.trust_domain)?;
     writeln!(out, "epoch          {}", header.epoch)?;
     writeln!(out, "revision       {}", header.revision)?;
-    writeln!(out, "release        {} (state version {})", header.software, header.state_version)?;
+    writeln!(out, "version        {} (state version {})", header.software, header.state_version)?;
     writeln!(out, "state hash     {}", header.state_hash)?;
     writeln!(out, "bytes          {}", found.bytes)?;
     writeln!(out, "state records  {}", found.records)?;
     writeln!(out, "blobs          {}", found.blobs)?;
     writeln!(out, "missing blobs  {}", found.missing)?;
-    writeln!(out, "The backup is whole, opens with this key, and its state has the hash that its header says.")?;
+    writeln!(
+        out,
+        "The backup is valid: it is complete, decrypts with this operator key, and matches the state hash in its \
+         header."
+    )?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The section `[backup]`: when, where, and how many are kept.
+//! The `[backup]` section of the configuration: schedule, destinations and retention.
 
 use std::path::PathBuf;
 
@@ -7,46 +7,45 @@ use windlass_protocol::time::Millis;
 
 use super::{ConfigError, schedule::Schedule};
 
-/// Backups kept when nothing is said: a month of nights.
+/// The default number of backups to keep, which is a month of nightly backups.
 const KEEP: usize = 30;
-/// A year: whoever wants fewer backups wants none.
+/// The largest allowed value of `backup.every_seconds`: one year.
 const PERIOD_SECONDS_MAX: u64 = 31_536_000;
 
-/// What is made when, and where it goes.
+/// The validated schedule, destinations and retention of scheduled backups.
 #[derive(Clone, Debug)]
 pub struct BackupSettings {
-    /// When backups are made.
     pub schedule: Schedule,
-    /// A directory; on every hub the same files, such as a mounted share, or each leader keeps its own.
+    /// The directory to write backups to. Unless all hubs share it, each backup stays on the hub that was the leader.
     pub directory: Option<PathBuf>,
-    /// A bucket, beside the directory or instead of it.
+    /// The S3 bucket to write backups to, in addition to or instead of the directory.
     pub s3: Option<S3Settings>,
-    /// Backups kept, newest first.
+    /// The number of most recent backups to keep.
     pub keep: usize,
 }
 
-/// Where backups are, and as whom.
+/// The location and credentials of an S3 bucket for backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct S3Settings {
-    /// URL of the service; AWS itself when unset.
+    /// The URL of the S3 service. `None` means AWS.
     pub endpoint: Option<String>,
-    /// The bucket alone, without what names begin with.
+    /// The bucket name, without a prefix.
     pub bucket: String,
-    /// What names begin with, such as `argocd`; may be empty.
+    /// The prefix of the object keys, such as `argocd`. May be empty.
     pub prefix: String,
-    /// Region; `us-east-1` when unset.
+    /// The region of the bucket. Defaults to `us-east-1`.
     pub region: Option<String>,
-    /// File with the id of the access key; without it the environment is asked (`AWS_ACCESS_KEY_ID`).
+    /// The file with the access key ID. If unset, `AWS_ACCESS_KEY_ID` is used.
     pub access_key_file: Option<PathBuf>,
-    /// File with the secret access key; without it the environment is asked (`AWS_SECRET_ACCESS_KEY`).
+    /// The file with the secret access key. If unset, `AWS_SECRET_ACCESS_KEY` is used.
     pub secret_key_file: Option<PathBuf>,
-    /// The bucket stands in the path of the URL, not in the host, as most services other than AWS want it.
+    /// Whether to put the bucket in the URL path instead of the host name, as most services other than AWS require.
     pub path_style: bool,
-    /// File of certificates (PEM) that the service's certificate must chain to.
+    /// The PEM file with the CA certificates that verify the S3 service.
     pub ca_file: Option<PathBuf>,
 }
 
-/// The section, before anything is checked.
+/// The `[backup]` section of the configuration file, before validation.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct BackupFile {
@@ -70,33 +69,42 @@ struct S3File {
     ca_file: Option<PathBuf>,
 }
 
-/// Validates the section. The S3 settings count for a restore too, whether or not something is scheduled.
+/// Validates the `[backup]` section. The S3 settings are also returned separately, because a restore needs them without
+/// a schedule.
 pub(super) fn resolve(file: BackupFile) -> Result<(Option<BackupSettings>, S3Settings), ConfigError> {
     let bad = |name: &'static str, message: String| ConfigError::Value { name, message };
     let s3 = file.s3.map(s3).transpose()?;
     let settings_s3 = s3.clone().unwrap_or_default();
     let schedule = match (file.schedule, file.every_seconds) {
         (Some(_), Some(_)) => {
-            return Err(bad("backup.schedule", "give it or backup.every_seconds, not both".to_owned()));
+            return Err(bad(
+                "backup.schedule",
+                "set either backup.schedule or backup.every_seconds, not both".to_owned(),
+            ));
         }
         (Some(pattern), None) => Schedule::cron(&pattern).map_err(|error| bad("backup.schedule", error.to_string()))?,
         (None, Some(seconds @ 1..=PERIOD_SECONDS_MAX)) => Schedule::Every(Millis::from_secs(seconds)),
         (None, Some(seconds)) => {
-            let message = format!("{seconds} is out of range: 1 to {PERIOD_SECONDS_MAX} (a year)");
+            let message = format!("{seconds} is out of range: use a value from 1 to {PERIOD_SECONDS_MAX} (one year)");
             return Err(bad("backup.every_seconds", message));
         }
         (None, None) if file.directory.is_some() => {
-            let message = "say when: a cron pattern such as \"0 3 * * *\", or backup.every_seconds".to_owned();
+            let message = "backup.directory needs a schedule: set a cron expression such as \"0 3 * * *\", or set \
+                 backup.every_seconds"
+                .to_owned();
             return Err(bad("backup.schedule", message));
         }
         (None, None) => return Ok((None, settings_s3)),
     };
     if file.directory.is_none() && s3.is_none() {
-        return Err(bad("backup.directory", "say where to: backup.directory, [backup.s3], or both".to_owned()));
+        return Err(bad(
+            "backup.directory",
+            "scheduled backups need a destination: set backup.directory, [backup.s3], or both".to_owned(),
+        ));
     }
     let keep = file.keep.unwrap_or(KEEP);
     if keep == 0 {
-        return Err(bad("backup.keep", "zero would remove the backup that was just made".to_owned()));
+        return Err(bad("backup.keep", "must be at least 1, because 0 would delete each new backup".to_owned()));
     }
     Ok((Some(BackupSettings { schedule, directory: file.directory, s3, keep }), settings_s3))
 }
@@ -104,13 +112,13 @@ pub(super) fn resolve(file: BackupFile) -> Result<(Option<BackupSettings>, S3Set
 fn s3(file: S3File) -> Result<S3Settings, ConfigError> {
     let bad = |name: &'static str, message: &str| ConfigError::Value { name, message: message.to_owned() };
     if file.bucket.is_empty() || file.bucket.contains('/') {
-        return Err(bad("backup.s3.bucket", "name the bucket alone, the rest belongs into backup.s3.prefix"));
+        return Err(bad("backup.s3.bucket", "must be a bucket name without slashes; put any path in backup.s3.prefix"));
     }
     if file.endpoint.as_ref().is_some_and(|url| !url.starts_with("https://") && !url.starts_with("http://")) {
-        return Err(bad("backup.s3.endpoint", "write a URL, such as https://s3.example.com"));
+        return Err(bad("backup.s3.endpoint", "must be an http or https URL, such as https://s3.example.com"));
     }
     if file.access_key_file.is_some() != file.secret_key_file.is_some() {
-        return Err(bad("backup.s3.access_key_file", "give it and backup.s3.secret_key_file together, or neither"));
+        return Err(bad("backup.s3.access_key_file", "set both this key and backup.s3.secret_key_file, or neither"));
     }
     Ok(S3Settings {
         endpoint: file.endpoint,

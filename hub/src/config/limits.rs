@@ -1,41 +1,43 @@
-//! The section `[limits]`: what one hub takes on.
+//! The `[limits]` section of the configuration: the size and concurrency limits of one hub.
 
 use serde::Deserialize;
 use windlass_generate::GenerateLimits;
 
 use super::ConfigError;
 
-/// Every limit of the hub that can be changed. A value of zero is refused.
+/// The configurable limits of a hub. Every value must be greater than zero.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Bytes of one source file, 16 MiB: more is data, not a manifest.
+    /// The maximum size of one source file. Defaults to 16 MiB, which exceeds any real manifest.
     pub source_file_bytes: u64,
-    /// Files of one tree, 200,000: a monorepo fits.
+    /// The maximum number of files in one source tree. Defaults to 200,000, which fits a monorepo.
     pub tree_files: usize,
-    /// Bytes read for one rendering, 256 MiB.
+    /// The maximum number of bytes read to render one Application. Defaults to 256 MiB.
     pub render_bytes: u64,
-    /// Seconds for one rendering, 10: the rest of the fleet must not wait for one overlay.
+    /// The time limit for rendering one Application. Defaults to 10 s, so that one slow overlay cannot delay the fleet.
     pub render_seconds: u64,
-    /// Resources of one bundle, 10,000.
+    /// The maximum number of resources that one Application can render. Defaults to 10,000.
     pub bundle_resources: usize,
-    /// Bytes of one bundle, 64 MiB.
+    /// The maximum total size of one Application's rendered manifests. Defaults to 64 MiB.
     pub bundle_bytes: usize,
-    /// Bytes of one manifest, 3 MiB: twice what etcd takes.
+    /// The maximum size of one manifest. Defaults to 3 MiB, which is twice etcd's limit.
     pub manifest_bytes: usize,
-    /// JSON bytes of the Applications of one ApplicationSet, 192 MiB. All sets together may have twice as much.
+    /// The maximum JSON size of the Applications of one ApplicationSet. Defaults to 192 MiB. All ApplicationSets
+    /// together may use twice as much.
     pub applicationset_bytes: usize,
-    /// Renderings at a time; as many as there are processors when unset.
+    /// The maximum number of concurrent renders. Defaults to the number of CPUs.
     pub renderers: usize,
-    /// Bytes of an API object, 1 MiB: an entry of the log.
+    /// The maximum size of an API object. Defaults to 1 MiB, the size limit of a Raft log entry.
     pub object_bytes: usize,
-    /// Watches at a time, 2,000.
+    /// The maximum number of concurrent API watches. Defaults to 2,000.
     pub watches: usize,
-    /// API requests in flight, 400, as a kube-apiserver.
+    /// The maximum number of API requests in flight. Defaults to 400, as in kube-apiserver.
     pub requests: usize,
-    /// Sessions of agents, 10,000.
+    /// The maximum number of agent sessions. Defaults to 10,000.
     pub sessions: usize,
-    /// Connections without a certificate at a time, 256: enrolment only.
+    /// The maximum number of concurrent connections without a client certificate, which can only enrol. Defaults to
+    /// 256.
     pub strangers: usize,
 }
 
@@ -66,10 +68,10 @@ impl Limits {
         GenerateLimits { bytes: self.applicationset_bytes, ..GenerateLimits::default() }
     }
 
-    /// Refuses limits that would refuse everything.
+    /// Returns an error for the first limit that is zero.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let zero = |name: &'static str, is_zero: bool| {
-            let message = "zero would refuse everything: leave it out for the default".to_owned();
+            let message = "must be greater than zero; remove the key to use the default".to_owned();
             if is_zero { Err(ConfigError::Value { name, message }) } else { Ok(()) }
         };
         zero("limits.source_file_bytes", self.source_file_bytes == 0)?;

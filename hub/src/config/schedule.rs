@@ -1,4 +1,4 @@
-//! When a backup is due. Pure: the time of the last one goes in, the time of the next one comes out.
+//! Computes when the next scheduled backup is due. It reads no clock.
 
 use std::str::FromStr as _;
 
@@ -6,28 +6,31 @@ use croner::Cron;
 use jiff::{Timestamp, tz::TimeZone};
 use windlass_protocol::time::Millis;
 
-/// When backups are made.
+/// The schedule of backups: a cron expression or a fixed interval.
 #[derive(Clone, Debug)]
 pub enum Schedule {
-    /// A pattern of five fields (six with seconds), in UTC.
+    /// A cron expression with five fields (six with seconds), evaluated in UTC.
     Cron(Box<Cron>),
-    /// So long after the last one was begun.
+    /// A fixed interval, measured from the start of the last successful backup.
     Every(Millis),
 }
 
-/// A schedule cannot be used.
+/// An invalid cron expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{pattern:?} is no cron pattern ({reason}): write minute, hour, day, month and weekday, such as \"0 3 * * *\"")]
+#[error(
+    "invalid cron expression {pattern:?} ({reason}): specify minute, hour, day, month and weekday, such as \"0 3 \
+     * * *\""
+)]
 pub struct ScheduleError {
     pattern: String,
     reason: String,
 }
 
 impl Schedule {
-    /// From a cron pattern.
+    /// Parses a cron expression.
     ///
     /// # Errors
-    /// [`ScheduleError`] when it is none, or names no time that ever comes.
+    /// Fails if the expression is invalid or never matches.
     pub fn cron(pattern: &str) -> Result<Self, ScheduleError> {
         let bad = |reason: String| ScheduleError { pattern: pattern.to_owned(), reason };
         let cron = Cron::from_str(pattern).map_err(|error| bad(error.to_string()))?;
@@ -36,8 +39,9 @@ impl Schedule {
         Ok(Self::Cron(Box::new(cron)))
     }
 
-    /// When the next backup is due, the last good one having begun at `last`. Without one it is due at once: it proves that
-    /// everything is configured well.
+    /// Returns when the next backup is due, given the start time of the last successful one.
+    ///
+    /// The first backup is due immediately, so that configuration errors show up early.
     #[must_use]
     pub fn due(&self, last: Option<Millis>) -> Millis {
         let Some(last) = last else { return Millis::default() };
@@ -69,13 +73,13 @@ mod tests {
         let nightly = Schedule::cron("0 3 * * *").unwrap();
         assert_eq!(nightly.due(None), Millis(0));
         assert_eq!(nightly.due(Some(at("2026-11-23T03:00:00Z"))), at("2026-11-24T03:00:00Z"));
-        // Made late after an outage: the next one is in time again, the missed one is not made twice.
+        // After a late backup, the schedule returns to normal and the missed backup is not repeated.
         assert_eq!(nightly.due(Some(at("2026-11-23T17:00:00Z"))), at("2026-11-24T03:00:00Z"));
         assert_eq!(Schedule::Every(Millis(5)).due(Some(Millis(7))), Millis(12));
     }
 
     #[test]
-    fn nonsense_is_explained() {
+    fn an_invalid_expression_is_rejected_with_an_example() {
         for pattern in ["", "daily at three", "61 3 * * *", "0 3 * *", "0 0 30 2 *"] {
             let error = Schedule::cron(pattern).unwrap_err().to_string();
             assert!(error.contains("0 3 * * *"), "{pattern}: {error}");

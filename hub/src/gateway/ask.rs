@@ -1,8 +1,8 @@
-//! Questions to agents ([`windlass_protocol::ask`]): each on a stream that this hub opens in the session, or through the hub that
-//! holds the session.
+//! Sends on-demand requests, such as for Pod logs or live resources, to agents ([`windlass_protocol::ask`]).
 //!
-//! An answer is pulled by its reader: who reads nothing costs a bounded number of parts, and dropping the answer cancels the
-//! question. Nothing here touches the streams of the session itself. Who may ask is for the API to say.
+//! Each request uses its own stream on the agent's connection, or is forwarded to the hub that the agent is connected
+//! to. The caller pulls the response, so a slow reader buffers only a limited number of parts, and dropping the
+//! response cancels the request. Authorization is the API server's job.
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,52 +32,53 @@ use windlass_transport::{
 
 use super::Registry;
 
-/// Beyond the agent's own deadline, for the way there and back.
+/// The timeout for an agent's first reply: the agent's own deadline plus time for the round trip.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(ANSWER_SECONDS + 2);
-/// An agent that has begun to answer a question with an end says something within this time.
+/// The timeout between two parts of a response, except when following logs.
 const PART_DEADLINE: Duration = Duration::from_secs(STALL_SECONDS);
-/// A followed log has an end, whatever the agent thinks.
+/// The maximum duration of a followed log stream. The hub enforces it in case the agent does not.
 const FOLLOW_DEADLINE: Duration = Duration::from_secs(FOLLOW_SECONDS + 60);
-/// A question between hubs: keys of one application at most.
+/// The maximum size of a request that is forwarded to another hub. It contains at most the resource keys of one
+/// Application.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
-/// One frame of an answer between hubs.
+/// The maximum size of one response frame that is forwarded between hubs.
 const REPLY_BYTES_MAX: usize = PART_BYTES + 64 * 1024;
-/// From this state version on, every hub of the group decodes [`Forward::V2`].
+/// The first state version at which every hub can decode [`Forward::V2`].
 const SCOPED_FORWARD_VERSION: u32 = 7;
 
-/// The way to ask the agent of one session. Clones share the bounds.
+/// A client for sending requests to the agent of one session. Clones share the concurrency limits.
 #[derive(Clone, Debug)]
 pub(super) struct Asker {
     connection: Connection,
-    /// The agent has the capability.
+    /// Whether the agent supports on-demand requests.
     knows: bool,
-    /// The agent accepts [`AskRequest::Scope`].
+    /// Whether the agent accepts [`AskRequest::Scope`].
     enforces_scope: bool,
     all: Arc<Semaphore>,
     follows: Arc<Semaphore>,
 }
 
-/// A question that another hub passes on.
+/// A request for an agent, forwarded to the hub that the agent is connected to.
 #[derive(Debug, Serialize, Deserialize)]
 enum Forward {
     V1 { cluster: String, request: Box<AskRequest> },
     V2 { cluster: String, request: Box<ScopedRequest> },
 }
 
-/// Asks agents wherever their sessions are. Cheap to clone.
+/// Routes requests to an agent, whichever hub it is connected to. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Questions {
     replica: Replica,
     registry: Arc<Registry>,
 }
 
-/// An answer on its way; holds the places that it takes.
+/// A response that is being received from an agent. It occupies its concurrency permits until it is dropped.
 struct Reading {
     control: FrameSender,
     replies: FrameReceiver,
     follows: bool,
     until: Instant,
-    /// A part was handed out: its place is free again when the next is wanted.
+    /// The number of parts delivered to the caller for which the agent has not yet been given new flow-control credit.
     owed: u32,
     _places: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
@@ -103,24 +104,26 @@ impl Asker {
         self.ask(cluster, request, scope).await
     }
 
-    /// Asks; returns when the agent has accepted.
+    /// Sends a request, and returns the response stream once the agent has accepted it.
     async fn ask(self, cluster: &str, request: AskRequest, scope: Option<AskScope>) -> Result<Answer, AskError> {
         if !self.knows {
-            let message = format!("the agent of cluster {cluster} is too old for this: upgrade it");
+            let message =
+                format!("the agent of cluster {cluster} is too old to support this request: upgrade the agent");
             return Err(AskError::new(AskFailure::TooOld, message));
         }
         let place = |places: Arc<Semaphore>, what: &str, most: usize| {
             places.try_acquire_owned().map_err(|_| {
-                let message = format!("{most} {what} of cluster {cluster} are under way: try again when one has ended");
+                let message =
+                    format!("cluster {cluster} has reached its limit of {most} concurrent {what}: try again later");
                 AskError::new(AskFailure::Limit, message)
             })
         };
         let follows = request.follows();
-        let one = place(self.all, "questions to the agent", ASKS_MAX)?;
+        let one = place(self.all, "agent requests", ASKS_MAX)?;
         let two = if follows { Some(place(self.follows, "followed logs", FOLLOWS_MAX)?) } else { None };
         let opening = async {
             let (mut control, mut replies) = self.connection.open_bi().await?;
-            // Behind receipts and desired state where the link is narrow.
+            // On a slow link, status reports and desired state take priority.
             control.set_priority(-1);
             if let Some(scope) = scope {
                 control.send(&AskRequest::Scope { of: request.of().clone(), scope }).await?;
@@ -133,14 +136,14 @@ impl Asker {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => return Err(broken(cluster, &error.to_string())),
             Err(_) => {
-                let message = format!("the agent of cluster {cluster} did not answer within {ANSWER_SECONDS} s");
+                let message = format!("the agent of cluster {cluster} did not respond within {ANSWER_SECONDS} s");
                 return Err(AskError::new(AskFailure::Timeout, message));
             }
         };
         match first {
             Some(AskReply::Accepted) => {}
             Some(AskReply::Failed { reason, message }) => return Err(AskError { reason, message }),
-            _ => return Err(broken(cluster, "it ended without an answer")),
+            _ => return Err(broken(cluster, "the stream closed before the first reply")),
         }
         let until = Instant::now() + FOLLOW_DEADLINE;
         let reading = Reading { control, replies, follows, until, owed: 0, _places: (one, two) };
@@ -149,7 +152,7 @@ impl Asker {
     }
 }
 
-/// The next part; after an error nothing follows.
+/// Returns the next part of a response and the state for the following call. An error ends the stream.
 async fn read(reading: Option<Reading>, cluster: String) -> Option<(Result<Bytes, AskError>, Option<Reading>)> {
     let mut reading = reading?;
     match reading.next().await {
@@ -159,8 +162,8 @@ async fn read(reading: Option<Reading>, cluster: String) -> Option<(Result<Bytes
         }
         Ok(Some(AskReply::End)) => None,
         Ok(Some(AskReply::Failed { reason, message })) => Some((Err(AskError { reason, message }), None)),
-        Ok(Some(AskReply::Accepted)) => Some((Err(broken(&cluster, "it accepted twice")), None)),
-        Ok(None) => Some((Err(broken(&cluster, "it ended in the middle")), None)),
+        Ok(Some(AskReply::Accepted)) => Some((Err(broken(&cluster, "the agent accepted the request twice")), None)),
+        Ok(None) => Some((Err(broken(&cluster, "the stream closed before the response was complete")), None)),
         Err(message) => Some((Err(broken(&cluster, &message)), None)),
     }
 }
@@ -169,28 +172,29 @@ impl Reading {
     async fn next(&mut self) -> Result<Option<AskReply>, String> {
         if self.owed > 0 {
             let parts = std::mem::take(&mut self.owed);
-            // An agent that has sent everything does not listen any more: what it has sent is still there.
+            // The agent stops reading once it has sent everything, but the parts that it sent can still be received.
             let _ = self.control.send(&AskControl::More { parts }).await;
         }
         let until = if self.follows { self.until } else { Instant::now() + PART_DEADLINE };
         match timeout_at(until, self.replies.recv::<AskReply>()).await {
             Ok(reply) => reply.map_err(|error| error.to_string()),
-            Err(_) => Err("it says nothing any more".to_owned()),
+            Err(_) => Err("timed out waiting for more data".to_owned()),
         }
     }
 }
 
 impl Questions {
-    /// Over this node's sessions and those of the others.
+    /// Creates a router that uses `registry` for local sessions and `replica` to reach other hubs.
     #[must_use]
     pub const fn new(replica: Replica, registry: Arc<Registry>) -> Self {
         Self { replica, registry }
     }
 
-    /// Asks the agent of the Cluster with this uid; returns when it has accepted.
+    /// Sends a request to the agent of the Cluster with UID `cluster`. Returns the response stream once the agent has
+    /// accepted it.
     ///
     /// # Errors
-    /// [`AskError`] when no hub holds its session, or it does not accept.
+    /// Fails if the agent is not connected to any hub or rejects the request.
     pub async fn ask(&self, cluster: &str, request: ScopedRequest) -> Result<Answer, AskError> {
         let state = self.replica.state();
         let name = state.cluster(cluster).map_or(cluster, |record| record.name.as_str());
@@ -217,13 +221,15 @@ impl Questions {
         }
     }
 
-    /// Answers another hub, for a session that is here; the frames are [`AskReply`]s.
+    /// Handles a request that another hub forwarded for an agent connected to this hub. Returns encoded [`AskReply`]
+    /// frames.
     ///
     /// # Errors
-    /// A sentence for the caller when the question cannot be read.
+    /// Returns a message for the other hub if the request cannot be decoded.
     pub async fn serve_peer(&self, request: Bytes) -> Result<BoxStream<'static, Bytes>, String> {
-        let forward: Forward = codec::from_bytes(&request, FORWARD_BYTES_MAX)
-            .map_err(|error| format!("the question to an agent cannot be decoded ({error}); upgrade the older hub"))?;
+        let forward: Forward = codec::from_bytes(&request, FORWARD_BYTES_MAX).map_err(|error| {
+            format!("cannot decode the agent request forwarded by another hub ({error}); upgrade the older hub")
+        })?;
         let state = self.replica.state();
         let (Forward::V1 { cluster, .. } | Forward::V2 { cluster, .. }) = &forward;
         let name = state.cluster(cluster).map_or(cluster, |record| &record.name).clone();
@@ -248,14 +254,14 @@ impl Questions {
     }
 }
 
-/// Waits until the other hub's agent has accepted, then hands on its parts.
+/// Waits until the agent connected to hub `holder` has accepted a forwarded request, then returns its response stream.
 async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<Answer, AskError> {
     let first = timeout(ANSWER_DEADLINE + Duration::from_secs(2), reply(&mut stream, &name, holder)).await;
-    let message = || format!("hub {holder}, which holds the session of cluster {name}, did not answer in time");
+    let message = || format!("the agent of cluster {name} is connected to hub {holder}, which did not respond in time");
     match first.map_err(|_| AskError::new(AskFailure::Timeout, message()))?? {
         AskReply::Accepted => {}
         AskReply::Failed { reason, message } => return Err(AskError { reason, message }),
-        AskReply::Part { .. } | AskReply::End => return Err(broken(&name, "it ended without an answer")),
+        AskReply::Part { .. } | AskReply::End => return Err(broken(&name, "the stream closed before the first reply")),
     }
     let next = move |stream: Option<PeerStream>| {
         let name = name.clone();
@@ -265,7 +271,7 @@ async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<An
                 Ok(AskReply::Part { content }) => Some((Ok(Bytes::from(content)), Some(stream))),
                 Ok(AskReply::End) => None,
                 Ok(AskReply::Failed { reason, message }) => Some((Err(AskError { reason, message }), None)),
-                Ok(AskReply::Accepted) => Some((Err(broken(&name, "it accepted twice")), None)),
+                Ok(AskReply::Accepted) => Some((Err(broken(&name, "the agent accepted the request twice")), None)),
                 Err(error) => Some((Err(error), None)),
             }
         }
@@ -276,25 +282,26 @@ async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<An
 async fn reply(stream: &mut PeerStream, name: &str, holder: u64) -> Result<AskReply, AskError> {
     match stream.next().await {
         Ok(Some(frame)) => codec::from_bytes(&frame, REPLY_BYTES_MAX).map_err(|error| broken(name, &error.to_string())),
-        Ok(None) => Err(broken(name, "it ended in the middle")),
+        Ok(None) => Err(broken(name, "the stream closed before the response was complete")),
         Err(error) => Err(lost(name, holder, &error)),
     }
 }
 
 fn broken(cluster: &str, how: &str) -> AskError {
-    let message = format!("the answer of the agent of cluster {cluster} broke off: {how}");
+    let message = format!("the response from the agent of cluster {cluster} was interrupted: {how}");
     AskError::new(AskFailure::Unreachable, message)
 }
 
 fn lost(cluster: &str, holder: u64, error: &LinkError) -> AskError {
-    let message = format!("hub {holder}, which holds the session of cluster {cluster}, cannot be asked: {error}");
+    let message =
+        format!("the agent of cluster {cluster} is connected to hub {holder}, which cannot be reached: {error}");
     AskError::new(AskFailure::Unreachable, message)
 }
 
-/// Nobody holds a session: since when.
+/// Returns the error for a cluster whose agent is not connected, with the time of disconnection if it is known.
 fn unreachable(state: &State, cluster: &str) -> AskError {
     let Some(record) = state.cluster(cluster) else {
-        return AskError::new(AskFailure::Unreachable, "the cluster is not known any more");
+        return AskError::new(AskFailure::Unreachable, "the cluster is no longer registered");
     };
     let name = &record.name;
     let object = state.object(&ObjectKey::new(Kind::Cluster, "", name.as_str())).map(|object| object.value());
@@ -306,7 +313,7 @@ fn unreachable(state: &State, cluster: &str) -> AskError {
     let message = if status("phase") == ClusterPhase::Pending.as_str() || since.is_empty() {
         format!("no agent of cluster {name} has connected yet")
     } else {
-        // While the end of the session is not noted yet, that time is the one of its begin.
+        // Until the disconnection is recorded, the timestamp is the time at which the agent connected.
         let since = if status("phase") == ClusterPhase::Connected.as_str() {
             String::new()
         } else {

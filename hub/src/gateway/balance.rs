@@ -1,34 +1,37 @@
-//! How many agents this hub should send to others. Pure.
+//! Decides how many agents this hub should move to other hubs to balance the load. It does no I/O.
 //!
-//! A hub whose share is far above the average sends a few agents a second away until it is near it. Two things keep agents from
-//! going in circles: it starts only beyond a wide margin and stops before it is below the average, and a hub that holds no
-//! agent counts only after a probe: a few agents are sent away, and if none of them arrives there, that hub is taken for dead
-//! for [`DEAD`]. Nobody needs to ask it.
+//! A hub with far more agents than the average moves a few per second until it is near the average. Two rules keep
+//! agents from moving in circles:
+//!
+//! - Rebalancing starts only well above the average, and stops before the hub falls below it.
+//! - A hub without agents is probed first by disconnecting a few agents. If none of them arrives there, that hub is
+//!   considered down and is ignored for [`DEAD`].
 
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-/// Agents that leave in one turn, a second.
+/// The maximum number of agents that are moved per second.
 const STEP: usize = 5;
-/// Agents of a probe.
+/// The number of agents that are moved to test whether a hub without agents is reachable.
 const PROBE: usize = 5;
-/// After a probe: agents need a moment to dial, and their arrival to be recorded.
+/// How long to wait after a probe for the moved agents to reconnect and be recorded.
 const PROBE_TIME: Duration = Duration::from_secs(15);
-/// A hub that took nobody is left out for this long.
+/// How long a hub is excluded from balancing after it received no agents in a probe.
 const DEAD: Duration = Duration::from_secs(600);
 
-/// What this hub remembers between two turns.
+/// The state of agent load balancing on this hub.
 #[derive(Debug, Default)]
 pub(super) struct Balance {
-    /// Even in the course of evening out.
+    /// Whether rebalancing is in progress. Once started, it continues below the threshold that started it.
     is_moving: bool,
     probe_until: Option<Instant>,
     dead_until: BTreeMap<u64, Instant>,
 }
 
 impl Balance {
-    /// Agents to send away now. `sessions`: of every member, as recorded; called once a second.
+    /// Returns how many agents hub `me` should move now. Call it once per second with the recorded session count of
+    /// every hub.
     pub(super) fn turn(&mut self, now: Instant, me: u64, sessions: &BTreeMap<u64, usize>) -> usize {
         let mine = sessions.get(&me).copied().unwrap_or_default();
         let total: usize = sessions.values().sum();
@@ -62,7 +65,7 @@ impl Balance {
 mod tests {
     use super::*;
 
-    /// Hubs of a group; agents that are sent away go to another living hub, one after the other.
+    /// A simulated hub cluster in which each moved agent connects to a random other running hub.
     struct Group {
         sessions: BTreeMap<u64, usize>,
         living: Vec<u64>,
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dead_hub_is_no_reason_to_move() {
+    async fn a_hub_that_is_down_causes_only_probes() {
         let mut group = Group::new(&[500, 500, 0], &[1, 2]);
         group.run(3_600, Instant::now());
         // Two hubs probe every ten minutes with five agents each.

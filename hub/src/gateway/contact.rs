@@ -1,21 +1,23 @@
-//! Whether this hub belongs to a group that works: without a leader for five seconds it must not hold on to agents, since
-//! nothing that is revoked or released would reach them. Pure but for its `Instant`s.
+//! Detects when this hub has lost contact with the Raft leader.
+//!
+//! Such a hub must disconnect its agents, because it cannot deliver new revisions or revocations to them.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Without contact for this long, a hub sends its agents away: longer than any election, so that a new leader moves nobody.
+/// How long a hub can be without a leader before it disconnects its agents. It is longer than an election, so a leader
+/// change moves no agents.
 pub(super) const CONTACT_LOST: Duration = Duration::from_secs(5);
 
-/// What is known of the leader.
+/// Tracks when this hub last had contact with the Raft leader.
 #[derive(Debug)]
 pub(super) struct Contact {
     last: Instant,
     is_lost: bool,
 }
 
-/// What a look has changed.
+/// A change in this hub's contact with the Raft leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
     Lost,
@@ -23,12 +25,14 @@ pub(super) enum Turn {
 }
 
 impl Contact {
-    /// A hub that starts has its five seconds to find the group.
+    /// Starts tracking at `now`, which gives a starting hub `CONTACT_LOST` to find the leader.
     pub(super) const fn new(now: Instant) -> Self {
         Self { last: now, is_lost: false }
     }
 
-    /// `age`: how long ago a leader that works was last heard of, `None` when none is known.
+    /// Records the last contact, and returns whether contact was just lost or regained.
+    ///
+    /// `age` is the time since the last contact with a leader that has a quorum, or `None` if no leader is known.
     pub(super) fn look(&mut self, now: Instant, age: Option<Duration>) -> Option<Turn> {
         if let Some(heard) = age.and_then(|age| now.checked_sub(age)) {
             self.last = self.last.max(heard);
@@ -51,7 +55,7 @@ mod tests {
         let mut contact = Contact::new(start);
         assert_eq!(contact.look(at(1), Some(Duration::ZERO)), None);
         assert_eq!(contact.look(at(4), None), None);
-        // A leader that is cut off itself says how old its quorum is.
+        // An isolated leader reports the time since it last had a quorum.
         assert_eq!(contact.look(at(5), Some(Duration::from_secs(4))), None);
         assert_eq!(contact.look(at(6), Some(Duration::from_secs(5))), Some(Turn::Lost));
         assert_eq!(contact.look(at(7), None), None);

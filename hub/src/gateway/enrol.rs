@@ -1,4 +1,5 @@
-//! Strangers: a connection without a certificate may redeem a join token, or renew the certificate of a key that is known.
+//! Handles connections without a client certificate. They may only redeem a join token or renew the certificate of a
+//! known key.
 
 use std::time::Duration;
 
@@ -14,23 +15,22 @@ use windlass_transport::{endpoint::Connection, identity::SubjectKey};
 
 use super::{GOODBYE, Gateway};
 
-/// A stranger has this long for everything: enrolment is one question and one answer, and who only holds a connection open must
-/// not keep a place.
+/// The time limit for an unauthenticated connection. Enrolment needs only one round trip, and idle connections must not
+/// occupy slots.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 pub(super) async fn serve(gateway: &Gateway, connection: &Connection) -> anyhow::Result<()> {
-    tokio::time::timeout(DEADLINE, exchange(gateway, connection))
-        .await
-        .context("the deadline for enrolment has passed")?
+    tokio::time::timeout(DEADLINE, exchange(gateway, connection)).await.context("enrolment timed out")?
 }
 
 async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<()> {
     let (mut sender, mut receiver) = connection.accept_bi().await?;
-    match receiver.recv::<StreamOpen>().await?.context("the stream ended")? {
+    match receiver.recv::<StreamOpen>().await?.context("the agent closed the stream before sending its request")? {
         StreamOpen::Enrol => {}
-        other => bail!("a stranger may only enrol, not open {other:?}"),
+        _ => bail!("a connection without a client certificate may only open an enrolment stream"),
     }
-    let request = receiver.recv::<EnrolRequest>().await?.context("the stream ended")?;
+    let request =
+        receiver.recv::<EnrolRequest>().await?.context("the agent closed the stream before sending its request")?;
     let source = connection.remote_address().to_string();
     let (reply, software) = match request {
         EnrolRequest::V1 { token, signing_request, software } => {
@@ -45,19 +45,22 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
         }
     };
     match &reply {
-        EnrolReply::Accepted(enrolled) => tracing::info!(cluster = enrolled.cluster, software, "agent certified"),
+        EnrolReply::Accepted(enrolled) => {
+            tracing::info!(cluster = enrolled.cluster, software, "issued an agent certificate")
+        }
         EnrolReply::Refused { reason, .. } => {
-            tracing::warn!(remote = source, reason, "a stranger was refused");
+            tracing::warn!(remote = source, reason, "rejected an agent's enrolment or certificate renewal");
         }
     }
     sender.send(&reply).await?;
     sender.finish().await?;
-    // The last frame must arrive before the connection goes.
+    // Wait for the reply to be delivered before the connection is closed.
     let _ = tokio::time::timeout(GOODBYE, sender.delivered()).await;
     Ok(())
 }
 
-/// A certificate for the key of a signing request, if the state takes the command about it.
+/// Proposes `command` for the key in a certificate signing request, and issues a certificate if the command is
+/// accepted.
 async fn certify(
     gateway: &Gateway,
     subject: &str,
@@ -67,11 +70,11 @@ async fn certify(
 ) -> EnrolReply {
     let refused = |reason: String, retry| EnrolReply::Refused { reason, retry };
     if gateway.is_cut_off() {
-        return refused("this hub has lost the others".to_owned(), Retry::Later);
+        return refused("this hub has lost contact with the leader hub".to_owned(), Retry::Later);
     }
     let key = match SubjectKey::from_signing_request(signing_request) {
         Ok(key) => key,
-        Err(error) => return refused(format!("the signing request is not usable: {error}"), Retry::Never),
+        Err(error) => return refused(format!("invalid certificate signing request: {error}"), Retry::Never),
     };
     let serial = match gateway.replica.random_bytes::<16>() {
         Ok(serial) => positive(serial),
@@ -86,7 +89,7 @@ async fn certify(
         Err(error) => return refused(error.to_string(), Retry::Later),
     };
     let Some((cluster, cluster_uid)) = reply.cluster else {
-        return refused("the hub's answer names no cluster".to_owned(), Retry::Later);
+        return refused("internal error: the enrolment result does not identify a cluster".to_owned(), Retry::Later);
     };
     match gateway.trust.agent_certificate(&key, &cluster, &cluster_uid, serial, gateway.replica.time_of_day()) {
         Ok(chain) => {
@@ -97,14 +100,14 @@ async fn certify(
     }
 }
 
-/// A secret for a join token, and its name in the log.
+/// Returns a new join token, and the hash under which the replicated state stores it.
 pub(crate) fn new_join_token(random: [u8; 32]) -> (String, Digest) {
     let token = format!("wlj_{}", URL_SAFE_NO_PAD.encode(random));
     let hash = Digest::of(token.as_bytes());
     (token, hash)
 }
 
-/// RFC 5280, section 4.1.2.2: serial numbers are positive, and at most 20 octets.
+/// Makes random bytes a positive, non-zero certificate serial number, as RFC 5280, section 4.1.2.2 requires.
 pub(super) fn positive(mut serial: [u8; 16]) -> [u8; 16] {
     if let Some(first) = serial.first_mut() {
         *first = (*first & 0x7f) | 0x01;

@@ -1,13 +1,14 @@
-//! What this hub's sessions want in the log: one [`Command::Batch`] for all of them.
+//! Batches the session changes and status reports of all agents on this hub into [`Command::Batch`] log entries.
 //!
-//! | what | why |
-//! |---|---|
-//! | a batch goes at once when none has gone for [`PERIOD`], otherwise when that has passed or it is full | a first connect does not wait, a storm makes few entries |
-//! | one batch is in flight | users' and rollouts' commands find room in the log, and the order of a session's changes is kept |
-//! | what is not committed is tried again until its session is gone | an agent is never told that receipts are safe because later ones are |
-//! | changes of one cluster are joined | what waits is bounded by the number of clusters |
+//! - A batch is sent immediately if it is full or none was sent in the last [`PERIOD`]. A single connection is not
+//!   delayed, and a burst creates few entries.
+//! - Only one batch is in flight. This leaves room in the log for other commands and keeps each session's changes in
+//!   order.
+//! - Uncommitted items are retried until their session ends, so a later report never acknowledges an earlier one that
+//!   was lost.
+//! - Changes for the same cluster are merged, so the queue is bounded by the number of clusters.
 //!
-//! A batch may be refused in part, and the answer does not say which part: the state does. Nothing here reads streams.
+//! The state machine can reject part of a batch without saying which part. The outbox reads the state to find out.
 
 mod judge;
 mod pending;
@@ -35,37 +36,38 @@ use super::Registry;
 
 pub(super) use self::{judge::Admission, pending::RECEIPTS_BYTES_MAX};
 
-/// Between two batches that are not full: twenty entries of the log a second at most, however many agents report.
+/// The minimum interval between batches that are not full. It limits them to twenty log entries per second.
 const PERIOD: Duration = Duration::from_millis(50);
-/// An agent that comes back within this time, to this hub or another, was never away.
+/// The grace period before a disconnection is recorded. An agent that reconnects to any hub within it stays Connected.
 const ABSENCE: Duration = Duration::from_secs(2);
-/// Receipts that wait in all sessions together; beyond, sessions read no further. 50,000 of 512 bytes are 25 MiB.
+/// The maximum number of queued status reports across all sessions, above which sessions stop reading. At 512 bytes
+/// each, they use 25 MiB.
 const RECEIPTS_WAITING_MAX: usize = 50_000;
-/// Between attempts without a leader.
+/// The initial delay before a batch is proposed again, for example while there is no leader.
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// A follower may apply an entry later than the leader has answered.
+/// How long to wait for a committed batch to appear in the local state. A follower applies it later than the leader.
 const SETTLE: Duration = Duration::from_secs(3);
 const SETTLE_STEP: Duration = Duration::from_millis(2);
 
-/// What became of something that a session waits for.
+/// The outcome of a session admission or of status reports submitted to the outbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is in the state.
+    /// The change is recorded in the replicated state.
     Taken,
-    /// The state will not take it: the session ends with this sentence.
+    /// The change was rejected. The session ends with this message.
     Refused(String),
-    /// Nobody knows, or not now: the agent has to come again.
+    /// The outcome is unknown or the failure is temporary. The agent must reconnect.
     Unknown(String),
 }
 
-/// The log and the state, as far as an outbox needs them.
+/// The outbox's interface to the Raft log and the replicated state, which tests can replace.
 pub(super) trait Ledger: Send + Sync + 'static {
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), CommandError>>;
     fn state(&self) -> Arc<State>;
 }
 
-/// [`Ledger`] of this node.
+/// The [`Ledger`] implementation that uses this hub's Raft replica.
 pub(super) struct GroupLedger {
     pub(super) replica: Replica,
     pub(super) subject: String,
@@ -81,7 +83,7 @@ impl Ledger for GroupLedger {
     }
 }
 
-/// The way of all sessions of this hub into the log.
+/// The queue that batches the changes of all agent sessions on this hub into the Raft log.
 pub(crate) struct Outbox {
     node: u64,
     ledger: Box<dyn Ledger>,
@@ -109,41 +111,44 @@ impl Outbox {
         }
     }
 
-    /// Records a session; answers once the state names this hub and this process of the agent.
+    /// Records a new session. Returns once the state lists this hub and this agent process for the cluster, or rejects
+    /// them.
     pub(super) async fn connected(&self, admission: Admission) -> Verdict {
         let (reply, answer) = oneshot::channel();
         self.change(|pending| pending.connected(admission, reply));
-        answer.await.unwrap_or_else(|_| Verdict::Unknown("another session of this agent began".to_owned()))
+        answer
+            .await
+            .unwrap_or_else(|_| Verdict::Unknown("a newer session of the same agent replaced this one".to_owned()))
     }
 
-    /// The last session of a cluster at this hub has ended.
+    /// Schedules recording that a cluster has disconnected, after its last session on this hub has ended.
     pub(super) fn disconnected(&self, cluster: &str, incarnation: Incarnation) {
         let due = Instant::now() + ABSENCE;
         self.change(|pending| pending.disconnected(cluster, incarnation, due));
     }
 
-    /// What the agent has on its disk.
+    /// Queues the generation of desired state that the agent has saved to its disk.
     pub(super) fn acknowledged(&self, cluster: &str, epoch: Epoch, generation: Generation) {
         self.change(|pending| pending.acknowledged(cluster, epoch, generation));
     }
 
-    /// What the agent says about its cluster.
+    /// Queues the cluster facts that the agent reported, for the Cluster's `status.facts`.
     pub(super) fn facts(&self, cluster: &str, facts: Json) {
         self.change(|pending| pending.facts(cluster, facts));
     }
 
-    /// Commits the receipts of one upload; waits for room first.
+    /// Commits one upload of status reports. Waits first if too many reports are queued.
     pub(super) async fn receipts(&self, batch: ReceiptBatch) -> Verdict {
         let count = u32::try_from(batch.receipts.len()).unwrap_or(u32::MAX);
         let Ok(_room) = self.room.acquire_many(count).await else {
-            return Verdict::Unknown("the hub shuts down".to_owned());
+            return Verdict::Unknown("the hub is shutting down".to_owned());
         };
         let (reply, answer) = oneshot::channel();
         self.change(|pending| pending.receipts(batch, reply));
-        answer.await.unwrap_or_else(|_| Verdict::Unknown("the hub shuts down".to_owned()))
+        answer.await.unwrap_or_else(|_| Verdict::Unknown("the hub is shutting down".to_owned()))
     }
 
-    /// Says of sessions that nobody holds any more that they are over; `node` is their hub.
+    /// Records the end of stale sessions that the state still lists for hub `node`.
     pub(super) async fn ended(&self, node: u64, sessions: Vec<SessionChange>) -> Result<(), CommandError> {
         for part in sessions.chunks(pending::ITEMS_MAX) {
             self.propose(node, part.to_vec(), Vec::new()).await?;
@@ -157,7 +162,8 @@ impl Outbox {
         changed
     }
 
-    /// Sends batches until `stop`; then one more with what is left, and without waiting for agents that may come back.
+    /// Sends batches until `stop` is cancelled. Then sends a final batch, which includes disconnections still in their
+    /// grace period.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut next = Instant::now();
         loop {
@@ -196,20 +202,20 @@ impl Outbox {
         self.locked().take(self.node, &state, now, absent)
     }
 
-    /// Until it is committed, or nobody waits for it any more.
+    /// Proposes `batch` until it is committed or all of its sessions have ended.
     async fn deliver(&self, mut batch: Batch) {
         let mut pause = RETRY;
         loop {
             match self.propose(self.node, batch.sessions.clone(), batch.receipts.clone()).await {
                 Ok(()) => break,
                 Err(error @ (CommandError::Rejected(_) | CommandError::Encoding(_))) => {
-                    // The batch as a whole is only refused for its form: a bug, not a condition to wait for.
-                    tracing::error!(%error, "a batch of sessions was refused");
+                    // Only a malformed batch is rejected as a whole. That is a bug, so a retry cannot help.
+                    tracing::error!(%error, "internal error: a batch of agent session updates was rejected");
                     batch.waiters.drain(..).for_each(|waiter| waiter.answer(Verdict::Unknown(error.to_string())));
                     return;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "a batch of sessions is tried again");
+                    tracing::debug!(%error, "failed to commit a batch of agent session updates; retrying");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RETRY_MAX);
                     batch.drop_gone();
@@ -222,7 +228,7 @@ impl Outbox {
         self.settle(batch).await;
     }
 
-    /// Looks what the state has taken; on a follower it may come a moment later.
+    /// Notifies each waiting session of its outcome, once the committed batch is visible in the local state.
     async fn settle(&self, mut batch: Batch) {
         let deadline = Instant::now() + SETTLE;
         while !batch.waiters.is_empty() {

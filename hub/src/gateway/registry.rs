@@ -1,4 +1,4 @@
-//! Which agents are connected to this node, and how to reach their sessions.
+//! Tracks the agent sessions on this hub and delivers commands to them.
 
 use std::{
     collections::BTreeMap,
@@ -17,54 +17,55 @@ use windlass_protocol::{
 
 use super::ask::Asker;
 
-/// Refreshes and disconnections that a session may have waiting; a session that does not take them is ended.
+/// The maximum number of refresh and disconnect commands queued for one session. A session that exceeds it is closed.
 const WAITING_MAX: usize = 64;
-/// Sessions that are sent away together leave within this time.
+/// The period over which disconnections are spread when many agents must move to other hubs.
 const SPREAD: Duration = Duration::from_secs(1);
 
+/// A notification or instruction for the task that runs an agent's session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionCommand {
-    /// The desired state may be newer, or another session admitted: look at the state.
+    /// Reread the state, because the desired state may have changed or another session may have been admitted.
     Look,
-    /// Roots or hubs may be others: look at the state.
+    /// Reread the state, because the root certificates or hub addresses may have changed.
     Trust,
-    /// What the agent has to know beyond its assignments may be something else: look at the state.
+    /// Reread the state, because the agent's rules, such as sync windows and resource customizations, may have changed.
     Rules,
-    /// End, unless the session uses this certificate.
+    /// Close the session, unless it uses the certificate `keep_serial`.
     Disconnect {
-        /// Serial of the certificate that may stay.
+        /// The serial number of the certificate whose session stays open.
         keep_serial: Option<[u8; 16]>,
         reason: String,
     },
-    /// Tell the agent to compare an application again.
+    /// Make the agent refresh an Application.
     Refresh {
         application: NamespacedName,
-        /// Forget cached discovery too.
+        /// Whether the agent also discards its cached API discovery.
         hard: bool,
     },
-    /// Send the agent to another hub.
+    /// Ask the agent to reconnect to another hub after the given delay.
     Leave { reason: GoAway, after: Duration },
 }
 
-/// The connected agents of this node.
+/// The agent sessions on this hub, by Cluster UID.
 #[derive(Debug, Default)]
 pub struct Registry {
     sessions: Mutex<BTreeMap<String, Vec<Arc<Entry>>>>,
     next: AtomicU64,
 }
 
-/// One session, as others see it.
+/// The registry's record of one session, through which other tasks reach it.
 #[derive(Debug)]
 pub(super) struct Entry {
     id: u64,
-    /// Zero until the session is admitted.
+    /// The incarnation number of the agent process, or zero until the session is admitted.
     incarnation: AtomicU64,
     asker: Mutex<Option<Asker>>,
     mail: Mutex<Mail>,
     wake: Notify,
 }
 
-/// What waits for a session: joined where only the newest counts, so that an idle session keeps no queue.
+/// The pending commands of one session. Repeated notifications collapse into flags, so an idle session needs no queue.
 #[derive(Debug, Default)]
 struct Mail {
     look: bool,
@@ -75,7 +76,7 @@ struct Mail {
     is_full: bool,
 }
 
-/// Takes the session out of the registry when it ends.
+/// A session's handle for receiving commands. Dropping it removes the session from the registry.
 #[derive(Debug)]
 pub(super) struct Registration {
     registry: Arc<Registry>,
@@ -89,7 +90,7 @@ impl Registry {
         self.lock().values().map(Vec::len).sum()
     }
 
-    /// Puts a session on the list.
+    /// Adds a session for `cluster`. It is not admitted yet.
     pub(super) fn register(self: &Arc<Self>, cluster: &str) -> Registration {
         let entry = Arc::new(Entry {
             id: self.next.fetch_add(1, Ordering::Relaxed),
@@ -102,12 +103,12 @@ impl Registry {
         Registration { registry: Arc::clone(self), cluster: cluster.to_owned(), entry }
     }
 
-    /// Whether an admitted session of the cluster is here.
+    /// Returns whether this hub has an admitted session for the cluster.
     pub(super) fn holds(&self, cluster: &str) -> bool {
         self.lock().get(cluster).is_some_and(|entries| entries.iter().any(|entry| entry.incarnation().is_some()))
     }
 
-    /// The way to ask the agent of a cluster: its newest admitted session.
+    /// Returns the request client of the cluster's newest admitted session on this hub.
     pub(super) fn asker(&self, cluster: &str) -> Option<Asker> {
         let sessions = self.lock();
         let entries = sessions.get(cluster)?.iter();
@@ -115,7 +116,7 @@ impl Registry {
         newest.asker.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The admitted sessions: cluster and newest process of its agent.
+    /// Returns the clusters that have an admitted session on this hub, each with its newest agent incarnation.
     pub(super) fn held(&self) -> BTreeMap<String, Incarnation> {
         let sessions = self.lock();
         let newest = sessions.iter().filter_map(|(cluster, entries)| {
@@ -137,7 +138,9 @@ impl Registry {
         self.lock().values().flatten().for_each(|entry| entry.put(command.clone()));
     }
 
-    /// Tells sessions to leave, spread over a second; all of them, or the first `count` that are admitted.
+    /// Asks agents to move to other hubs, spread over one second, and returns how many were asked.
+    ///
+    /// `count` limits this to that many admitted sessions. `None` selects all sessions.
     pub fn leave(&self, reason: GoAway, count: Option<usize>) -> usize {
         let sessions = self.lock();
         let entries: Vec<&Arc<Entry>> = match count {
@@ -193,12 +196,12 @@ impl Registration {
         }
     }
 
-    /// From now on the agent may be asked.
+    /// Stores the client through which API requests are sent to this session's agent.
     pub(super) fn answers(&self, asker: Asker) {
         *self.entry.asker.lock().unwrap_or_else(PoisonError::into_inner) = Some(asker);
     }
 
-    /// The next thing to do; `None` when the session did not keep up. Cancel-safe.
+    /// Waits for the next command. Returns `None` if the session's command queue has overflowed. Cancel-safe.
     pub(super) async fn next(&self) -> Option<SessionCommand> {
         loop {
             if let Some(next) = self.take() {
@@ -274,19 +277,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_is_joined_and_bounded() {
+    async fn pending_commands_are_merged_and_bounded() {
         let registry = Arc::new(Registry::default());
         let session = registered(&registry, "c");
         for _ in 0..1_000 {
             registry.send("c", &SessionCommand::Look);
         }
         assert_eq!(session.next().await, Some(SessionCommand::Look));
-        assert!(session.take().is_none(), "looks are joined");
+        assert!(session.take().is_none(), "repeated notifications are merged");
         let refresh = SessionCommand::Refresh { application: NamespacedName::new("argocd", "a"), hard: false };
         for _ in 0..=WAITING_MAX {
             registry.send("c", &refresh);
         }
-        assert_eq!(session.next().await, None, "a session that takes nothing ends");
+        assert_eq!(session.next().await, None, "a session whose queue overflows must end");
     }
 
     #[test]
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn only_admitted_sessions_count_as_held() {
+    fn only_admitted_sessions_are_reported_as_connected() {
         let registry = Arc::new(Registry::default());
         let waiting = registry.register("c");
         assert!(!registry.holds("c"));

@@ -1,26 +1,27 @@
-//! Compares the sessions of this hub with those that the state records here. Pure.
+//! Finds differences between this hub's open sessions and those that the replicated state records. It does no I/O.
 //!
-//! Whatever was lost (a crash, an unknown outcome) is found here, after it was seen in two looks:
+//! A crash or a lost command can cause a difference. It is repaired once two consecutive checks have found it:
 //!
-//! | state | this hub | then |
+//! | the state records | session open here | repair |
 //! |---|---|---|
-//! | this hub holds the session | it does not (it was restarted, or killed) | say that it is over |
-//! | nobody holds it | it does | end it: the agent comes back and is recorded |
-//! | another hub, or a newer process of the agent | it does | end it: a connection that is dead, or a clone |
+//! | a session on this hub | no | Record the disconnection |
+//! | no session | yes | Close it, so that the agent reconnects and is recorded |
+//! | another hub or a newer agent process | yes | Close it, because it is a dead connection or a cloned agent |
 //!
-//! The sessions of a hub that is gone are ended by the leader, which alone sees who follows it: [`stale_of_others`].
+//! Only the leader can tell that another hub is down, so it ends that hub's sessions: see [`stale_of_others`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_hub_core::{State, command::SessionChange};
 use windlass_protocol::ids::Incarnation;
 
-/// Sessions that the state and this hub disagree on: acted on when two looks in a row find them.
+/// The sessions on which this hub and the replicated state disagree. They are repaired if the next check finds them
+/// too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Suspects {
-    /// Recorded here, not held.
+    /// Sessions that the state records for this hub but that are not open.
     stale: BTreeSet<(String, Incarnation)>,
-    /// Held, not recorded here.
+    /// Sessions that are open but that the state does not record for this hub.
     unknown: BTreeSet<(String, Incarnation)>,
 }
 
@@ -40,7 +41,8 @@ impl Suspects {
         }
     }
 
-    /// What the look before suspected too: changes for the log, and clusters whose sessions here end.
+    /// Returns the repairs for differences that the previous check also found: disconnections to record, and clusters
+    /// whose sessions to close.
     pub(super) fn confirmed(&self, before: &Self) -> (Vec<SessionChange>, Vec<String>) {
         let stale = self.stale.intersection(&before.stale).cloned();
         let changes = stale.map(|(cluster, incarnation)| SessionChange::Disconnected { cluster, incarnation });
@@ -49,7 +51,7 @@ impl Suspects {
     }
 }
 
-/// Sessions recorded with hubs that are out of contact, by hub.
+/// Returns a disconnection for each session that is recorded on one of the unreachable hubs in `gone`, grouped by hub.
 pub(super) fn stale_of_others(state: &State, gone: &BTreeSet<u64>) -> BTreeMap<u64, Vec<SessionChange>> {
     let mut changes: BTreeMap<u64, Vec<SessionChange>> = BTreeMap::new();
     for (cluster, record) in state.clusters() {
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
     use crate::testing;
 
-    /// Three clusters; the first two with a session at hub 1, the third at hub 2.
+    /// Returns a state in which clusters `a` and `b` are connected to hub 1, and `c` to hub 2.
     fn state() -> State {
         let mut state = State::default();
         let mut apply = |command| testing::apply(&mut state, Millis::from_secs(1), command);
@@ -99,16 +101,16 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_twice_is_acted_on() {
+    fn a_difference_is_repaired_after_two_checks() {
         let state = state();
-        // `a` was lost with an earlier process; `c` is at another hub; of `b`, an older process hangs on here.
+        // `a` was lost in a restart, `b` has a session from an older agent process, and `c` is recorded on another hub.
         let first = Suspects::find(&state, 1, &held(&[("b", 4), ("c", 5)]));
         assert_eq!(first.confirmed(&Suspects::default()), (Vec::new(), Vec::new()));
         let (changes, unknown) = first.confirmed(&first);
         let (cluster, incarnation) = ("a".to_owned(), Incarnation(5));
         assert_eq!(changes, [SessionChange::Disconnected { cluster, incarnation }]);
         assert_eq!(unknown, ["b", "c"]);
-        // Back in between: nothing to do.
+        // The differences disappeared before the second check, so nothing is repaired.
         let second = Suspects::find(&state, 1, &held(&[("a", 5), ("b", 5)]));
         assert_eq!(second.confirmed(&first), (Vec::new(), Vec::new()));
     }

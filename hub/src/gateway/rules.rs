@@ -1,4 +1,5 @@
-//! What agents are told beyond their assignments. Most clusters share one document, which is made once.
+//! Builds the rules document for each agent, with settings such as sync windows. The part that all clusters share is
+//! cached.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,20 +7,22 @@ use windlass_hub_core::{State, rules::CommonRules};
 use windlass_hub_state::calendar;
 use windlass_protocol::rules::RulesDocument;
 
-/// The part that all clusters have in common, as of the newest state that was looked at.
+/// A cache of the agent rules that all clusters share. It is rebuilt when the relevant state changes.
 #[derive(Debug, Default)]
 pub(super) struct RulesCache {
     common: Mutex<Option<Arc<CommonRules>>>,
 }
 
 impl RulesCache {
-    /// What the agent of a cluster, by uid, has to know; `None` when that is too much: it keeps what it has.
+    /// Returns the rules document for the cluster with UID `cluster`. Returns `None` if it is too large, in which case
+    /// the agent keeps its previous rules.
     pub(super) fn document(&self, state: &State, cluster: &str) -> Option<RulesDocument> {
         let document = self.common(state).document(state, cluster, calendar::moment(state));
-        document.inspect_err(|error| tracing::error!(cluster, %error, "the agent keeps its former rules")).ok()
+        document.inspect_err(|error| tracing::error!(cluster, %error, "cannot send updated rules (project and hub settings) to the agent; it keeps the previous ones")).ok()
     }
 
-    /// The same with what was last heard of its Applications; without, where that is too much.
+    /// Returns the rules document including each Application's last reported sync, for an agent that has no local
+    /// state. Falls back to the plain document if that is too large.
     pub(super) fn recalling(&self, state: &State, cluster: &str) -> Option<RulesDocument> {
         let document = self.common(state).recalling(state, cluster, calendar::moment(state));
         document.ok().or_else(|| self.document(state, cluster))

@@ -1,8 +1,9 @@
-//! One session: the protocol's machine between three streams, the state and the blob store.
+//! Runs one agent session, connecting the protocol state machine to its three QUIC streams, the state and the blob
+//! store.
 //!
-//! One task reads all three streams: an idle session is nothing but that task and what QUIC keeps for it. Only sending blobs
-//! has a task of its own while there are some, so that a large one delays nothing else. While the outbox works on receipts, a few
-//! more are read, which go together; then the stream stands still: that is the back-pressure.
+//! One task reads all three streams, which keeps idle sessions cheap. Blobs are sent by a temporary second task, so
+//! that a large blob delays nothing else. While status reports are being committed, the session reads a limited number
+//! of further reports and then stops reading, which applies backpressure to the agent.
 
 mod admission;
 mod blobs;
@@ -45,23 +46,25 @@ use super::{
 
 pub(super) use self::admission::is_probe;
 
-/// Receipts of one session in one entry of the log.
+/// The maximum number of status reports from one session in one log entry.
 const RECEIPTS_MAX: usize = 500;
-/// Beyond, a session reads no further before the next commit.
+/// The maximum number of status reports that a session buffers while a commit is in progress.
 const GATHERED_MAX: usize = 500;
-/// Details kept from collection per session: far more than arrive between two receipts.
+/// The maximum number of status detail blobs that a session protects from garbage collection. Far fewer arrive between
+/// two status reports.
 const DETAILS_LEASED_MAX: usize = 2_000;
-/// Details on their way to the disks at a time: they share syncs.
+/// The maximum number of status detail blobs that a session writes concurrently. Concurrent writes share an fsync.
 const DETAILS_STORED_AT_ONCE: usize = 32;
-/// The three streams must be open within this time.
+/// The time limit for an agent to open its control, blob and status report streams.
 const OPEN_DEADLINE: Duration = Duration::from_secs(10);
-/// An agent that was sent away has this long to go.
+/// How long an agent has to disconnect after it was asked to move to another hub.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
-/// Between two looks at what the agent has to know beyond its assignments, for what only time changes.
+/// The interval at which the agent's rules are recomputed, to pick up changes that depend only on time.
 const RULES_EVERY: Duration = Duration::from_secs(3600);
-/// Between two messages with the hub's time: an agent follows a correction of the hub's clock within two of them.
+/// The interval at which the hub sends its time to the agent. The agent follows a clock correction within two
+/// intervals.
 const TIME_EVERY: Duration = Duration::from_secs(30);
-/// Longest timer: beyond every certificate.
+/// The upper bound for timers, which exceeds the lifetime of any certificate.
 const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 struct Streams {
@@ -72,7 +75,7 @@ struct Streams {
     from_receipts: FrameReceiver,
 }
 
-/// What the outbox has answered.
+/// The outbox's result for a session's admission or status reports.
 enum Answer {
     Admitted(Verdict),
     Committed(ReceiptSeq, Verdict),
@@ -88,24 +91,26 @@ struct Session {
     machine: HubSession,
     incarnation: Incarnation,
     admitted: bool,
-    /// The agent knows typed reasons for the end of a session.
+    /// Whether the agent understands typed reasons for the end of a session.
     takes_dismissals: bool,
     connection: Connection,
-    /// The agent answers questions.
+    /// Whether the agent supports on-demand requests, such as for logs.
     asks: bool,
-    /// The agent keeps requests within the limits of the Application's project.
+    /// Whether the agent restricts on-demand requests to the resources that the Application's project permits.
     enforces_scope: bool,
-    /// The agent takes an assignment together with its tombstone.
+    /// Whether the agent accepts a deleted Application's last assignment together with its tombstone.
     takes_ended: bool,
-    /// The outbox works on something for this session; at most one thing at a time.
+    /// The admission or commit that the outbox is processing for this session. There is at most one at a time.
     waiting: Option<BoxFuture<'static, Answer>>,
-    /// Receipts that came while others are being committed: they go together.
+    /// Status reports that arrived during the current commit. They are committed together afterwards.
     gathered: Vec<(ReceiptSeq, Receipt)>,
     blobs: BlobStream,
-    /// Details whose receipts are not committed yet: they must not be collected.
+    /// Leases that protect status detail blobs from garbage collection until the reports that reference them are
+    /// committed.
     details: VecDeque<BlobLease>,
     storing: JoinSet<Result<BlobLease, BundleError>>,
-    /// Nothing else ends a connection whose certificate runs out; one that was renewed here counts with its successor.
+    /// The time at which the agent's certificate expires and the session must end. A renewal in this session extends
+    /// it.
     expiry: Instant,
     rules_at: Instant,
     time_at: Instant,
@@ -113,7 +118,7 @@ struct Session {
     gone_by: Option<Instant>,
 }
 
-/// Serves one agent until either side ends it, or `force`.
+/// Serves one agent until either side closes the session or `force` is cancelled.
 pub(super) async fn serve(
     gateway: &Gateway,
     connection: &Connection,
@@ -124,7 +129,7 @@ pub(super) async fn serve(
     let registration = gateway.registry.register(cluster);
     let (mut streams, blobs) = tokio::time::timeout(OPEN_DEADLINE, open(connection))
         .await
-        .context("the streams were not opened in time")??;
+        .context("timed out waiting for the agent to open its streams")??;
     let left = Duration::from_secs(identity.not_after_unix.saturating_sub(gateway.replica.time_of_day().as_secs()))
         .min(FOREVER);
     let mut session = Session {
@@ -178,17 +183,17 @@ async fn open(connection: &Connection) -> anyhow::Result<(Streams, FrameSender)>
     let (mut control, mut receipts, mut blobs) = (None, None, None);
     while control.is_none() || receipts.is_none() || blobs.is_none() {
         let (sender, mut receiver) = connection.accept_bi().await?;
-        match receiver.recv::<StreamOpen>().await?.context("a stream ended at once")? {
+        match receiver.recv::<StreamOpen>().await?.context("the agent closed a stream before sending its type")? {
             StreamOpen::Control if control.is_none() => control = Some((sender, receiver)),
             StreamOpen::Blobs if blobs.is_none() => blobs = Some((sender, receiver)),
             StreamOpen::Receipts if receipts.is_none() => receipts = Some((sender, receiver)),
-            other => bail!("stream {other:?} was opened twice, or has no place in a session"),
+            _ => bail!("the agent opened a duplicate stream, or a stream type that is not allowed in a session"),
         }
     }
     let (Some((control, from_control)), Some((receipts, from_receipts)), Some((blobs, from_blobs))) =
         (control, receipts, blobs)
     else {
-        bail!("a stream is missing");
+        bail!("the agent did not open all three streams");
     };
     Ok((Streams { control, receipts, from_control, from_blobs, from_receipts }, blobs))
 }
@@ -202,14 +207,14 @@ impl Session {
                 biased;
                 () = force.cancelled() => {
                     if !self.admitted {
-                        return Err(refused("the hub shuts down"));
+                        return Err(refused("the hub is shutting down"));
                     }
                     streams.control.send(&HubControl::GoAway { reason: GoAway::Drain }).await?;
                     return Ok(());
                 }
                 () = sleep_until(timer) => self.time_passed()?,
                 command = self.registration.next() => {
-                    self.command(command.context("the session did not keep up with its commands")?)?;
+                    self.command(command.context("the session's command queue overflowed")?)?;
                 }
                 answer = answer(&mut self.waiting), if self.waiting.is_some() => {
                     self.waiting = None;
@@ -217,9 +222,9 @@ impl Session {
                     let gathered = std::mem::take(&mut self.gathered);
                     self.commit(gathered);
                 }
-                sent = self.blobs.sent(), if self.blobs.is_sending() => sent.context("blobs")?,
+                sent = self.blobs.sent(), if self.blobs.is_sending() => sent.context("failed to send blobs to the agent")?,
                 frame = streams.from_control.recv::<AgentControl>() => {
-                    // An agent that was sent away ends the session by closing.
+                    // This is also how an agent that was asked to move ends its session.
                     let Some(frame) = frame? else { bail!("the agent closed the control stream") };
                     self.machine.handle_control(frame)?;
                 }
@@ -227,7 +232,7 @@ impl Session {
                     self.machine.handle_blob_request(frame?.context("the agent closed the blobs stream")?)?;
                 }
                 frame = streams.from_receipts.recv::<ReceiptUpload>(), if self.waiting.is_none() || self.gathers() => {
-                    self.machine.handle_receipts(frame?.context("the agent closed the receipts stream")?)?;
+                    self.machine.handle_receipts(frame?.context("the agent closed the status report stream")?)?;
                 }
             }
         }
@@ -244,7 +249,7 @@ impl Session {
             bail!("the agent's certificate has expired");
         }
         if self.gone_by.is_some_and(|by| by <= now) {
-            bail!("the agent was sent away and did not go");
+            bail!("the agent did not disconnect in time after it was asked to move to another hub");
         }
         if self.time_at <= now {
             self.send_time();
@@ -254,7 +259,7 @@ impl Session {
         }
         if let Some((_, reason)) = self.leave.take_if(|(at, _)| *at <= now) {
             if !self.admitted {
-                return Err(refused("this hub sends its agents to others"));
+                return Err(refused("this hub is moving its agents to other hubs"));
             }
             self.machine.handle_leave(reason);
             self.gone_by = Some(now + LEAVE_DEADLINE);
@@ -314,7 +319,7 @@ impl Session {
                 self.send_time();
                 self.tell_trust();
                 self.tell_rules(&self.gateway.replica.state());
-                // What changed since the session began.
+                // Pick up any changes since the session started.
                 self.command(SessionCommand::Look)
             }
             Answer::Admitted(Verdict::Refused(_)) => self.admissible().await,
@@ -324,14 +329,14 @@ impl Session {
                 Ok(())
             }
             Answer::Committed(_, Verdict::Refused(reason) | Verdict::Unknown(reason)) => {
-                // Later receipts are on their way already, and committing them would acknowledge these. Only a new session
-                // begins again with everything that waits.
-                bail!("receipts were not taken: {reason}")
+                // Later reports are already in flight, and committing them would also acknowledge these. End the
+                // session, so that the agent resends all unacknowledged reports.
+                bail!("failed to commit the agent's status reports: {reason}")
             }
         }
     }
 
-    /// Does what the machine asks for, until it asks for nothing.
+    /// Performs all pending actions of the protocol state machine.
     async fn act(&mut self, streams: &mut Streams) -> anyhow::Result<()> {
         while let Some(action) = self.machine.poll() {
             match action {
@@ -350,7 +355,7 @@ impl Session {
                 HubAction::Delta { epoch, generation } => self.send_delta(epoch, generation),
                 HubAction::Serve(digests) => self.blobs.serve(&self.gateway, &self.cluster, digests),
                 HubAction::Commit(receipts) => {
-                    // They name the details before them.
+                    // Finish storing the detail blobs first, because the reports reference them.
                     while self.stored().await? {}
                     self.commit(receipts);
                 }
@@ -365,7 +370,7 @@ impl Session {
                     tracing::warn!(
                         cluster = self.cluster,
                         limit = FACTS_BYTES_MAX,
-                        "the agent says too much of its cluster"
+                        "ignored the cluster facts that the agent reported, because they exceed the size limit"
                     );
                 }
                 HubAction::Facts(facts) => self.gateway.outbox.facts(&self.cluster, facts),
@@ -379,7 +384,7 @@ impl Session {
         Ok(())
     }
 
-    /// Sends the changes since the generation that the agent has, without the work that needs a feature that the agent lacks.
+    /// Sends the desired state changes since `generation`, omitting those that need a feature that the agent lacks.
     fn send_delta(&mut self, epoch: Epoch, generation: Generation) {
         let state = self.gateway.replica.state();
         // Rules go first and come from the same state, so that the agent never starts an Application that they restrict.
@@ -401,11 +406,11 @@ impl Session {
         self.machine.handle_delta(parts);
     }
 
-    /// Waits for one of the details that are being stored; whether there was one.
+    /// Waits until one status detail blob has been stored. Returns `false` if no write was in progress.
     async fn stored(&mut self) -> anyhow::Result<bool> {
         let Some(stored) = self.storing.join_next().await else { return Ok(false) };
         let lease = stored.context("the detail could not be stored")?.context("the detail could not be stored")?;
-        // The oldest have long been named by a receipt, or never will be.
+        // By now the oldest blob is either referenced by a committed report or never will be.
         if self.details.len() >= DETAILS_LEASED_MAX {
             self.details.pop_front();
         }
@@ -413,7 +418,8 @@ impl Session {
         Ok(true)
     }
 
-    /// Whether more receipts are read while others are being committed. The stream stands still otherwise: that is the back-pressure.
+    /// Returns whether the session can buffer more status reports during a commit. If not, it stops reading, which
+    /// applies backpressure.
     fn gathers(&self) -> bool {
         self.admitted && self.gathered.len() < GATHERED_MAX
     }
@@ -429,7 +435,8 @@ impl Session {
         }
         let Some(up_to) = receipts.iter().map(|(seq, _)| *seq).max() else { return };
         if !self.gateway.replica.state().has(Feature::CheckAnswers) {
-            // Asked before a restore: a hub of the last release could not read the log.
+            // The check was requested before a restore lowered the state version. Older hubs could not decode its
+            // result.
             receipts.retain(|(_, receipt)| !matches!(receipt, Receipt::Checked { .. }));
         }
         if !self.gateway.replica.state().has(Feature::Policies) {
@@ -451,12 +458,12 @@ impl Session {
         let (cluster, subject) = (self.cluster.clone(), format!("cluster:{}", self.cluster));
         let command = Command::RenewCertificate { cluster, key: Digest(key.digest()), serial };
         let reply = self.gateway.replica.propose(&subject, &self.source, Vec::new(), command).await?;
-        let (name, uid) = reply.cluster.context("the hub's answer names no cluster")?;
+        let (name, uid) = reply.cluster.context("internal error: the renewal result does not identify a cluster")?;
         Ok(self.gateway.trust.agent_certificate(&key, &name, &uid, serial, self.gateway.replica.time_of_day())?)
     }
 }
 
-/// How many of these receipts go into one entry of the log.
+/// Returns how many of the leading status reports fit into one log entry, and at least one.
 fn fitting(receipts: &[(ReceiptSeq, Receipt)]) -> usize {
     let mut bytes = 0_usize;
     let fits = |(_, receipt): &&(ReceiptSeq, Receipt)| {

@@ -1,4 +1,4 @@
-//! The periodic looks of a gateway: at the leader, at what the state records of sessions, and at who has too many of them.
+//! The gateway's periodic checks: contact with the leader, stale sessions, and the balance of agents across hubs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +17,16 @@ use super::{
     review::{Suspects, stale_of_others},
 };
 
-/// Looks at the leader.
+/// The interval at which the gateway checks its contact with the Raft leader.
 const LOOK: Duration = Duration::from_millis(250);
-/// Between two comparisons of sessions with the state; what two in a row find is acted on.
+/// The interval at which open sessions are compared with the state. A difference is repaired after two consecutive
+/// checks.
 const REVIEW: Duration = Duration::from_secs(5);
-/// A follower that takes nothing from the leader for this long is out of contact: its own agents have left long before.
+/// How long a follower can make no replication progress before the leader ends its sessions. Its agents have left long
+/// before that.
 const FOLLOWER_LOST: Duration = Duration::from_secs(30);
 
-/// What the looks remember.
+/// The state that the gateway's periodic checks keep between runs.
 struct Watch {
     gateway: Gateway,
     contact: Contact,
@@ -44,7 +46,7 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
     };
     let mut look = interval(LOOK);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // A hub that starts first hears of what it has missed, and agents come back to it.
+    // Delay the first checks, so that a starting hub can catch up and its agents can reconnect.
     let (mut review, mut balance) = (now + REVIEW, now + Duration::from_secs(1));
     loop {
         tokio::select! {
@@ -66,18 +68,22 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
 
 impl Watch {
     async fn contact(&mut self) {
-        // Nor can a hub deliver what it cannot open.
+        // A hub without the current operator key cannot decrypt manifests, so treat it as having no leader.
         let age = self.gateway.replica.raft().leader_contact().await.filter(|_| self.gateway.bundles.holds_key());
         match self.contact.look(Instant::now(), age) {
             None => {}
             Some(Turn::Found) => {
-                tracing::info!("this hub has a leader again");
+                tracing::info!("this hub has regained contact with the leader and accepts agents again");
                 self.gateway.cut_off.store(false, Ordering::Relaxed);
             }
             Some(Turn::Lost) => {
                 self.gateway.cut_off.store(true, Ordering::Relaxed);
                 let sessions = self.gateway.registry.leave(GoAway::NoQuorum, None);
-                tracing::warn!(sessions, "this hub has lost the others: its agents are sent away");
+                tracing::warn!(
+                    sessions,
+                    "this hub has lost contact with the leader or lacks the current operator key; moving its \
+                     agents to other hubs"
+                );
             }
         }
     }
@@ -98,7 +104,8 @@ impl Watch {
         }
         let leaving = self.balance.turn(Instant::now(), self.gateway.node, &sessions);
         if leaving > 0 {
-            tracing::debug!(leaving, ?sessions, "agents are sent to other hubs");
+            let total: usize = sessions.values().sum();
+            tracing::debug!(leaving, total, "moving agents to other hubs to balance the load");
             self.gateway.registry.leave(GoAway::Rebalance, Some(leaving));
         }
     }
@@ -111,18 +118,21 @@ impl Watch {
         let (changes, unknown) = suspects.confirmed(&self.suspects);
         self.suspects = suspects;
         for cluster in unknown {
-            let reason = "the state does not record this session".to_owned();
+            let reason = "the replicated state does not record this session for this hub".to_owned();
             self.gateway.registry.send(&cluster, &SessionCommand::Disconnect { keep_serial: None, reason });
         }
         if !changes.is_empty() {
-            tracing::info!(sessions = changes.len(), "sessions of an earlier time are ended");
+            tracing::info!(
+                sessions = changes.len(),
+                "marking agents as disconnected because their sessions on this hub no longer exist"
+            );
             if let Err(error) = self.gateway.outbox.ended(self.gateway.node, changes).await {
-                tracing::debug!(%error, "stale sessions are looked at again");
+                tracing::debug!(%error, "failed to record the end of stale sessions; retrying later");
             }
         }
     }
 
-    /// The leader alone sees who follows.
+    /// On the leader, records the agents of unreachable follower hubs as disconnected.
     async fn followers(&mut self) {
         if !self.gateway.replica.leads() {
             self.followers.clear();
@@ -141,9 +151,13 @@ impl Watch {
         }
         let stale = stale_of_others(&self.gateway.replica.state(), &gone);
         for (node, changes) in stale {
-            tracing::info!(node, sessions = changes.len(), "sessions of a hub that is out of contact are ended");
+            tracing::info!(
+                node,
+                sessions = changes.len(),
+                "marking agents as disconnected because their hub is unreachable"
+            );
             if let Err(error) = self.gateway.outbox.ended(node, changes).await {
-                tracing::debug!(%error, "stale sessions are looked at again");
+                tracing::debug!(%error, "failed to record the end of stale sessions; retrying later");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! This hub says where it is and what it runs, once it is different from what the state knows.
+//! Keeps this hub's name, addresses and version up to date in the replicated state.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use windlass_protocol::ids::Digest;
 
 use crate::config::Config;
 
-/// Between two looks: the announcement waits for a leader, and for the state's version.
+/// The interval at which the hub checks its record in the state and retries an announcement.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// What this hub announces.
+/// Returns this hub's name, addresses and version, for its record in the replicated state.
 #[must_use]
 pub fn announcement(config: &Config, node: Option<u64>, agents: Vec<String>) -> HubAnnouncement {
     let name = config.name.clone().unwrap_or_else(|| match node {
@@ -28,7 +28,7 @@ pub fn announcement(config: &Config, node: Option<u64>, agents: Vec<String>) -> 
     }
 }
 
-/// Announces until the state knows it, and again whenever somebody else's word stands there.
+/// Proposes `hub` whenever this hub's record in the replicated state differs from it, until shutdown.
 pub async fn announce(replica: Replica, key: Digest, hub: HubAnnouncement, shutdown: CancellationToken) {
     let identity = replica.raft().identity();
     let mut refused = false;
@@ -49,7 +49,7 @@ pub async fn announce(replica: Replica, key: Digest, hub: HubAnnouncement, shutd
             if let Err(error) = replica.propose("hub", "announce", Vec::new(), command).await
                 && !std::mem::replace(&mut refused, true)
             {
-                tracing::warn!(%error, "this hub could not announce itself");
+                tracing::warn!(%error, "failed to publish this hub's addresses and version to the hub cluster; retrying");
             }
         }
         tokio::select! {

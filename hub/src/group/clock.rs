@@ -1,4 +1,4 @@
-//! This hub says what its clock shows, so that the group can go by the median of all: one clock that is wrong moves nothing.
+//! Publishes this hub's wall-clock time. The hub cluster uses the median of all hubs, so one wrong clock has no effect.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use windlass_hub_core::{
 use windlass_hub_state::replica::{Replica, wall_clock};
 use windlass_protocol::time::Millis;
 
-/// Between two looks at the clock.
+/// The interval at which this hub's clock is compared with the hub cluster's time.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Tells the clock until shutdown.
+/// Publishes this hub's time until shutdown, and logs an error if it differs too much from the other hubs.
 pub async fn tell_clock(replica: Replica, shutdown: CancellationToken) {
     let node = replica.raft().identity().node;
     let mut is_wrong = false;
-    // The first look comes at once: while the group stood still, time went on.
+    // The first tick is immediate, because the recorded time is stale after the hubs were down.
     let mut looks = tokio::time::interval(PERIOD);
     loop {
         tokio::select! {
@@ -35,12 +35,12 @@ pub async fn tell_clock(replica: Replica, shutdown: CancellationToken) {
                 told = replica.propose("hub", "clock", Vec::new(), command) => told,
             };
             if let Err(error) = told {
-                tracing::debug!(%error, "the clock is not told");
+                tracing::debug!(%error, "failed to publish this hub's time; retrying");
                 continue;
             }
         }
         let others = differing(&replica, now);
-        // A hub that is still catching up holds the time of long ago.
+        // A hub that is still replaying the log sees an old time, so catch up before reporting a difference.
         let others = if others.is_some() && replica.read_barrier().await.is_ok() {
             differing(&replica, wall_clock())
         } else {
@@ -50,14 +50,14 @@ pub async fn tell_clock(replica: Replica, shutdown: CancellationToken) {
             tracing::error!(
                 clock = now.rfc3339(),
                 others = others.rfc3339(),
-                "the clock of this hub is wrong: the group goes by the others; set it right"
+                "this hub's clock differs from the other hubs, whose time is used instead; correct the system clock"
             );
         }
         is_wrong = others.is_some();
     }
 }
 
-/// What the group takes for the time of day, if this hub's clock says something else.
+/// Returns the hub cluster's time if it differs from `own` by more than `CLOCKS_DIFFER_MAX`.
 fn differing(replica: &Replica, own: Millis) -> Option<Millis> {
     replica.state().time_of_day().filter(|group| apart(*group, own) > CLOCKS_DIFFER_MAX)
 }

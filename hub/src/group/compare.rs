@@ -1,5 +1,7 @@
-//! Replicas are compared: each hub states the hash of its state at the same envelopes, one in ten thousand. One that differs
-//! from the majority has a damaged memory or disk, or a build whose `apply` differs: it stops before it can answer anybody.
+//! Detects diverged replicas. Every 10,000 commands, each hub publishes the hash of its state.
+//!
+//! A hub whose hash differs from the majority has faulty memory, a faulty disk, or a build that applies commands
+//! differently. It stops, so that it does not serve wrong data.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,13 +10,14 @@ use windlass_hub_core::{Command, Effect, State, snapshot, state::Hashes};
 use windlass_hub_state::replica::Replica;
 use windlass_protocol::ids::Digest;
 
-/// Pause before a hash is stated again that no leader took.
+/// The delay before retrying to publish a state hash.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Attempts to state a hash: the next one comes anyway.
+/// The maximum number of attempts to publish one state hash. Giving up is harmless, because a later hash follows.
 const ATTEMPTS_MAX: usize = 5;
 
-/// Hashes what the machine has picked, states it, and looks at what the others state. Returns when this hub differs: the caller
-/// stops it.
+/// Publishes this hub's state hashes and compares them with those of the other hubs.
+///
+/// Returns a message if this hub has diverged, in which case the caller must stop it. Returns `None` at shutdown.
 pub async fn compare(replica: Replica, shutdown: CancellationToken) -> Option<String> {
     let mut picked = replica.live().picked();
     let mut effects = replica.live().effects();
@@ -41,7 +44,7 @@ pub async fn compare(replica: Replica, shutdown: CancellationToken) -> Option<St
                         }
                     }
                 }
-                // The next comparison is as good.
+                // A missed comparison is harmless, because the next one detects the same divergence.
                 Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {}
                 Err(tokio::sync::broadcast::error::RecvError::Closed) => return None,
             },
@@ -54,27 +57,28 @@ async fn state_hash(replica: &Replica, state: Arc<State>) {
     let hashing = tokio::task::spawn_blocking(move || snapshot::hash(&state));
     let Ok(hash) = hashing.await else { return };
     replica.live().set_hashed(applied, hash);
-    tracing::debug!(applied, %hash, "state hashed");
+    tracing::debug!(applied, %hash, "computed the state hash");
     let node = replica.raft().identity().node;
     for _ in 0..ATTEMPTS_MAX {
         let command = Command::StateHash { node, applied, hash };
         match replica.propose("hub", "compare", Vec::new(), command).await {
             Ok(_) => return,
-            Err(error) => tracing::debug!(%error, "hash not stated"),
+            Err(error) => tracing::debug!(%error, "failed to publish the state hash"),
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Why this hub must stop.
+/// Returns an error message if this hub's state hash differs from the majority's hash for the same command.
 fn differs(replica: &Replica, hashes: &Hashes) -> Option<String> {
     let (applied, own) = replica.live().hashed()?;
     let voters: Vec<u64> = replica.raft().status().borrow().voters.keys().copied().collect();
     let majority: Digest = hashes.majority(&voters)?;
     (applied == hashes.applied && own != majority).then(|| {
         format!(
-            "the state of this hub differs from that of the majority after {applied} commands ({own}, not {majority}): \
-             remove it (`windlass hub remove {}`), empty its directory and let it join again; keep a copy for a bug report",
+            "this hub's state differs from the majority after {applied} commands (hash {own}, expected \
+             {majority}): run `windlass hub remove {}`, keep a copy of the data directory for a bug report, then \
+             empty it and join again",
             replica.raft().identity().node
         )
     })

@@ -1,4 +1,5 @@
-//! Says what to do where the hubs elect a leader again and again: a machine or its disk is too slow for their heartbeat.
+//! Warns about frequent leader elections, which indicate that a machine, disk or network is too slow for the Raft
+//! heartbeat.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -6,13 +7,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_hub_state::replica::Replica;
 
-/// So many elections within [`WINDOW`] are no accident.
+/// The number of elections within [`WINDOW`] that triggers a warning.
 const MANY: usize = 4;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Between two warnings.
+/// The minimum interval between two warnings.
 const QUIET: Duration = Duration::from_secs(600);
 
-/// Watches elections until shutdown.
+/// Logs a warning whenever leader elections are too frequent, until shutdown.
 pub async fn watch_elections(replica: Replica, heartbeat: Duration, shutdown: CancellationToken) {
     let mut status = replica.raft().status();
     let mut unrest = Unrest::new(status.borrow_and_update().term);
@@ -23,14 +24,14 @@ pub async fn watch_elections(replica: Replica, heartbeat: Duration, shutdown: Ca
                 elections = unrest.elections.len(),
                 seconds = WINDOW.as_secs(),
                 milliseconds = heartbeat.as_millis(),
-                "the hubs elect a leader again and again: machines, disks or network are slower than the heartbeat allows. Raise \
-                 raft.heartbeat_milliseconds on all hubs if that goes on"
+                "leader elections are unusually frequent, because a machine, disk or network is too slow for the \
+                 heartbeat. If this continues, raise raft.heartbeat_milliseconds on all hubs"
             );
         }
     }
 }
 
-/// The elections of the last while.
+/// The times of recent leader elections and of the last warning about them.
 struct Unrest {
     term: u64,
     elections: VecDeque<Instant>,
@@ -42,7 +43,7 @@ impl Unrest {
         Self { term, elections: VecDeque::new(), warned: None }
     }
 
-    /// Notes the present term; whether a person should know of the elections until now.
+    /// Records the current Raft term, and returns whether a warning about frequent elections is due.
     fn is_notable(&mut self, term: u64) -> bool {
         if std::mem::replace(&mut self.term, term) == term {
             return false;
@@ -63,17 +64,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn elections_count_only_while_they_come_together() {
+    async fn only_frequent_elections_cause_a_warning() {
         let mut unrest = Unrest::new(1);
         let mut term = 1;
-        // Seconds between elections, how many of them, and the warnings that follow.
+        // Each case is the seconds between elections, the number of elections and the expected warnings.
         for (pause, count, expect) in [(30, 20, 0), (5, 20, 1), (600, 1, 0), (5, 4, 1)] {
             let mut warnings = 0;
             for _ in 0..count {
                 tokio::time::advance(Duration::from_secs(pause)).await;
                 term += 1;
                 warnings += usize::from(unrest.is_notable(term));
-                assert!(!unrest.is_notable(term), "nothing new");
+                assert!(!unrest.is_notable(term), "an unchanged term is not an election");
             }
             assert_eq!(warnings, expect, "each {pause} s");
         }

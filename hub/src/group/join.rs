@@ -1,4 +1,5 @@
-//! A new hub joins: it shows a token, gets a node id and a certificate for its issuing key, and only then writes anything.
+//! Joins a new hub to a hub cluster. The new hub presents a token, receives a node ID and a certificate for its issuing
+//! key, and only then writes to disk.
 
 use std::{
     net::{SocketAddr, UdpSocket},
@@ -29,26 +30,28 @@ use windlass_transport::{
 use super::announce::announcement;
 use crate::config::Config;
 
-/// Between two attempts, while the group has no leader or cannot be reached.
+/// The delay between join attempts while the hub cluster is unreachable or has no leader.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Admits hubs on behalf of the group.
+/// The handler for join requests from new hubs.
 #[derive(Debug)]
 pub struct Joins {
-    /// Opens the root key.
+    /// Decrypts the root CA key, which signs the new hub's issuing certificate.
     pub sealer: Arc<Sealer>,
 }
 
 impl Joins {
-    /// Answers a hub that has no certificate yet; nothing in its request is trusted.
+    /// Handles a join request. The request is untrusted, because the new hub has no certificate yet.
     pub async fn answer(&self, replica: &Replica, remote: SocketAddr, request: &[u8]) -> JoinAnswer {
         let answer = match decode::<JoinRequest>(request) {
             Ok(request) => self.admit(replica, remote, request).await,
-            Err(_) => refused("the request cannot be read: use the release that the group runs".to_owned()),
+            Err(_) => {
+                refused("cannot decode the join request: use the same Windlass version as the existing hubs".to_owned())
+            }
         };
         match &answer {
-            JoinAnswer::V1 { node, .. } => tracing::info!(node, %remote, "hub admitted"),
-            JoinAnswer::Refused { reason, .. } => tracing::warn!(%remote, reason, "hub not admitted"),
+            JoinAnswer::V1 { node, .. } => tracing::info!(node, %remote, "admitted a new hub to the hub cluster"),
+            JoinAnswer::Refused { reason, .. } => tracing::warn!(%remote, reason, "rejected a hub's join request"),
         }
         answer
     }
@@ -61,12 +64,13 @@ impl Joins {
         };
         if !operator_key.split(", ").any(|held| held == ours) {
             return refused(format!(
-                "the group uses the operator key {ours}, this node was given {operator_key}: copy the group's key and name it with --operator-key-file"
+                "the hub cluster uses operator key {ours}, but the joining hub has {operator_key}: copy the key \
+                 file from an existing hub and pass it with --operator-key-file"
             ));
         }
         let key = match SubjectKey::from_signing_request(&signing_request) {
             Ok(key) => key,
-            Err(error) => return refused(format!("the signing request is not usable: {error}")),
+            Err(error) => return refused(format!("invalid certificate signing request: {error}")),
         };
         let command = Command::AdmitHub { hash: token_hash(&token), key: Digest(key.digest()), store, hub };
         let reply = match replica.propose_for_stranger("hub:unknown", &remote.to_string(), command).await {
@@ -88,9 +92,10 @@ impl Joins {
         key: &SubjectKey,
         admitted: Option<(String, String)>,
     ) -> anyhow::Result<JoinAnswer> {
-        let (node, cluster) = admitted.context("the answer names no node")?;
-        let node: u64 = node.parse().context("the answer names no node")?;
-        let cluster: StoreId = cluster.parse().ok().context("the answer names no cluster")?;
+        let (node, cluster) = admitted.context("internal error: the join result has no node ID")?;
+        let node: u64 = node.parse().context("internal error: the join result has an invalid node ID")?;
+        let cluster: StoreId =
+            cluster.parse().ok().context("internal error: the join result has an invalid hub cluster ID")?;
         let state = replica.state();
         let root = SigningRoot::open(state.trust(), &self.sealer)?;
         let serial = replica.new_serial()?;
@@ -104,27 +109,28 @@ impl Joins {
     }
 }
 
-/// Joins the group at `address`, trying for as long as `patience`, and makes this node's data directory. Does nothing in a directory that has joined already.
+/// Joins the hub cluster through the hub at `address` and initializes the data directory. Retries for up to `patience`.
+/// Does nothing if this hub has already joined.
 ///
 /// # Errors
-/// What is wrong and what to do; the directory is unchanged then.
+/// Fails if the token is rejected or no hub is reachable. The directory is then unchanged.
 pub async fn join(config: &Config, address: &str, token: &str, patience: Duration) -> anyhow::Result<()> {
     let folder = config.data.join("store");
     if let Some(identity) = Store::peek(&folder)? {
-        tracing::info!(node = identity.node, cluster = %identity.cluster, "this node has joined already");
+        tracing::info!(node = identity.node, cluster = %identity.cluster, "this hub has already joined a hub cluster; ignoring --join");
         return Ok(());
     }
     let (token, pin) = parse_token(token)?;
     let sealer = operator_key(&config.trust(), None)?;
     let key = KeyMaterial::generate()?;
-    // A token that is spent for a hub that cannot listen is of no use.
+    // Check the port first, so that the single-use token is not wasted on a hub that cannot listen.
     drop(UdpSocket::bind(config.listen_peers).with_context(|| {
         format!("cannot listen for the other hubs on {}/udp: another process has the port", config.listen_peers)
     })?);
     let store = StoreId::random()?;
     let hub = announcement(config, None, config.agent_addresses());
     if hub.address.is_empty() {
-        bail!("advertise_peers: say under which host:port the other hubs reach this one (--advertise-peers)");
+        bail!("this hub has no address for other hubs to reach it: set --advertise-peers HOST:PORT or advertise_peers");
     }
     let request = JoinRequest::V1 {
         token,
@@ -136,23 +142,26 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
     let request = encode(&request).map_err(anyhow::Error::msg)?;
     let answer = ask(address, pin, request, patience).await?;
     let JoinAnswer::V1 { node, cluster, trust_domain, issuer, roots } = answer else {
-        bail!("the hub at {address} refused without a reason");
+        bail!("the hub at {address} rejected the join request without giving a reason");
     };
     Trust::adopt(&config.trust(), &sealer, &key, &issuer, &roots)?;
     let identity = Identity { cluster: StoreId::from_bytes(cluster), node, store };
     create(&folder, identity).await?;
-    tracing::info!(node, trust_domain, "joined; this node follows as a learner until it has everything");
+    tracing::info!(
+        node,
+        trust_domain,
+        "joined the hub cluster as a learner; this hub becomes a voter once it has caught up"
+    );
     Ok(())
 }
 
-/// A name for people: that of the machine would need a system call; the random part tells nodes apart until an
-/// administrator sets one.
+/// Gives the hub a random display name such as `hub-3fa91c` if none is configured.
 fn named(hub: HubAnnouncement) -> anyhow::Result<HubAnnouncement> {
     if !hub.name.is_empty() {
         return Ok(hub);
     }
     let mut random = [0; 3];
-    SystemRandom::new().fill(&mut random).ok().context("the operating system gives no random numbers")?;
+    SystemRandom::new().fill(&mut random).ok().context("failed to get random bytes from the operating system")?;
     let name = format!("hub-{}", hex::encode(&random));
     Ok(HubAnnouncement { name, ..hub })
 }
@@ -160,7 +169,7 @@ fn named(hub: HubAnnouncement) -> anyhow::Result<HubAnnouncement> {
 async fn create(folder: &Path, identity: Identity) -> anyhow::Result<()> {
     let folder = folder.to_owned();
     let making = tokio::task::spawn_blocking(move || Store::create(&folder, identity, &StoreOptions::default()));
-    making.await.context("the store's worker ended")??.close();
+    making.await.context("the thread that creates the Raft store failed")??.close();
     Ok(())
 }
 
@@ -170,27 +179,31 @@ async fn ask(address: &str, pin: RootPin, request: Vec<u8>, patience: Duration) 
         let failure = match join_call(address, pin, request.clone().into()).await {
             Ok(answer) => match decode::<JoinAnswer>(&answer).map_err(anyhow::Error::msg)? {
                 JoinAnswer::Refused { reason, later: true } => anyhow::anyhow!(reason),
-                JoinAnswer::Refused { reason, later: false } => bail!("the hub at {address} refused: {reason}"),
+                JoinAnswer::Refused { reason, later: false } => {
+                    bail!("the hub at {address} rejected the join request: {reason}")
+                }
                 accepted @ JoinAnswer::V1 { .. } => return Ok(accepted),
             },
             Err(error) => error.into(),
         };
         if is_final(&failure) {
             return Err(failure.context(format!(
-                "the hub at {address} cannot prove that it belongs to the token's group: take a token of this group, and check the clocks"
+                "the certificate of the hub at {address} cannot be verified with the join token: use a token from \
+                 that hub cluster, and check the system clocks"
             )));
         }
         if Instant::now() + PAUSE >= deadline {
             return Err(failure.context(format!(
-                "cannot join through {address} (the peer address of a hub, port 7444/udp unless it was changed)"
+                "cannot join through {address}: check that this is the peer address of a running hub (UDP port \
+                 7444 by default)"
             )));
         }
-        tracing::warn!(error = format!("{failure:#}"), "not joined yet");
+        tracing::warn!(error = format!("{failure:#}"), "failed to join the hub cluster; retrying");
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Whether trying again is no use: the other end shows certificates that nobody here believes, or speaks something else.
+/// Returns whether a join failed because the other hub is not trusted, which a retry cannot fix.
 fn is_final(failure: &anyhow::Error) -> bool {
     let dial = failure.chain().find_map(|cause| cause.downcast_ref::<DialError>());
     matches!(dial, Some(DialError::Handshake { source: Closed::Untrusted { .. }, .. }))

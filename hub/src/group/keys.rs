@@ -1,9 +1,11 @@
-//! Keeps this hub at the operator key of the group.
+//! Re-encrypts this hub's data when the operator key is rotated.
 //!
-//! Keys come from the file, which is read again and again; the state says which of them is the group's. Once that changes, all is
-//! sealed again: Secrets in the state by the leader, blobs and keys on each disk by its hub, log and snapshots by new snapshots.
-//! Each look does what is left, so an interruption costs nothing. A hub says in the state which keys it holds and when its disk is
-//! through: then nothing needs the old key but old backups.
+//! The hub rereads its key file periodically, and the replicated state selects the current key. When that changes, the
+//! leader re-encrypts the Secrets in the state. Each hub re-encrypts its own blobs and keys, and takes new snapshots to
+//! drop old log entries. Every pass continues the remaining work, so an interruption is harmless.
+//!
+//! Each hub records in the state which keys it has and which key its disk uses. Once all hubs have finished, only old
+//! backups need the old key.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -23,17 +25,18 @@ use windlass_hub_state::{
     trust::Trust,
 };
 
-/// Between two looks.
+/// The interval at which the key file is reread and re-encryption continues.
 const PERIOD: Duration = Duration::from_secs(5);
-/// What was sealed just before the key changed is stored by then, or given up: three times the patience of a proposal.
+/// How long to wait after a key change for writes that used the old key to commit or fail. It is three times the
+/// proposal timeout.
 const SETTLED: Duration = Duration::from_secs(30);
-/// Bytes of Secrets in one command.
+/// The maximum total size of the re-encrypted Secrets in one command.
 const RESEALED_BYTES: usize = ENVELOPE_BYTES_MAX / 2;
 
-/// What has to be kept at the group's key.
+/// The components whose data is re-encrypted when the operator key changes.
 #[derive(Debug)]
 pub(crate) struct KeyKeeper {
-    /// With the operator keys.
+    /// The path of the operator key file.
     pub(crate) file: PathBuf,
     pub(crate) sealer: Arc<Sealer>,
     pub(crate) trust: Arc<Trust>,
@@ -41,16 +44,16 @@ pub(crate) struct KeyKeeper {
     pub(crate) replica: Replica,
 }
 
-/// How far this disk is on its way to another key.
+/// The progress of re-encrypting this hub's disk with a new operator key.
 #[derive(Debug)]
 struct Renewal {
     key: KeyId,
     since: Instant,
-    /// The entry of the log up to which something may be sealed with another key.
+    /// The index of the last Raft log entry that may contain data encrypted with an older key.
     clean_after: Option<u64>,
 }
 
-/// Works until shutdown.
+/// Keeps this hub's data encrypted with the current operator key, until shutdown.
 pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
     let (mut renewal, mut told) = (None, String::new());
     loop {
@@ -58,7 +61,7 @@ pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
         let Some(looked) = looked else { return };
         let problem = looked.err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !problem.is_empty() && problem != told {
-            tracing::error!(error = problem, "this hub cannot go by the group's operator key");
+            tracing::error!(error = problem, "this hub cannot use the hub cluster's current operator key");
         }
         told = problem;
         if shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_none() {
@@ -94,7 +97,8 @@ impl KeyKeeper {
         self.renew_disk(key, renewal).await
     }
 
-    /// Without the group's key no credentials open here, so nothing would be planned.
+    /// Transfers leadership to a hub that has the current operator key. Without it, this hub cannot decrypt repository
+    /// credentials and so cannot plan.
     async fn let_another_lead(&self) {
         let state = self.replica.state();
         let Some(key) = state.group_key().filter(|_| self.replica.leads()) else { return };
@@ -103,12 +107,16 @@ impl KeyKeeper {
         for node in voters.into_keys().filter(holds) {
             match membership::yield_leadership(&self.replica, Some(node)).await {
                 Ok(()) => return,
-                Err(reason) => tracing::warn!(node, reason, "leadership not handed over"),
+                Err(reason) => tracing::warn!(
+                    node,
+                    reason,
+                    "failed to transfer leadership to a hub that has the current operator key"
+                ),
             }
         }
     }
 
-    /// Seals the Secrets in the state with the group's key.
+    /// Re-encrypts with `key` all Secrets in the state that use an older operator key.
     async fn reseal_secrets(&self, key: KeyId) -> anyhow::Result<()> {
         let state = self.replica.state();
         let (mut secrets, mut bytes) = (Vec::new(), 0);
@@ -131,11 +139,12 @@ impl KeyKeeper {
         }
         let count = secrets.len();
         self.replica.propose("hub", "keys", Vec::new(), Command::Reseal { secrets }).await?;
-        tracing::info!(count, "Secrets are sealed with the group's operator key");
+        tracing::info!(count, "re-encrypted Secrets with the current operator key");
         Ok(())
     }
 
-    /// One step towards a disk that needs no other key. The key of this hub's issuer goes last: it tells that all is done.
+    /// Performs the next step of re-encrypting this hub's disk with `key`. The hub's issuing key is re-encrypted last,
+    /// which marks completion.
     async fn renew_disk(&self, key: KeyId, renewal: &mut Option<Renewal>) -> anyhow::Result<()> {
         let renewal = match renewal {
             Some(renewal) if renewal.key == key => renewal,
@@ -150,16 +159,16 @@ impl KeyKeeper {
         let applied = status.applied.unwrap_or_default();
         let clean_after = *renewal.clean_after.get_or_insert(applied);
         if status.purged.is_none_or(|purged| purged < clean_after) {
-            // Two of them: the log is kept behind the older one.
+            // This takes two snapshots, because the log is only purged up to the older one.
             self.replica.raft().compact().await;
             return Ok(());
         }
         self.trust.reseal(&self.sealer, key)?;
-        tracing::info!(%key, "everything on this disk is sealed with the group's operator key");
+        tracing::info!(%key, "finished re-encrypting this hub's data with the current operator key");
         Ok(())
     }
 
-    /// Says in the state which keys this hub holds, where something else stands there.
+    /// Records in the replicated state which operator keys this hub has, if the record is out of date.
     async fn tell(&self) -> anyhow::Result<()> {
         let (state, node) = (self.replica.state(), self.replica.raft().identity().node);
         let keys = HeldKeys { held: self.sealer.held(), disk: self.trust.sealed_with()? };
@@ -170,7 +179,7 @@ impl KeyKeeper {
             return Ok(());
         }
         if let Err(error) = self.replica.propose("hub", "keys", Vec::new(), command).await {
-            tracing::debug!(%error, "the operator keys are not told");
+            tracing::debug!(%error, "failed to publish this hub's operator key IDs; retrying");
         }
         Ok(())
     }

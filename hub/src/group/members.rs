@@ -1,7 +1,8 @@
-//! The leader makes Raft's members equal to the hubs that the state knows: new hubs learn, those that hold everything vote,
-//! removed ones leave; and it raises the state's version once every hub understands it.
+//! Reconciles Raft's membership with the hubs in the replicated state, on the leader.
 //!
-//! One change at a time, looked at afresh after each: a leader that dies in the middle leaves the rest to the next one.
+//! New hubs become learners, learners that have caught up become voters, and removed hubs leave. The state version is
+//! raised once every hub supports it. Changes are made one at a time from the current state, so a new leader can
+//! continue after an interruption.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -14,25 +15,37 @@ use windlass_hub_state::{
 };
 use windlass_raft::{Peer, Role, Status};
 
-/// Between two looks, besides the signals.
+/// The interval at which membership is checked even if no change was signalled.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The next thing that brings Raft's members closer to the hubs of the state. Pure.
+/// One change that brings Raft's membership or the state version in line with the hubs in the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
-    /// Everybody understands a newer version.
+    /// Raise the state version, because all hubs support it.
     Raise(u32),
-    /// A removed hub still takes part.
+    /// Remove a deleted hub from Raft.
     Expel(u64),
-    /// An admitted hub takes no part yet.
+    /// Add a newly admitted hub as a Raft learner.
     Learn(u64, Peer),
-    /// A hub has moved.
+    /// Update the name or address of a Raft member.
     Relocate(u64, Peer),
-    /// A learner may vote once it holds everything.
+    /// Promote a learner to voter, provided that it has all log entries and blobs.
     Promote(u64),
 }
 
-/// Keeps the members right until shutdown.
+impl std::fmt::Display for Step {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Raise(version) => write!(f, "raise the state version to {version}"),
+            Self::Expel(node) => write!(f, "remove hub {node}"),
+            Self::Learn(node, peer) => write!(f, "add hub {node} at {} as a learner", peer.address),
+            Self::Relocate(node, peer) => write!(f, "update hub {node} to {} at {}", peer.name, peer.address),
+            Self::Promote(node) => write!(f, "promote hub {node} to voter"),
+        }
+    }
+}
+
+/// Reconciles Raft's membership whenever this hub is the leader, until shutdown.
 pub async fn follow(replica: Replica, bundles: Bundles, shutdown: CancellationToken) {
     let mut effects = replica.live().effects();
     let mut status = replica.raft().status();
@@ -47,10 +60,10 @@ pub async fn follow(replica: Replica, bundles: Bundles, shutdown: CancellationTo
             let (state, status) = (replica.state(), replica.raft().status().borrow().clone());
             let Some(step) = next_step(&state, &status) else { break };
             if let Err(reason) = take(&replica, &bundles, step.clone(), &status).await {
-                tracing::debug!(?step, reason, "not now");
+                tracing::debug!(%step, reason, "postponed a change to the hub cluster");
                 break;
             }
-            tracing::info!(?step, "members changed");
+            tracing::info!(%step, "changed the hub cluster");
         }
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -75,7 +88,7 @@ fn next_step(state: &State, status: &Status) -> Option<Step> {
         return Some(Step::Raise(version));
     }
     let members: BTreeSet<u64> = status.voters.keys().chain(status.learners.keys()).copied().collect();
-    // Somebody else first: a leader that was removed sees the others through before it goes.
+    // A leader that is being removed removes the other deleted hubs before itself.
     let removed = |node: &u64| state.hub(*node).is_some_and(|hub| hub.removed);
     let mut leaving: Vec<u64> = members.iter().copied().filter(removed).collect();
     leaving.sort_by_key(|node| *node == status.node);
@@ -111,13 +124,13 @@ async fn take(replica: &Replica, bundles: &Bundles, step: Step, status: &Status)
         Step::Learn(node, peer) => raft.add_learner(node, peer).await,
         Step::Relocate(node, peer) => raft.relocate(node, peer).await,
         Step::Promote(node) => {
-            let learner = status_of(replica, node).await.ok_or("the learner does not answer")?;
+            let learner = status_of(replica, node).await.ok_or("the learner did not respond")?;
             if learner.applied < status.applied.map(|index| index.saturating_sub(LAG_MAX)) {
-                return Err("it has not applied what it holds".to_owned());
+                return Err("the learner has not applied enough of the log yet".to_owned());
             }
             let blobs = bundles.completeness_of(node).await.map_err(|error| error.to_string())?;
             if blobs.missing > 0 {
-                return Err(format!("{} manifests have not reached it", blobs.missing));
+                return Err(format!("the learner is still missing {} manifests", blobs.missing));
             }
             raft.promote(node).await
         }

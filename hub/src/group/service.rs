@@ -1,4 +1,4 @@
-//! Answers the other hubs: Raft, forwarded writes and reads, and hubs that want to join.
+//! Handles requests from other hubs: Raft messages, forwarded writes and reads, and join requests.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -20,15 +20,15 @@ use windlass_raft::{
 use super::join::Joins;
 use crate::gateway::{Questions, Registry};
 
-/// This hub's answers to the others.
+/// The server side of the protocol between hubs.
 #[derive(Debug)]
 pub struct GroupService {
     pub replica: Replica,
     pub joins: Joins,
-    /// Connected agents: their number is part of the status.
+    /// The agent sessions on this hub, whose count is included in status responses.
     pub registry: Arc<Registry>,
     pub bundles: Bundles,
-    /// Polls at once what a webhook announces.
+    /// The pollers to trigger when another hub forwards a webhook.
     pub polls: Polls,
 }
 

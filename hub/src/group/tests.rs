@@ -1,11 +1,12 @@
-//! States for the tests of this folder.
+//! Builds states for the hub membership tests.
 
 use windlass_hub_core::{Command, STATE_VERSION, State, command::HubAnnouncement};
 use windlass_protocol::{ids::Digest, time::Millis};
 
 use crate::testing;
 
-/// A state with these hubs, 1 to n in order; `true` for removed ones. The address of node n is `a:n`.
+/// Returns a state with the given hubs, which must be numbered 1 to n. `true` marks a removed hub. Hub n has the
+/// address `a:n`.
 pub(super) fn state_of(hubs: &[(u64, bool)]) -> State {
     let mut state = State::default();
     let mut apply = |command| testing::apply(&mut state, Millis::from_secs(1), command);
@@ -30,7 +31,7 @@ pub(super) fn state_of(hubs: &[(u64, bool)]) -> State {
     for (node, _) in hubs.iter().filter(|(_, removed)| *removed) {
         apply(Command::RemoveHub { node: *node });
     }
-    // What the leader does first: what follows it is what the tests ask about.
+    // The leader raises the version before any other step, and the tests are about those other steps.
     apply(Command::RaiseVersion { version: STATE_VERSION });
     state
 }

@@ -1,4 +1,4 @@
-//! A whole hub: a set that asks a forge, a webhook, and a forge that refuses; sets that look into Git when they are told to.
+//! Tests ApplicationSets on a complete hub: SCM provider requests and failures, webhooks, and Git polling.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ impl Hub {
             ..Flags::default()
         };
         let mut config = Config::load(&flags).unwrap();
-        // Only signals may wake the planner here, and make it look into repositories.
+        // Disable periodic planning and polling, so that only notifications trigger them.
         (config.plan_period, config.git_poll) = (Duration::from_secs(3_600), Duration::from_secs(3_600));
         init(&config).await.unwrap();
         Self { node: Node::start(&config).await.unwrap(), _folder: folder }
@@ -81,12 +81,12 @@ impl Hub {
         .await;
     }
 
-    /// Waits for exactly these Applications.
+    /// Waits until exactly these Applications exist.
     async fn wait_for(&self, names: &[&str]) {
         self.wait(|state| applications(state) == names).await;
     }
 
-    /// As GitHub delivers an event.
+    /// Sends a signed GitHub pull request webhook, and returns the response status.
     async fn deliver(&self) -> StatusCode {
         let body = json!({"action": "opened", "repository": {"full_name": "acme/shop"}}).to_string();
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), body.as_bytes());
@@ -107,12 +107,12 @@ fn applications(state: &State) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn previews_follow_pull_requests_and_outlive_a_forge_that_refuses() {
+async fn applications_follow_pull_requests_and_survive_a_provider_error() {
     let forge = Forge::start().await;
     forge.pulls(&[1, 2]);
     let hub = Hub::start().await;
     let github = json!({"owner": "acme", "repo": "shop", "api": format!("http://{}", forge.address)});
-    // The second child of a matrix asks with what the first one says.
+    // The second generator of the matrix uses a parameter of the first one.
     let list = json!({"list": {"elements": [{"repository": "shop"}]}});
     let mut templated = github.clone();
     templated["repo"] = json!("{{repository}}");
@@ -141,14 +141,13 @@ async fn previews_follow_pull_requests_and_outlive_a_forge_that_refuses() {
     forge.set(PULLS, || IntoResponse::into_response(StatusCode::UNAUTHORIZED));
     assert_eq!(hub.deliver().await, StatusCode::OK);
     let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "previews");
-    hub.wait(|state| state.object(&key).is_some_and(|set| set.body.contains("the credentials are refused (401)")))
-        .await;
+    hub.wait(|state| state.object(&key).is_some_and(|set| set.body.contains("(401)"))).await;
     assert_eq!(applications(&hub.node.replica.state()), ["shop-1", "shop-2", "shop-3"]);
     hub.node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delivery_that_no_leader_takes_is_refused_for_now() {
+async fn a_webhook_gets_503_without_a_leader() {
     let hub = Hub::start().await;
     let mut status = hub.node.replica.raft().status();
     soon(status.wait_for(|status| status.leader.is_some())).await.unwrap();
@@ -157,7 +156,7 @@ async fn a_delivery_that_no_leader_takes_is_refused_for_now() {
     assert_eq!(hub.deliver().await, StatusCode::SERVICE_UNAVAILABLE);
 }
 
-/// An Application for each directory of `apps`.
+/// Returns an ApplicationSet that generates one Application per directory in `apps`.
 fn directories(name: &str, url: &str, seconds: u64) -> Value {
     let git = json!({
         "repoURL": url, "revision": "main", "directories": [{"path": "apps/*"}], "requeueAfterSeconds": seconds,
@@ -178,7 +177,7 @@ fn directories(name: &str, url: &str, seconds: u64) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sets_look_into_git_as_often_as_they_say_and_when_they_are_asked_to() {
+async fn sets_poll_git_at_their_own_interval_and_on_refresh() {
     let (hub, often, rarely) = (Hub::start().await, Work::new(), Work::new());
     for (name, work, seconds) in [("often", &often, 1), ("rarely", &rarely, 3_600)] {
         work.commit("apps/a/x.yaml", "");

@@ -1,9 +1,9 @@
-//! Bad input: one clear sentence each, and an unchanged disk.
+//! Tests that each kind of invalid input gets a one-line error and leaves the disk unchanged.
 
 use super::*;
 use crate::init::RESTORING;
 
-/// Restores into a fresh directory, which must be as before afterwards; gives the sentence.
+/// Attempts a restore that must fail without changing the directory, and returns the error message.
 fn refused(world: &World, file: &[u8], key: &[u8; 32]) -> String {
     let folder = tempfile::tempdir_in(world.folder.path()).unwrap();
     let config = target(&folder.path().join("data"), key);
@@ -14,7 +14,7 @@ fn refused(world: &World, file: &[u8], key: &[u8; 32]) -> String {
     assert!(!error.contains('\n') && error.len() < 300, "{error}");
     if !error.contains("not empty") {
         let verified = verify(file, &sealer).unwrap_err().to_string();
-        assert_eq!(verified, error, "a look beforehand must say the same");
+        assert_eq!(verified, error, "verify and restore must report the same error");
     }
     error
 }
@@ -22,11 +22,11 @@ fn refused(world: &World, file: &[u8], key: &[u8; 32]) -> String {
 fn check(world: &World, file: &[u8], key: &[u8; 32], expect: &[&str]) {
     let error = refused(world, file, key);
     for part in expect {
-        assert!(error.contains(part), "{error:?} does not say {part:?}");
+        assert!(error.contains(part), "{error:?} does not contain {part:?}");
     }
 }
 
-/// Puts another header into a file; its own hash fits again.
+/// Returns `file` with a modified header and a recomputed checksum.
 fn with_header(file: &[u8], change: impl FnOnce(&mut Header)) -> Vec<u8> {
     let length = u32::from_be_bytes(file[9..13].try_into().unwrap()) as usize;
     let mut header: Header = serde_json::from_slice(&file[13..13 + length]).unwrap();
@@ -53,10 +53,11 @@ fn damaged_foreign_and_newer_files_are_told_apart() {
     }
     let (file, _) = world.file();
     let length = file.len();
-    check(&world, b"apiVersion: v1\nkind: List\n", &KEY, &["no backup of Windlass", "windlass admin backup"]);
-    check(&world, b"", &KEY, &["no backup of Windlass"]);
+    let not_a_backup = windlass_protocol::backup::BackupError::NotABackup.to_string();
+    check(&world, b"apiVersion: v1\nkind: List\n", &KEY, &[&not_a_backup]);
+    check(&world, b"", &KEY, &[&not_a_backup]);
     for cut in [5, 40, 600, length / 2, length - 40, length - 1] {
-        check(&world, &file[..cut], &KEY, &["cut off after", "take the one before"]);
+        check(&world, &file[..cut], &KEY, &["cut off after", "earlier backup"]);
     }
     for at in [20, 700, length / 2, length - 50, length - 5] {
         let mut flipped = file.clone();
@@ -66,26 +67,26 @@ fn damaged_foreign_and_newer_files_are_told_apart() {
     }
     let mut newer = file[..length - 32].to_vec();
     newer[8] = 2;
-    check(&world, &resum(newer), &KEY, &["format 2", "up to 1", "newer"]);
+    check(&world, &resum(newer), &KEY, &["format 2", "format 1", "newer"]);
     let newer = with_header(&file, |header| header.state_version = 99);
-    check(&world, &newer, &KEY, &["state version 99", "use that release"]);
+    check(&world, &newer, &KEY, &["state version 99", env!("CARGO_PKG_VERSION")]);
     let ours = Sealer::new(&KEY).unwrap().key_id().unwrap().to_string();
     let other = Sealer::new(&[8; 32]).unwrap().key_id().unwrap().to_string();
     check(&world, &file, &[8; 32], &[&ours, &other, "--operator-key-file"]);
 }
 
 #[test]
-fn whoever_changes_a_file_without_the_key_is_found_out() {
+fn tampering_is_detected_even_with_a_valid_checksum() {
     let mut world = World::new();
     world.deploy("shop");
     let (file, _) = world.file();
-    // The hash over the file is no secret: anybody can make it fit again.
+    // The checksum is not keyed, so anyone can recompute it.
     let mut changed = file[..file.len() - 32].to_vec();
     let last = changed.len() - 1;
     changed[last] ^= 1;
-    check(&world, &resum(changed), &KEY, &["does not open"]);
+    check(&world, &resum(changed), &KEY, &["failed authentication"]);
     let moved = with_header(&file, |header| header.epoch.0 += 1);
-    check(&world, &moved, &KEY, &["does not open"]);
+    check(&world, &moved, &KEY, &["failed authentication"]);
 }
 
 #[test]
@@ -105,18 +106,18 @@ fn a_directory_in_use_is_not_touched() {
     restore_it(&config).unwrap();
     let before = listing(&config.data);
     let error = restore_it(&config).unwrap_err().to_string();
-    assert!(error.contains("node 1 of the group"), "{error}");
+    assert!(error.contains("node 1 of"), "{error}");
     assert_eq!(listing(&config.data), before);
 }
 
 #[test]
-fn an_interrupted_restore_is_no_group_and_can_be_repeated() {
+fn an_interrupted_restore_cannot_be_served_and_can_be_repeated() {
     let mut world = World::new();
     world.deploy("shop");
     let (file, _) = world.file();
     let config = world.target("interrupted");
     restore(&config, &world.sealer, file.as_slice(), AdminAccess::Keep, NOW).unwrap();
-    // As if the power had gone before the last step: everything is in its place but the store.
+    // Simulate a power failure before the last step, when only the store has not been moved.
     std::fs::create_dir_all(config.data.join(RESTORING)).unwrap();
     std::fs::rename(config.data.join("store"), config.data.join(RESTORING).join("store")).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -1,4 +1,4 @@
-//! Destinations: a directory that is missing, full or shared with other files.
+//! Tests of a backup directory that is missing, full or shared with other files.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::backup::destination::Destination;
 
 #[tokio::test]
-async fn only_the_newest_of_ours_are_kept() {
+async fn retention_deletes_only_old_scheduled_backups() {
     let mut world = World::new();
     world.deploy("shop");
     let folder = tempfile::tempdir().unwrap();
@@ -30,10 +30,10 @@ async fn only_the_newest_of_ours_are_kept() {
         .map(|(path, _)| path.file_name().unwrap().to_string_lossy().into_owned())
         .collect();
     assert_eq!(left.len(), 7, "{left:?}");
-    assert!(left.contains(&names[0]), "made by somebody else");
+    assert!(left.contains(&names[0]), "a backup that the schedule did not create must be kept");
     assert!(left.contains(&"notes.txt".to_owned()));
-    let taken = place.save(&names[4], &backup).await.unwrap_err().to_string();
-    assert!(taken.contains("there already"), "{taken}");
+    let error = place.save(&names[4], &backup).await.unwrap_err();
+    assert!(matches!(error, BackupError::Exists(_)), "{error}");
 }
 
 #[tokio::test]
@@ -46,12 +46,13 @@ async fn a_directory_that_is_missing_or_full_is_explained() {
     assert!(error.contains("not-mounted does not exist") && error.contains("mount"), "{error}");
     assert!(!missing.exists());
 
-    // Where every write fails for want of space.
+    // Every write to /dev/full fails with ENOSPC.
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
     let error = backup.write(full).map(|_| ()).unwrap_err();
     let BackupError::Outside(windlass_protocol::backup::BackupError::Io(source)) = error else {
         panic!("{error}");
     };
-    let told = BackupError::file("write", "/backups/x")(source).to_string();
-    assert!(told.contains("/backups/x") && told.contains("free space"), "{told}");
+    let message = format!("{:#}", anyhow::Error::from(BackupError::file("write", "/backups/x")(source)));
+    assert!(message.contains("/backups/x") && message.contains("backup.keep"), "{message}");
+    assert_eq!(message.matches("os error").count(), 1, "the cause must appear once: {message}");
 }

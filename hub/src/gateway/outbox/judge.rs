@@ -1,4 +1,4 @@
-//! Whether the state has taken what a session waits for. Pure.
+//! Determines from the replicated state whether a session's admission or status reports were accepted. It does no I/O.
 
 use tokio::sync::oneshot;
 use windlass_hub_core::{
@@ -9,21 +9,21 @@ use windlass_protocol::ids::{Digest, Incarnation, ReceiptSeq};
 
 use super::Verdict;
 
-/// A session that asks to be recorded.
+/// A request to record an agent's session in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::gateway) struct Admission {
-    /// The uid of the Cluster.
+    /// The UID of the Cluster.
     pub(in crate::gateway) cluster: String,
-    /// Process of the agent.
+    /// The number that identifies the agent process. Newer processes have higher numbers.
     pub(in crate::gateway) incarnation: Incarnation,
-    /// Serial of its certificate.
+    /// The serial number of the agent's certificate.
     pub(in crate::gateway) serial: [u8; 16],
-    /// Digest of its public key.
+    /// The digest of the agent's public key.
     pub(in crate::gateway) key: Digest,
 }
 
 impl Admission {
-    /// Whether the state names exactly this session, and nothing is left to be noted about its certificate.
+    /// Returns whether the state already records this session and its certificate, so that no log entry is needed.
     pub(super) fn is_recorded(&self, state: &State, node: u64) -> bool {
         self.judge(state, node) == Some(Verdict::Taken)
             && state
@@ -42,7 +42,7 @@ impl Admission {
     }
 }
 
-/// Something that a session waits for.
+/// A session that is waiting for its admission or status reports to be committed.
 #[derive(Debug)]
 pub(super) struct Waiter {
     what: What,
@@ -87,7 +87,8 @@ impl Waiter {
         let _ = self.reply.send(verdict);
     }
 
-    /// Answers if the state decides it; gives the waiter back otherwise, unless it is `late`.
+    /// Sends the outcome to the session if `state` determines it, or `Unknown` if `late` is set. Otherwise returns the
+    /// waiter.
     pub(super) fn judge(self, state: &State, node: u64, late: bool) -> Option<Self> {
         let verdict = match &self.what {
             What::Admission(admission) => admission.judge(state, node),
@@ -95,7 +96,8 @@ impl Waiter {
         };
         match verdict {
             Some(verdict) => self.answer(verdict),
-            None if late => self.answer(Verdict::Unknown("the state does not show it".to_owned())),
+            None if late => self
+                .answer(Verdict::Unknown("timed out waiting for the change to appear in this hub's state".to_owned())),
             None => return Some(self),
         }
         None
@@ -108,7 +110,9 @@ fn taken(state: &State, cluster: &str, incarnation: Incarnation, up_to: ReceiptS
     };
     if record.incarnation > incarnation {
         let newest = record.incarnation;
-        return Some(Verdict::Refused(format!("receipts of incarnation {incarnation}, the newest is {newest}")));
+        return Some(Verdict::Refused(format!(
+            "a newer agent process (incarnation {newest}) has replaced this one (incarnation {incarnation})"
+        )));
     }
     (record.incarnation == incarnation && record.receipts >= up_to).then_some(Verdict::Taken)
 }

@@ -1,4 +1,5 @@
-//! What waits for the next batch, joined per cluster: the newest of each counts. Time comes in; nothing here does IO.
+//! The queue for the next batch of session changes. It keeps only the newest change of each type per cluster, and does
+//! no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,14 +19,14 @@ use super::{
     judge::{Admission, Waiter},
 };
 
-/// Changes and receipts in one batch.
+/// The maximum number of session changes and status reports in one batch.
 pub(super) const ITEMS_MAX: usize = ENVELOPE_OBJECTS_MAX;
-/// Facts in one batch, in bytes: with the receipts they stay below the largest entry.
+/// The size limit for cluster facts in one batch. Together with the status reports, they must fit in one log entry.
 const FACTS_BYTES_MAX: usize = 256 * 1024;
-/// Receipts in one batch, in bytes.
+/// The size limit for the status reports in one batch.
 pub(in crate::gateway) const RECEIPTS_BYTES_MAX: usize = 512 * 1024;
 
-/// What one cluster's sessions want to say.
+/// The queued session changes of one cluster.
 #[derive(Debug, Default)]
 struct Changes {
     connected: Option<(Admission, oneshot::Sender<Verdict>)>,
@@ -33,7 +34,7 @@ struct Changes {
     facts: Option<Json>,
 }
 
-/// Receipts of one session that wait.
+/// One queued upload of status reports from a session.
 #[derive(Debug)]
 struct Uploaded {
     batch: ReceiptBatch,
@@ -41,19 +42,19 @@ struct Uploaded {
     reply: oneshot::Sender<Verdict>,
 }
 
-/// Everything that waits.
+/// All session changes and status reports that are waiting for a batch.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     changes: BTreeMap<String, Changes>,
-    /// Clusters in `changes`, in the order in which they came.
+    /// The clusters in `changes`, in order of arrival.
     order: VecDeque<String>,
     receipts: VecDeque<Uploaded>,
     receipts_count: usize,
-    /// Agents that went, and when that is to be believed.
+    /// The disconnected agents by cluster UID, each with the end of its grace period for reconnecting.
     leaving: BTreeMap<String, (Incarnation, Instant)>,
 }
 
-/// What goes into one entry.
+/// The contents of one log entry, and the sessions that wait for it to be committed.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     pub(super) sessions: Vec<SessionChange>,
@@ -66,8 +67,8 @@ impl Batch {
         self.sessions.is_empty() && self.receipts.is_empty()
     }
 
-    /// Leaves out what nobody waits for any more, before another attempt: an agent that has gone to another hub meanwhile must
-    /// not be recorded here after all.
+    /// Removes the items of sessions that have ended, before a retry. Otherwise an agent that has moved to another hub
+    /// could be recorded as connected to this one.
     pub(super) fn drop_gone(&mut self) {
         let Self { sessions, receipts, waiters } = self;
         waiters.retain(|waiter| {
@@ -85,7 +86,7 @@ impl Pending {
         if self.leaving.get(&admission.cluster).is_some_and(|(incarnation, _)| *incarnation <= admission.incarnation) {
             self.leaving.remove(&admission.cluster);
         }
-        // An older question of the same cluster loses its answer: its agent has come again.
+        // This drops any earlier admission request for the cluster, because the agent has reconnected.
         let cluster = admission.cluster.clone();
         self.of(&cluster).connected = Some((admission, reply));
     }
@@ -115,7 +116,8 @@ impl Pending {
         self.changes.entry(cluster.to_owned()).or_default()
     }
 
-    /// When the next batch should go: not before `earliest` unless it is full.
+    /// Returns when to send the next batch: now if it is full, otherwise not before `earliest`. Returns `None` if
+    /// nothing is queued.
     pub(super) fn due(&self, earliest: Instant) -> Option<Instant> {
         let waiting = self.order.len() + self.receipts_count;
         if waiting >= ITEMS_MAX {
@@ -127,8 +129,9 @@ impl Pending {
         self.leaving.values().map(|(_, due)| (*due).max(earliest)).min()
     }
 
-    /// Takes the next batch; leaves out what the state says already. `absent` tells whether an agent that went is recorded
-    /// here and has not come back.
+    /// Removes the next batch from the queue, skipping changes that the state already contains.
+    ///
+    /// `absent` returns whether a disconnected agent is still recorded for this hub and has not reconnected.
     pub(super) fn take(
         &mut self,
         node: u64,
@@ -188,7 +191,7 @@ impl Pending {
         let mut bytes_left = RECEIPTS_BYTES_MAX;
         while let Some(next) = self.receipts.front() {
             let count = next.batch.receipts.len();
-            // One that is too large by itself goes alone, and is refused for it.
+            // An oversized upload is sent alone, so that its rejection affects no other session.
             if count > room || next.bytes > bytes_left && !batch.receipts.is_empty() {
                 return;
             }
@@ -196,7 +199,7 @@ impl Pending {
             bytes_left = bytes_left.saturating_sub(bytes);
             self.receipts_count = self.receipts_count.saturating_sub(count);
             if reply.is_closed() {
-                // The session is gone: the agent sends them again.
+                // The session has ended. The agent resends the reports when it reconnects.
                 continue;
             }
             room -= count;
@@ -207,7 +210,7 @@ impl Pending {
     }
 }
 
-/// Whether the Cluster's status holds these facts already.
+/// Returns whether `facts` need no update: the Cluster's status already contains them, or the Cluster no longer exists.
 fn is_known(state: &State, cluster: &str, facts: &Json) -> bool {
     let Some(record) = state.cluster(cluster) else { return true };
     let key = windlass_hub_core::ObjectKey::new(windlass_protocol::resource::Kind::Cluster, "", record.name.as_str());

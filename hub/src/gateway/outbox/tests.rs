@@ -1,4 +1,4 @@
-//! The outbox over a real state and a log that takes time or fails, under paused time.
+//! Tests the outbox with paused time, a real state machine, and a fake log that can be slow or unavailable.
 
 use std::sync::{
     Mutex,
@@ -26,7 +26,7 @@ const NODE: u64 = 2;
 const KEY: Digest = Digest([7; 32]);
 const SERIAL: [u8; 16] = [9; 16];
 
-/// A log of one replica.
+/// A fake Raft log with a single replica.
 struct Log {
     state: Mutex<Arc<State>>,
     entries: Mutex<Vec<(Instant, Command)>>,
@@ -115,7 +115,7 @@ fn receipts(cluster: usize, incarnation: u64, up_to: u64) -> ReceiptBatch {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_first_session_does_not_wait_and_a_storm_makes_few_entries() {
+async fn the_first_session_is_not_delayed_and_a_burst_creates_few_entries() {
     let log = Log::new(1_200);
     let (outbox, _, _stop) = start(&log);
     let begin = Instant::now();
@@ -137,7 +137,7 @@ async fn a_first_session_does_not_wait_and_a_storm_makes_few_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_comes_back_makes_no_entry_and_one_that_stays_away_makes_one() {
+async fn only_an_agent_that_does_not_reconnect_is_recorded_as_disconnected() {
     let log = Log::new(2);
     let (outbox, registry, _stop) = start(&log);
     for cluster in 0..2 {
@@ -152,7 +152,7 @@ async fn an_agent_that_comes_back_makes_no_entry_and_one_that_stays_away_makes_o
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(log.record(0).session, Some(NODE));
     assert_eq!(log.record(1).session, None);
-    assert_eq!(log.entries().len(), entries + 1, "one for the agent that stayed away");
+    assert_eq!(log.entries().len(), entries + 1, "only the agent that did not reconnect causes an entry");
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,7 +174,7 @@ async fn an_agent_that_went_to_another_hub_is_not_reported_as_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_part_holds_up_nobody() {
+async fn rejected_reports_do_not_block_other_sessions() {
     let log = Log::new(3);
     let (outbox, _, _stop) = start(&log);
     for cluster in 0..3 {
@@ -191,7 +191,7 @@ async fn a_refused_part_holds_up_nobody() {
         outbox.receipts(receipts(2, 5, 1)),
     );
     assert_eq!((first, third), (Verdict::Taken, Verdict::Taken));
-    assert!(matches!(second, Verdict::Refused(reason) if reason.contains("the newest is 6")));
+    assert!(matches!(second, Verdict::Refused(reason) if reason.contains("(incarnation 6)")));
     assert_eq!(log.record(0).receipts, ReceiptSeq(1));
     assert_eq!(log.record(1).receipts, ReceiptSeq(0));
     assert!(log.entries().len() <= before + 2, "receipts of several agents share entries");
@@ -220,7 +220,7 @@ async fn without_a_leader_receipts_wait_and_are_committed_once_there_is_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_state_knows_is_not_said_again() {
+async fn changes_that_the_state_already_has_create_no_entry() {
     let log = Log::new(1);
     let (outbox, _, _stop) = start(&log);
     assert_eq!(outbox.connected(admission(0)).await, Verdict::Taken);
@@ -236,7 +236,7 @@ async fn what_the_state_knows_is_not_said_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_says_goodbye_for_those_who_went() {
+async fn shutdown_records_pending_disconnections() {
     let log = Log::new(2);
     let (outbox, _, stop) = start(&log);
     for cluster in 0..2 {
@@ -250,7 +250,7 @@ async fn a_shutdown_says_goodbye_for_those_who_went() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_longest_receipts_of_many_fit_into_entries() {
+async fn reports_of_maximum_size_fit_into_log_entries() {
     let log = Log::new(12);
     let (outbox, _, _stop) = start(&log);
     let long = |cluster: usize| {

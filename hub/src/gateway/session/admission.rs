@@ -14,23 +14,23 @@ use windlass_protocol::{
 use super::{Answer, Session};
 use crate::gateway::outbox::Admission;
 
-/// Time limit of the fresh read before an agent is refused permanently.
+/// The timeout for catching up with the leader before an agent is rejected permanently.
 const BARRIER: Duration = Duration::from_secs(2);
 
-/// The agent is not admitted.
+/// The error that ends a session whose agent is not admitted.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
 struct Refusal {
     reason: String,
     retry: Retry,
-    /// The typed reason, for agents that know it.
+    /// The typed reason, which is sent to agents that support it.
     dismissal: Option<Dismissal>,
 }
 
 impl Session {
     pub(super) async fn admit(&mut self, incarnation: Incarnation) -> anyhow::Result<()> {
         if self.gateway.is_cut_off() {
-            return Err(refused("this hub has lost the others"));
+            return Err(refused("this hub has lost contact with the leader hub"));
         }
         if self.takes_dismissals && incarnation == Incarnation::ZERO {
             let dismissal = Some(self.probe().await?);
@@ -44,7 +44,10 @@ impl Session {
         Ok(())
     }
 
-    /// A refusal stops the agent, so it needs a fresh read: a replica that is behind may not know what another hub has signed.
+    /// Checks that the agent's key and certificate are accepted.
+    ///
+    /// A rejection stops the agent, so this hub catches up with the leader before rejecting. A lagging replica may not
+    /// know a certificate that another hub has just issued.
     pub(super) async fn admissible(&mut self) -> anyhow::Result<()> {
         let state = self.gateway.replica.state();
         if state.admit_key(&self.cluster, &self.serial, &self.key, self.incarnation).is_ok() {
@@ -61,7 +64,8 @@ impl Session {
         })
     }
 
-    /// Returns the response to a probe. Every response that makes the standby act comes from a fresh read.
+    /// Returns the response to a standby agent's probe. Catches up with the leader first, unless the response leaves
+    /// the agent on standby.
     async fn probe(&mut self) -> anyhow::Result<Dismissal> {
         let response = self.gateway.replica.state().probe(&self.cluster, &self.key);
         if matches!(response, Dismissal::Standby { occupancy: Occupancy::Active, .. }) {
@@ -75,18 +79,25 @@ impl Session {
         match tokio::time::timeout(BARRIER, self.gateway.replica.read_barrier()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(refused(&error.to_string())),
-            Err(_) => Err(refused("the hub could not read what is current in time")),
+            Err(_) => Err(refused("timed out waiting for this hub to catch up with the leader")),
         }
     }
 
-    /// Fails if the state names another key, a newer process or another hub for an admitted session.
+    /// Returns an error if this admitted session has been replaced by another key, a newer agent process or a session
+    /// on another hub.
     pub(super) fn ensure_current(&self) -> anyhow::Result<()> {
         if !self.admitted {
             return Ok(());
         }
         let state = self.gateway.replica.state();
         if let Some(dismissal) = state.dismissal(&self.cluster, &self.key, self.incarnation) {
-            bail!("the agent is no longer admitted: {dismissal:?}");
+            let reason = match dismissal {
+                Dismissal::Revoked => "another key has enrolled for the cluster",
+                Dismissal::Removed => "the Cluster was deleted",
+                Dismissal::OutdatedCertificate => "a newer certificate has replaced its certificate",
+                _ => "another agent process has taken over",
+            };
+            bail!("the agent is no longer admitted: {reason}");
         }
         let hub = state.cluster(&self.cluster).and_then(|record| record.session);
         match hub.filter(|hub| *hub != self.gateway.node) {
@@ -98,7 +109,8 @@ impl Session {
     /// Returns the last frame of a session that ends with `error`, if the agent needs one.
     pub(super) fn last_frame(&self, error: &anyhow::Error) -> Option<HubControl> {
         if self.admitted {
-            // The state has admitted this session, so a reason against it is newer and needs no fresh read.
+            // The local state already includes this session's admission, so any dismissal in it is newer and can be
+            // trusted.
             let dismissal = self.gateway.replica.state().dismissal(&self.cluster, &self.key, self.incarnation);
             return dismissal.filter(|_| self.takes_dismissals).map(HubControl::Dismissed);
         }
@@ -117,7 +129,7 @@ pub(in crate::gateway) fn is_probe(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(Refusal { dismissal: Some(Dismissal::Standby { .. }), .. }))
 }
 
-/// Returns the refusal after which the agent tries another hub, or comes back later.
+/// Returns a temporary rejection, after which the agent tries another hub or retries later.
 pub(super) fn refused(reason: &str) -> anyhow::Error {
     Refusal { reason: reason.to_owned(), retry: Retry::Later, dismissal: None }.into()
 }

@@ -1,4 +1,4 @@
-//! The sending side of the blobs stream: a task while there is something to send, nothing but the stream otherwise.
+//! Sends requested blobs to an agent. A task exists only while a request is being served.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -12,10 +12,10 @@ use windlass_transport::stream::FrameSender;
 
 use super::super::Gateway;
 
-/// Requests that wait; the stream is not read further.
+/// The maximum number of queued blob requests. At this limit, the session stops reading requests.
 const WAITING_MAX: usize = 8;
 
-/// Sends what was asked for, in order.
+/// The sending half of a session's blob stream, which serves requests in order.
 pub(super) struct BlobStream {
     idle: Option<FrameSender>,
     sending: Option<AbortOnDropHandle<anyhow::Result<FrameSender>>>,
@@ -40,10 +40,10 @@ impl BlobStream {
         self.next();
     }
 
-    /// Waits for the end of the request in hand. Cancel-safe.
+    /// Waits until the current request has been served, then starts the next one. Cancel-safe.
     pub(super) async fn sent(&mut self) -> anyhow::Result<()> {
         let Some(sending) = &mut self.sending else { return std::future::pending().await };
-        let sender = sending.await.context("sending ended");
+        let sender = sending.await.context("the task that sends blobs failed");
         self.sending = None;
         self.idle = Some(sender??);
         self.next();
