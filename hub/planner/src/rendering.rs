@@ -271,11 +271,11 @@ impl Renderer {
 
 /// Returns the error for a render that is postponed because other renders in its project were too slow.
 fn wait(PutOff { slow, wait }: &PutOff) -> Refusal {
-    let slow = if slow.is_empty() { "other Applications".to_owned() } else { slow.join(", ") };
+    let slow = if slow.is_empty() { "other Applications in the project".to_owned() } else { slow.join(", ") };
     let seconds = wait.as_secs().max(1);
     Refusal::Hub(format!(
         "rendering is postponed and will be retried with a longer timeout in {seconds} s: this project's timeout \
-         was reduced because {slow} in it took longer than limits.render_seconds"
+         was reduced because {slow} took longer than limits.render_seconds"
     ))
 }
 

@@ -351,7 +351,7 @@ fn brake_fingerprint(state: &State, set: &serde_json::Value) -> String {
     let annotation = |name: &str| json::text(set, &["metadata", "annotations", name]).to_owned();
     let withheld = annotation(WITHHELD_ANNOTATION);
     let hour = if withheld.is_empty() { 0 } else { state.meta().now.as_secs() / 3_600 };
-    // A pause also blocks moves, so resuming must trigger another run.
+    // A paused rollout blocks even approved moves, so resuming it must trigger another run.
     let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
     format!("{:?} {withheld} {} {hour} {paused:?}", brake::Allowance::of(state, set), annotation(APPROVED_ANNOTATION))
 }

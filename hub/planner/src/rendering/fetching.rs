@@ -94,10 +94,7 @@ impl Renderer {
                     charts.bytes = charts.bytes.saturating_add(fetched.bytes);
                     if charts.bytes > self.limits.render_bytes {
                         let limit = self.limits.render_bytes;
-                        return Err(vec![format!(
-                            "the fetched charts exceed the limit `render_bytes` of {limit} bytes"
-                        )]
-                        .into());
+                        return Err(vec![format!("the fetched charts exceed limits.render_bytes = {limit}")].into());
                     }
                     if chart.is_unpacked {
                         mounted.insert_tree(&place(&chart.name), fetched.files);
