@@ -1,8 +1,13 @@
-//! `State::apply`: the only way in which the state changes. Total and deterministic: it never panics on input, it returns a
-//! [`Rejection`] and changes nothing, or it changes everything that the command says and tells the effects.
+//! `State::apply`, the only way to change the replicated state.
 //!
-//! An envelope is applied to a cheap clone that replaces the state only on success. What follows from a change (status of an
-//! Application, progress of a Rollout) is computed once, at the end of the envelope.
+//! It is deterministic and never panics on input. It either returns a [`Rejection`] and changes nothing, or carries out
+//! the whole command and returns its effects.
+//!
+//! An envelope is applied to a cheap clone, which replaces the state only on success. Derived data, such as the status
+//! of an Application or the progress of a Rollout, is computed once, at the end of the envelope.
+//!
+//! Hubs of different Windlass versions must store identical bytes, so never reword text that this module can store.
+//! [`crate::wording`] translates it when it is read.
 
 mod applications;
 mod audit;
@@ -38,15 +43,16 @@ use crate::{
     status::operation::Reported,
 };
 
-/// A tick moves `state.now` by at most this much, whatever a leader believes: a paused leader cannot end a soak early.
+/// The maximum amount by which one tick advances `state.now`. The limit keeps a leader whose process was suspended from
+/// ending a soak early.
 pub const TICK_MAX: Millis = Millis::from_secs(10);
 
-/// What an envelope has brought about.
+/// The result and the effects of applying one envelope.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// The answer for the proposer.
+    /// The response for the hub that proposed the envelope.
     pub result: Result<Reply, Rejection>,
-    /// What shells may be asked to do; empty after a rejection or a repetition.
+    /// Actions for the code outside the state machine. Empty if the request was rejected or was a duplicate.
     pub effects: Vec<Effect>,
 }
 
@@ -66,7 +72,7 @@ impl State {
             Err(_) => Vec::new(),
         };
         self.meta.applied += 1;
-        // Ticks are idempotent enough: remembering them would fill the memory with what nobody repeats.
+        // Ticks are never retried, so remembering their request IDs would only waste memory.
         if !matches!(envelope.command, Command::Tick { .. }) {
             self.remember(envelope, &result);
         }
@@ -74,38 +80,39 @@ impl State {
     }
 }
 
-/// One envelope in the making.
+/// The working copy of the state while one envelope is being applied.
 #[derive(Debug)]
 struct Transaction {
     state: State,
     effects: Vec<Effect>,
-    /// Wall time for timestamps: the proposer's, but never before what an earlier proposer said.
+    /// The wall-clock time for timestamps: the proposer's time, adjusted so that it does not run backwards.
     wall: Millis,
-    /// Applications whose status must be computed again.
+    /// Applications whose status must be recomputed.
     dirty_applications: BTreeSet<NamespacedName>,
-    /// What agents have newly said of operations, to be told in the same change.
+    /// New operation reports from agents, which are written to the Application's status at the end of the envelope.
     reported: BTreeMap<NamespacedName, Vec<Reported>>,
-    /// What the planner found for some of them, to be told in the same change.
+    /// Planner results, which are written to the Application's status at the end of the envelope.
     planned: BTreeMap<NamespacedName, TargetChange>,
-    /// Clusters, by uid, whose agents must hear of a new generation.
+    /// The new generation of the desired state for each cluster whose agent must be notified, by cluster UID.
     desired: BTreeMap<String, Generation>,
-    /// Clusters whose status must be computed again, by uid.
+    /// UIDs of the clusters whose status must be recomputed.
     dirty_clusters: BTreeSet<String>,
-    /// Rollouts whose object must be written again.
+    /// Rollouts whose API object must be rewritten.
     dirty_rollouts: BTreeSet<NamespacedName>,
-    /// Rollouts with gates that may move on.
+    /// Gated Rollouts that must be evaluated again, because they may be able to proceed.
     dirty_gates: BTreeSet<NamespacedName>,
-    /// Clusters, by uid, whose agents have to ask for other checks.
+    /// UIDs of the clusters whose agents need updated rules, such as the checks to run.
     ruled: BTreeSet<String>,
-    /// Whose changes follow a policy; read when the first one is asked about.
+    /// A cache of which Applications follow a rollout policy. It is filled on first use.
     governed: Option<Arc<Governed>>,
-    /// Who asks.
+    /// The user or component that sent the command.
     subject: String,
-    /// Objects that show something new although their text stays: they get a revision at their next [`Self::put`].
+    /// Objects whose computed status has changed although their stored JSON has not. The next [`Self::put`] gives them
+    /// a new resource version anyway.
     touched: BTreeSet<ObjectKey>,
-    /// New objects that are told of once they are whole, and not before.
+    /// New objects whose watch event is delayed until they are complete.
     unfinished: BTreeSet<ObjectKey>,
-    /// Writes of one of the hub's own tasks: what people may do, it may not always.
+    /// Whether the command is a write by one of the hub's own tasks, which are denied some writes that users may make.
     guarded: bool,
 }
 
@@ -248,9 +255,9 @@ impl Transaction {
                 self.state_hash(*node, *applied, *hash);
                 Ok(Reply::default())
             }
-            // Noted with the time of its envelope.
+            // `run` has already recorded the envelope's time.
             Command::Clock { .. } => Ok(Reply::default()),
-            // Recorded with those of every command.
+            // `run` has already written the audit records, as it does for every command.
             Command::Audit { deeds } => within_limit(deeds.len()).map(done),
             Command::HoldKeys { node, keys } => self.hold_keys(*node, keys).map(done),
             Command::ChangeKey { change } => self.change_key(change).map(done),
@@ -263,7 +270,7 @@ impl Transaction {
             Command::AssignPart { application, uid, incarnation, cluster, bundle, policy } => {
                 self.assign_part(application, uid, *incarnation, (cluster, bundle, policy)).map(done)
             }
-            // Named one by one, so that the compiler finds a new one; it is carried out here or above.
+            // Listed explicitly, so that the compiler reports a new command that neither function handles.
             Command::Bootstrap { .. }
             | Command::Tick { .. }
             | Command::RaiseVersion { .. }
@@ -294,7 +301,8 @@ impl Transaction {
         }
     }
 
-    /// Each part stands alone: a refused one (an agent that was superseded meanwhile) changes nothing and holds up nobody.
+    /// Applies session changes and status reports from many agents. A rejected part, such as one from a superseded
+    /// agent, is skipped and does not affect the other parts.
     fn batch(&mut self, hub: u64, sessions: &[SessionChange], receipts: &[ReceiptBatch]) -> Result<(), Rejection> {
         let count = sessions.len() + receipts.iter().map(|batch| batch.receipts.len()).sum::<usize>();
         if count > ENVELOPE_OBJECTS_MAX {
@@ -306,7 +314,7 @@ impl Transaction {
             self.session(hub, change);
         }
         for batch in receipts {
-            // The state before stays where a part is refused: receipts check before they change.
+            // Ignoring the error is safe, because `receipts` validates before it changes anything.
             let _ = self.receipts(&batch.cluster, batch.incarnation, batch.up_to, &batch.receipts);
         }
         Ok(())
@@ -326,7 +334,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Computes what follows from the changes of this envelope, each once.
+    /// Evaluates the Rollouts and recomputes the statuses that this envelope has marked as changed.
     fn settle(&mut self) {
         while let Some(rollout) = self.dirty_gates.pop_first() {
             self.weigh(&rollout);
@@ -360,7 +368,7 @@ impl Transaction {
     }
 }
 
-/// Refuses a command that changes more Applications than an entry may.
+/// Rejects a command that changes more Applications than one log entry may.
 fn within_limit(count: usize) -> Result<(), Rejection> {
     if count <= ENVELOPE_OBJECTS_MAX {
         return Ok(());
@@ -368,11 +376,11 @@ fn within_limit(count: usize) -> Result<(), Rejection> {
     Err(Rejection::Invalid(format!("{count} Applications in one command; the limit is {ENVELOPE_OBJECTS_MAX}")))
 }
 
-/// Kubernetes' sentence for a lost race.
+/// Kubernetes' error message for a write with an outdated resource version.
 pub const MODIFIED: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// `applications.argoproj.io`, as Kubernetes names kinds in errors.
+/// Returns the name that Kubernetes uses for a kind in errors, such as `applications.argoproj.io`.
 fn plural(kind: Kind) -> String {
     let info = kind.info();
     if info.group.is_empty() { info.plural.to_owned() } else { format!("{}.{}", info.plural, info.group) }

@@ -1,6 +1,7 @@
-//! Why a Rollout does not move: as a whole, step by step, and member by member, each with what ends it.
+//! Explains the progress of a Rollout as a whole, for each step and for each Application, with the commands that
+//! unblock it.
 //!
-//! Computed when somebody asks. The sentence of the whole is the one that the Rollout's status has.
+//! The explanation is computed on request. Its overall message is the one in the Rollout's status.
 
 mod members;
 
@@ -20,29 +21,30 @@ use crate::{
     wording,
 };
 
-/// Members that are named: those that need a person come first.
+/// The maximum number of members in an explanation. Those that need attention come first.
 const MEMBERS_MAX: usize = 1_000;
-/// Applications that wait for another Rollout and are named: each takes a look at all policies.
+/// The maximum number of listed Applications that are waiting for a later Rollout. Explaining each one reads all
+/// policies.
 const OUTSIDERS_MAX: usize = 50;
 
-/// Where a Rollout stands.
+/// The progress of a Rollout, with the reasons why it and its Applications are waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
     pub phase: &'static str,
-    /// What it does or waits for as a whole.
+    /// What the Rollout as a whole is doing or waiting for.
     pub rollout: Wait,
-    /// The commit that came after it and that no Rollout can take, for the reason that stands above.
+    /// A newer commit for which no Rollout can start. The message in `rollout` gives the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<String>,
     pub steps: Vec<StepReport>,
-    /// Those that do not move first.
+    /// The Applications of the Rollout, with the failed and unfinished ones first.
     pub members: Vec<MemberReport>,
-    /// Members beyond the limit.
+    /// The number of members that were omitted because of the size limit.
     pub more: usize,
-    /// Those of the current step, while it soaks; what is not within its limits first.
+    /// The checks of the current step while it soaks, with the failing ones first.
     pub checks: Vec<CheckReport>,
-    /// What a person can decide about it now.
+    /// The decisions that a user can currently make about the Rollout.
     pub decisions: Vec<Decision>,
 }
 
@@ -58,32 +60,32 @@ impl Explanation {
     }
 }
 
-/// What is known of a check of one member.
+/// The latest result of one check for one Application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CheckReport {
     pub check: String,
     pub application: String,
-    /// The newest answer; empty before the first.
+    /// The latest result, or empty before the first.
     pub value: String,
-    /// What it has to be.
+    /// The limits that the result must meet, such as `at most 0.01`.
     pub limits: String,
     pub state: CheckState,
 }
 
-/// In the order in which they are told.
+/// The state of a check. Checks are listed in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum CheckState {
-    /// Outside of its limits too often: its member has failed.
+    /// The result was outside the limits too many times in a row, so the Application has failed.
     Failed,
-    /// Outside of its limits.
+    /// The latest result is outside the limits.
     Outside,
-    /// Without a fresh answer: the soak stands still.
+    /// There is no recent result, so the soak is blocked.
     Waiting,
     Within,
 }
 
-/// How far a step is.
+/// The progress of one step of a Rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StepReport {
@@ -91,14 +93,14 @@ pub struct StepReport {
     pub state: StepState,
     pub members: usize,
     pub proven: usize,
-    /// Released, and not proven yet.
+    /// The number of Applications that are updated but not verified yet.
     pub on_way: usize,
     pub failed: usize,
-    /// Left out: by a person, or because nobody can reach them.
+    /// The number of Applications that a user skipped or that are unreachable.
     pub left_out: usize,
-    /// What holds before and after it, in words; empty for nothing.
+    /// A summary of the step's gates, such as `approval, soak 10m`. Empty if it has none.
     pub gates: String,
-    /// Members that may fail; `None` where nobody counts them.
+    /// The number of Applications that may fail in this step, or `None` if there is no limit.
     pub max_failures: Option<usize>,
 }
 
@@ -107,30 +109,30 @@ pub enum StepState {
     Done,
     Current,
     Later,
-    /// The Rollout ended in it.
+    /// The Rollout ended or started rolling back in this step.
     Stopped,
-    /// The Rollout ended before it.
+    /// The Rollout ended or started rolling back before this step.
     Dropped,
 }
 
-/// Where one member stands, and why it does not move.
+/// The state of one Application in a Rollout, and the reason why it is waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberReport {
     pub application: String,
-    /// Its name, or its uid where it is gone.
+    /// The name of the Application's cluster, or its UID if the Cluster was deleted.
     pub cluster: String,
-    /// Name of its step.
+    /// The name of the Application's step.
     pub step: String,
     pub state: Place,
-    /// `skip` would go on without it.
+    /// Whether `windlass rollout skip` would continue without this Application.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
     #[serde(flatten)]
     pub wait: Wait,
 }
 
-/// Where a member stands; in the order in which they are told.
+/// The state of an Application in a Rollout. Applications are listed in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Place {
     Failed,
@@ -138,14 +140,14 @@ pub enum Place {
     Unreachable,
     Skipped,
     Waiting,
-    /// A newer change took over, or it is gone.
+    /// A newer change has replaced this one, or the Application was deleted.
     Superseded,
-    /// It runs again what ran before.
+    /// The Application was rolled back to its previous revision.
     Returned,
     Proven,
 }
 
-/// Explains a Rollout; `None` for one that is not there.
+/// Returns the explanation of a Rollout, or `None` if the Rollout does not exist.
 #[must_use]
 pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Option<Explanation> {
     let rollout = state.rollout(name)?;
@@ -154,7 +156,7 @@ pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Opti
     let moves = gates.is_some_and(|gates| gates.stage == Stage::Releasing && gates.paused_by.is_empty());
     let exits = [
         (Decision::Rollback, "takes everyone back now"),
-        (Decision::Skip, "goes on without it, whatever it has shown"),
+        (Decision::Skip, "continues without this Application, regardless of its health"),
     ];
     let offer = |wait: Wait, (decision, effect)| wait.offer(state, name, decision, effect);
     let explainer = Explainer {
@@ -200,14 +202,15 @@ struct Explainer<'a> {
     name: &'a NamespacedName,
     rollout: &'a RolloutRecord,
     gates: Option<&'a GatesRecord>,
-    /// What the whole does or waits for by itself; with the next, found once for thousands of members.
+    /// The Rollout's own status message. This field and `exits` are computed once and reused for thousands of members.
     own: Wait,
-    /// The commands that go on without a member that is on its way; none where there are no steps.
+    /// The commands that end the wait for an Application that is in progress. Empty unless a step is updating
+    /// Applications.
     exits: Wait,
     stuck: BTreeSet<&'a NamespacedName>,
     held: Option<Held>,
     moment: Moment<'a>,
-    /// Whether any project has sync windows: thousands of members need not be looked at for them.
+    /// Whether any project has sync windows. If none has, the lookup is skipped for each member.
     has_windows: bool,
 }
 
@@ -224,10 +227,14 @@ impl Explainer<'_> {
     fn ungated(&self) -> Wait {
         let left = self.rollout.members().count().saturating_sub(self.rollout.done.len());
         match self.rollout.phase {
-            RolloutPhase::Progressing => {
-                Wait::new(format!("without a policy, all are released; {left} are on their way"))
-            }
-            RolloutPhase::Degraded => Wait::new("members have failed; without a policy nothing goes back by itself"),
+            RolloutPhase::Progressing => Wait::new(format!(
+                "all Applications are updated at once, because there is no rollout policy; {left} are still \
+                     in progress"
+            )),
+            RolloutPhase::Degraded => Wait::new(
+                "some Applications have failed; they are not rolled back automatically, because there is no \
+                 rollout policy",
+            ),
             RolloutPhase::Superseded => Wait::new("a newer change took its place"),
             RolloutPhase::Pending
             | RolloutPhase::Paused
@@ -237,7 +244,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Says that a newer commit, which may mend this one, waits for its end.
+    /// Extends the message if a newer commit, which may be a fix, is waiting for this Rollout to finish.
     fn with_newer(&self, wait: Wait, gates: &GatesRecord) -> Wait {
         if gates.stage != Stage::Releasing {
             return wait;
@@ -246,12 +253,12 @@ impl Explainer<'_> {
             |application: &NamespacedName| Some(self.state.assignment(application)?.target.as_ref()?.revision.as_str());
         let mut newer = self.waiting().filter_map(revision).filter(|revision| *revision != self.rollout.spec.revision);
         let Some(newer) = newer.find(|newer| !gates.gives_way_to(self.rollout, Some(newer))) else { return wait };
-        let why = format!("{}; commit {newer} waits for its end", wait.why);
-        Wait { why, ..wait }.offer(self.state, self.name, Decision::Abort, "lets the newer commit begin")
+        let why = format!("{}; commit {newer} waits for this rollout to finish", wait.why);
+        Wait { why, ..wait }.offer(self.state, self.name, Decision::Abort, "lets the newer commit start")
     }
 
-    /// Says that a newer commit gives members no manifests: it makes no Rollout for them, and who waits for one would wait for ever.
-    /// Gives that commit, too.
+    /// Extends the message if a newer commit cannot be rendered for some members, and also returns that commit. Such a
+    /// commit starts no Rollout for them, so a user would otherwise wait forever.
     fn with_unreadable(&self, wait: Wait) -> (Wait, Option<String>) {
         let unreadable = |member: &&RolloutMember| {
             let tried = self.state.tried(&member.application).filter(|tried| tried.outcome == TriedOutcome::Failed);
@@ -262,10 +269,14 @@ impl Explainer<'_> {
         let Some(RolloutMember { application, .. }) = members.next() else { return (wait, None) };
         let count = members.count().saturating_add(1);
         let revision = self.state.tried(application).map(|tried| tried.revision.as_str()).unwrap_or_default();
-        let commit = if revision.is_empty() { "what Git has now".to_owned() } else { format!("commit {revision}") };
+        let commit =
+            if revision.is_empty() { "the current Git revision".to_owned() } else { format!("commit {revision}") };
         let before = if wait.why.is_empty() { String::new() } else { format!("{}; ", wait.why) };
-        let why = format!("{before}{commit} gives {count} of its members no manifests, and is not released to them");
-        let wait = Wait { why, ..wait }.or(format!("windlass app get {application}"), "tells the mistake");
+        let why = format!(
+            "{before}{commit} cannot be rendered for {count} of the rollout's Applications and is not deployed to \
+             them"
+        );
+        let wait = Wait { why, ..wait }.or(format!("windlass app get {application}"), "shows the error");
         (wait, Some(revision.to_owned()))
     }
 
@@ -309,7 +320,7 @@ impl Explainer<'_> {
                 std::cmp::Ordering::Greater => StepState::Later,
             },
             members: step.members.len().saturating_sub(gone),
-            // Who went back has proven what ran before.
+            // During a rollback, `Proven` means healthy at the previous revision.
             proven: if goes_back { 0 } else { is(&[MemberState::Proven]) },
             on_way: step.members.iter().filter(is_on_way).count(),
             failed: step.members.iter().filter(has_failed).count(),
@@ -361,7 +372,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Applications of the same owner that wait, and are not in this Rollout.
+    /// Returns the Applications of the same owner that are waiting for a Rollout and are not members of this one.
     fn outsiders(&self) -> impl Iterator<Item = MemberReport> {
         let waiting = self.waiting().filter(|name| !self.rollout.has(name));
         waiting.take(OUTSIDERS_MAX).filter_map(|application| {
@@ -379,7 +390,7 @@ impl Explainer<'_> {
         })
     }
 
-    /// Applications of the same owner whose change waits for a Rollout.
+    /// Returns the Applications of the same owner whose change is waiting for a Rollout.
     fn waiting(&self) -> impl Iterator<Item = &NamespacedName> {
         let is_ours = |owner: &Owner| owner.has(self.gates, self.rollout);
         let own = self.state.candidates().filter(move |(_, owner)| is_ours(owner)).map(|(name, _)| name);
@@ -387,7 +398,7 @@ impl Explainer<'_> {
     }
 }
 
-/// What a step holds, as it is written in a policy.
+/// Returns a summary of a step's gates, using the field names of a RolloutPolicy.
 fn gates_of(rules: &StepRules) -> String {
     let mut gates = Vec::new();
     if rules.approval {
@@ -410,7 +421,7 @@ fn gates_of(rules: &StepRules) -> String {
     gates.join(", ")
 }
 
-/// A time as policies write it: `1h30m`.
+/// Formats a duration as in a RolloutPolicy, such as `1h30m`. `apply` stores the result, so the format must not change.
 pub(crate) fn duration(time: Millis) -> String {
     let seconds = time.as_secs();
     let parts = [(seconds / 3_600, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];

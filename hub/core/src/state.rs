@@ -1,5 +1,6 @@
-//! The replicated state: everything a hub must agree on, in ordered persistent maps, so that a clone is cheap and equal
-//! histories are equal bytes. Changed only by [`crate::apply`].
+//! The state that all hubs replicate. Only [`crate::apply`] changes it.
+//!
+//! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
 mod assigned;
 mod candidates;
@@ -69,10 +70,10 @@ use crate::{
     feature::Feature,
 };
 
-/// A map whose clone is cheap.
+/// An ordered map that is cheap to clone.
 pub(crate) type Map<K, V> = RedBlackTreeMapSync<K, Arc<V>>;
 
-/// Names one object of the hub's API.
+/// The kind, namespace and name of an object in the hub's API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectKey {
     pub kind: Kind,
@@ -86,7 +87,7 @@ impl ObjectKey {
         Self { kind, name: NamespacedName::new(namespace, name) }
     }
 
-    /// That of an Application.
+    /// Returns the key of the Application with this name.
     #[must_use]
     pub fn application(name: &NamespacedName) -> Self {
         Self { kind: Kind::Application, name: name.clone() }
@@ -99,31 +100,31 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// An object of the hub's API, as its JSON text: compact in memory, and ready to be sent.
+/// A stored object of the hub's API. It is kept as JSON text, which is compact and can be sent without encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRecord {
     /// `metadata.uid`.
     pub uid: String,
     /// `metadata.resourceVersion`.
     pub revision: StateRevision,
-    /// `metadata.generation`: raised when anything but metadata and status changes.
+    /// `metadata.generation`, which increases when a field other than metadata and status changes.
     pub generation: u64,
-    /// `metadata.labels`, for selectors without parsing.
+    /// `metadata.labels`, copied here so that selectors need not parse the JSON.
     pub labels: BTreeMap<String, String>,
-    /// uids of `metadata.ownerReferences`.
+    /// The UIDs in `metadata.ownerReferences`.
     pub owners: Vec<String>,
-    /// `metadata.deletionTimestamp` is set.
+    /// Whether `metadata.deletionTimestamp` is set.
     pub deleting: bool,
-    /// The object; for a Secret without its data.
+    /// The object as JSON. For a Secret, the data is omitted.
     pub body: String,
-    /// Sealed content of a Secret; opaque here.
+    /// The encrypted data of a Secret, which this crate cannot decrypt.
     pub sealed: Option<Vec<u8>>,
     #[serde(skip)]
     pub known: Known,
 }
 
 impl ObjectRecord {
-    /// An object that nobody has stored, for a look at what would become of it.
+    /// Wraps an object that is not stored, so that callers can preview how it would be treated.
     #[must_use]
     pub fn unstored(object: &Value) -> Self {
         Self {
@@ -139,85 +140,85 @@ impl ObjectRecord {
         }
     }
 
-    /// The object as JSON.
+    /// Parses the object's JSON.
     #[must_use]
     pub fn value(&self) -> Value {
-        // The text was made by `serde_json`, so it always parses; Null would only ever hide a broken record.
+        // `serde_json` produced the text, so only a corrupt record can fail to parse.
         serde_json::from_str(&self.body).unwrap_or_default()
     }
 }
 
-/// What the state knows of one managed cluster besides its Cluster object.
+/// The agent's identity, session and delivery progress for one managed cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRecord {
     /// Name of the Cluster object.
     pub name: String,
-    /// Newest generation of desired state.
+    /// The newest generation of the cluster's desired state.
     pub generation: Generation,
-    /// Newest generation that the agent has on its disk, in this epoch.
+    /// The newest generation that the agent has saved to disk in this epoch.
     pub acknowledged: Generation,
-    /// Fingerprint of the agent's public key, once a token is redeemed.
+    /// The fingerprint of the agent's public key, set when a join token is redeemed.
     pub key: Option<Digest>,
     /// Serial of the current certificate.
     pub serial: Option<[u8; 16]>,
-    /// Serial of the certificate before: valid until the current one is used.
+    /// The serial of the previous certificate, which stays valid until the current one is used.
     pub previous_serial: Option<[u8; 16]>,
-    /// Newest process of the agent.
+    /// The number of the newest agent process that has connected.
     pub incarnation: Incarnation,
-    /// Hub node that holds the session.
+    /// The node ID of the hub that the agent is connected to.
     pub session: Option<u64>,
-    /// Newest committed receipt of the incarnation.
+    /// The sequence number of the newest committed status report from the current agent process.
     pub receipts: ReceiptSeq,
-    /// Ended assignments that the agent has not carried out, by the generation that ended them.
+    /// Deletions that the agent has not completed, by the generation in which they were requested.
     pub tombstones: BTreeMap<Generation, Tombstone>,
-    /// Assignments that the agent has and this epoch does not know.
+    /// Applications that the agent runs but that are unknown in this epoch, with their UIDs.
     pub orphaned: BTreeMap<NamespacedName, String>,
 }
 
-/// A join token, kept as a hash.
+/// An agent's join token. Only the hash of the token is stored, as the map key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
-    /// The cluster that it admits.
+    /// The UID of the Cluster that the token enrols an agent for.
     pub cluster: String,
-    /// Wall time after which it is refused.
+    /// The wall-clock time at which the token expires.
     pub expires_at: Millis,
-    /// The key that redeemed it; only this key may use it again.
+    /// The agent key that redeemed the token. Only this key may use it again.
     pub redeemed_by: Option<Digest>,
 }
 
-/// One application on one cluster.
+/// The deployment of one Application to one cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignmentRecord {
     /// uid of the Application.
     pub uid: String,
     /// uid of the Cluster.
     pub cluster: String,
-    /// Name in tracking annotations.
+    /// The Application name that is written to the tracking annotations of its resources.
     pub tracking_name: String,
     pub namespace: String,
-    /// What is compared against.
+    /// The newest rendered bundle, which the live resources are compared with.
     pub target: Option<BundleRef>,
-    /// What may be applied.
+    /// The bundle that the agent is allowed to apply.
     pub released: Option<BundleRef>,
-    /// What last passed its gate.
+    /// The last bundle that was verified as healthy. A rollback restores it.
     pub last_good: Option<BundleRef>,
-    /// Raised at each change of `released`.
+    /// A counter that increases whenever `released` changes.
     pub ordinal: Ordinal,
     pub policy: AssignmentPolicy,
-    /// The newest operation that was asked for.
+    /// The most recently requested operation.
     pub operation: Option<Operation>,
-    /// Raised with each operation.
+    /// The ID of the most recently requested operation.
     pub last_operation: OperationId,
-    /// The cluster's generation at the last change of what the agent sees.
+    /// The cluster's generation when a field that the agent receives last changed.
     pub changed_at: Generation,
-    /// The newest receipt.
+    /// The agent's newest status report.
     pub receipt: Option<AssignmentReceipt>,
-    /// The Rollout that last changed `target`.
+    /// The Rollout that last changed `released`.
     pub rollout: Option<NamespacedName>,
 }
 
 impl AssignmentRecord {
-    /// As the agent sees it.
+    /// Returns the assignment in the form that is sent to the agent.
     #[must_use]
     pub fn assignment(&self, application: &NamespacedName) -> Assignment {
         Assignment {
@@ -234,7 +235,7 @@ impl AssignmentRecord {
         }
     }
 
-    /// Whether the newest operation that was asked for is over, by the word of the agent.
+    /// Returns whether the agent has reported that the most recently requested operation has finished.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         let report = self.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
@@ -242,130 +243,132 @@ impl AssignmentRecord {
         asked.zip(report).is_some_and(|(asked, report)| report.id == Some(asked.id) && report.phase.is_final())
     }
 
-    /// Addresses of the bundles that it names.
+    /// Returns all bundles that the assignment refers to.
     pub fn bundles(&self) -> impl Iterator<Item = &BundleRef> {
         let operation = self.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
         [self.target.as_ref(), self.released.as_ref(), self.last_good.as_ref(), operation].into_iter().flatten()
     }
 }
 
-/// A Rollout: its frozen plan and where it stands.
+/// The steps and the progress of a Rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRecord {
-    /// Frozen at creation.
+    /// The owner, revision and steps, which are fixed when the Rollout is created.
     pub spec: Arc<RolloutSpec>,
     pub phase: RolloutPhase,
-    /// The step that is being proven.
+    /// The index of the current step.
     pub step: usize,
-    /// Where the members of all steps stand.
+    /// The state of each member that has an outcome, across all steps.
     pub done: Members,
     /// `state.now` at creation.
     pub created_at: Millis,
 }
 
-/// Where a member of a Rollout stands; members not listed are in flight.
+/// The outcome of a Rollout for one Application. An Application without one is waiting or in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MemberState {
-    /// A receipt proves the digest: see [`is_proven`].
+    /// The agent has reported the new bundle as applied and Healthy; see [`is_proven`].
     Proven,
-    /// The application syncs by hand: released, but a person decides when.
+    /// The Application has no automated sync, so the new bundle is deployed when a user syncs it.
     Manual,
-    /// A newer change of the same assignment took over, or it is gone.
+    /// A newer change has replaced this one, or the assignment has ended.
     Superseded,
-    /// A receipt says Degraded, or the operation failed.
+    /// The Application is Degraded, its sync or a check has failed, or it missed its deadline.
     Failed,
-    /// Its agent could not be reached.
+    /// The Application's agent could not be reached.
     Unreached,
-    /// A person has left it out.
+    /// A user has skipped the Application.
     Skipped,
-    /// It was deleted, alone or with its cluster, before it had proven anything: no number counts it.
+    /// The Application or its cluster was deleted before it was verified. It is excluded from all counts.
     Gone,
 }
 
-/// Facts about the group as a whole.
+/// The identity, version and clocks of the hub cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
-    /// Version of the state's meaning.
+    /// The state version, which determines the behaviour of `apply`.
     pub version: u32,
-    /// Made at `init`.
+    /// The ID of the hub cluster, generated by `init` and replaced by a restore.
     pub cluster_id: String,
     /// Trust domain of all certificates.
     pub trust_domain: String,
-    /// Orders desired state before generations.
+    /// The epoch, which a restore increases. Agents order desired state by epoch first, then by generation.
     pub epoch: Epoch,
-    /// Raised once per changed object.
+    /// The newest resource version. It increases once for each object change.
     pub revision: StateRevision,
-    /// Monotonic time of the group; time without a quorum does not count.
+    /// The replicated monotonic clock. It does not advance while there is no quorum.
     pub now: Millis,
-    /// The newest wall time that a proposer has stated; for timestamps and token expiry.
+    /// The newest wall-clock time from a proposer, used for timestamps and token expiry.
     pub wall: Millis,
     /// Number of applied envelopes.
     pub applied: u64,
 }
 
-/// Everything a hub must agree on.
+/// The complete state that all hubs replicate.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub(crate) meta: Meta,
     pub(crate) objects: Map<ObjectKey, ObjectRecord>,
-    /// By uid of the Cluster object.
+    /// Cluster records, by the UID of the Cluster object.
     pub(crate) clusters: Map<String, ClusterRecord>,
     pub(crate) tokens: Map<Digest, TokenRecord>,
-    /// By Application.
+    /// Assignments, by Application name.
     pub(crate) assignments: Map<NamespacedName, AssignmentRecord>,
-    /// uid of the Cluster and Application of each assignment.
+    /// An index of the assignments by Cluster UID and Application name.
     assigned: Map<(String, NamespacedName), ()>,
     pub(crate) rollouts: Map<NamespacedName, RolloutRecord>,
-    /// By uid of the Cluster and Application: what was assigned when its end began, until its agent has carried that out.
+    /// Copies of the assignments whose resources an agent is still deleting, by Cluster UID and Application name.
     pub(crate) endings: Map<(String, NamespacedName), AssignmentRecord>,
-    /// Applications that the hub syncs itself, and those whose end it still carries out.
+    /// App-of-apps Applications that the hub is syncing or deleting.
     pub(crate) parents: Map<NamespacedName, ParentRecord>,
-    /// Remembered requests, and the order in which to forget them.
+    /// The results of recent requests, for answering retries. `requests_by_time` orders them for expiry.
     pub(crate) requests: Map<RequestId, RequestRecord>,
     pub(crate) requests_by_time: Map<(Millis, RequestId), ()>,
-    /// By node id, removed ones included.
+    /// All hubs, including removed ones, by node ID.
     pub(crate) hubs: Map<u64, HubRecord>,
     pub(crate) hub_tokens: Map<Digest, HubTokenRecord>,
-    /// By node id: how far its clock is ahead of `meta.now`.
+    /// The offset of each hub's wall clock from `meta.now`, by node ID.
     pub(crate) clocks: Map<u64, Millis>,
     pub(crate) trust: Arc<TrustRecord>,
     pub(crate) hashes: Arc<Hashes>,
-    /// Clusters, by uid, whose agent may hold a newer certificate than this state knows: after a restore.
+    /// UIDs of the clusters whose agent has not connected since a restore, and may have a certificate that is newer
+    /// than the backup.
     pub(crate) unproven: Map<String, ()>,
-    /// By uid of the ApplicationSet; only those that took something away.
+    /// The deletion budget that each ApplicationSet has used, by its UID.
     pub(crate) sets: Map<String, SetRecord>,
-    /// Applications that their sets took away in the last day.
+    /// Applications that their ApplicationSets deleted in the last 24 hours.
     pub(crate) withdrawn: Map<NamespacedName, WithdrawnRecord>,
-    /// By uid of their Rollout.
+    /// Plans that are staged or in progress, by the UID of their Rollout.
     pub(crate) plans: Map<String, PlanRecord>,
-    /// Parts of plans that are not carried out yet.
+    /// Parts of plans that have not been carried out yet, by plan and part number.
     pub(crate) staged: Map<(String, u32), Vec<Planned>>,
-    /// By Application; only where the target does not tell.
+    /// The newest commit that was rendered for each Application, if it did not produce a new target.
     pub(crate) tried: Map<NamespacedName, TriedRecord>,
-    /// By Application; only while an agent may still speak of them.
+    /// Replaced bundles that an agent may still report on, by Application.
     pub(crate) replaced: Map<NamespacedName, ReplacedRecord>,
-    /// By uid of the Cluster.
+    /// Clusters whose heartbeat timeout has expired, by UID.
     pub(crate) silent: Map<String, SilenceRecord>,
-    /// By owner, an Application or an ApplicationSet, and candidate.
+    /// Bundles that must not be deployed automatically, by Application and bundle digest.
     pub(crate) quarantined: Map<(ObjectKey, Digest), QuarantineRecord>,
-    /// By Application; only while its target is outdated or held.
+    /// Applications whose target was rendered by an earlier version, or was changed only by an upgrade.
     pub(crate) renderings: Map<NamespacedName, RenderingRecord>,
-    /// By state version: the time of day at which an upgrade ended it. Only versions at which manifests were rendered.
+    /// The wall-clock time at which each earlier state version was replaced. Only versions that rendered manifests are
+    /// listed.
     pub(crate) version_ends: Map<u32, Millis>,
-    /// By Rollout; only those that follow a policy.
+    /// The progress of each Rollout that follows a policy.
     pub(crate) gates: Map<NamespacedName, GatesRecord>,
-    /// Applications whose target waits for a Rollout of this owner.
+    /// Applications whose target is waiting for a Rollout, with the owner of that future Rollout.
     pub(crate) candidates: Map<NamespacedName, Owner>,
-    /// By Rollout and Application: members whose agents are asked for the checks of the current step.
+    /// The results of the current step's checks, by Rollout and Application.
     pub(crate) checked: Map<(NamespacedName, NamespacedName), CheckedRecord>,
-    /// By number: the newest records of what was done and decided.
+    /// The retained audit records, by record number.
     pub(crate) audit: Map<u64, Link>,
     pub(crate) group_key: Option<Arc<GroupKey>>,
-    /// By node id.
+    /// The operator keys that each hub has, by node ID.
     pub(crate) held_keys: Map<u64, HeldKeys>,
 }
 
-/// What became of a request, so that a repetition gets the same answer.
+/// The result of a request, kept so that a retry gets the same response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRecord {
     /// `state.now` when it was applied.
@@ -374,7 +377,7 @@ pub struct RequestRecord {
 }
 
 impl State {
-    /// Facts about the group.
+    /// Returns the identity, version and clocks of the hub cluster.
     #[must_use]
     pub const fn meta(&self) -> &Meta {
         &self.meta
@@ -385,7 +388,7 @@ impl State {
         self.objects.get(key)
     }
 
-    /// The objects of a kind, sorted by namespace and name; of one namespace if given.
+    /// Returns the objects of a kind, sorted by namespace and name. `namespace` limits them to one namespace.
     pub fn objects<'a>(
         &'a self,
         kind: Kind,
@@ -396,7 +399,7 @@ impl State {
         self.objects.range(from..).take_while(move |(key, _)| same(key))
     }
 
-    /// The objects of a kind whose namespace and name come after `after`, in the order of [`Self::objects`].
+    /// Returns the objects of a kind that follow `after` in the order of [`Self::objects`].
     pub fn objects_after<'a>(
         &'a self,
         kind: Kind,
@@ -412,18 +415,18 @@ impl State {
         self.objects.range((from, Bound::Unbounded)).take_while(move |(key, _)| same(key))
     }
 
-    /// Every object, by kind, namespace and name.
+    /// Returns all objects, sorted by kind, namespace and name.
     pub fn all_objects(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<ObjectRecord>)> {
         self.objects.iter()
     }
 
-    /// What is known of a cluster, by uid.
+    /// Returns the record of the cluster with this UID.
     #[must_use]
     pub fn cluster(&self, uid: &str) -> Option<&Arc<ClusterRecord>> {
         self.clusters.get(uid)
     }
 
-    /// All clusters, by uid.
+    /// Returns all clusters with their UIDs.
     pub fn clusters(&self) -> impl Iterator<Item = (&String, &Arc<ClusterRecord>)> {
         self.clusters.iter()
     }
@@ -433,7 +436,7 @@ impl State {
         self.assignments.get(application)
     }
 
-    /// What a cluster has to end, as it was when that began.
+    /// Returns the assignments whose resources a cluster is still deleting, as they were when the deletion started.
     pub fn endings_of<'a>(
         &'a self,
         cluster: &'a str,
@@ -443,7 +446,8 @@ impl State {
         endings.map(|((_, name), record)| (name, &**record))
     }
 
-    /// What an agent has of an Application: its assignment, or its part of one that the hub syncs.
+    /// Returns the assignment that an agent has for an Application. For an app-of-apps Application, that is only the
+    /// agent's share.
     #[must_use]
     pub fn on_agent(&self, application: &NamespacedName) -> Option<&AssignmentRecord> {
         match self.assignment(application) {
@@ -452,25 +456,26 @@ impl State {
         }
     }
 
-    /// All assignments, by Application. One that the hub shares with an agent comes twice: as a whole, and the agent's part.
+    /// Returns all assignments. An app-of-apps Application that also deploys through an agent appears twice: once as a
+    /// whole and once with the agent's share.
     pub fn assignments(&self) -> impl Iterator<Item = (&NamespacedName, &AssignmentRecord)> {
         let parts = self.parents.iter().filter_map(|(name, record)| Some((name, record.part.as_ref()?)));
         self.assignments.iter().map(|(name, record)| (name, &**record)).chain(parts)
     }
 
-    /// The newest commit that was tried for an Application, where its target does not tell.
+    /// Returns the newest commit that was rendered for an Application, if it did not produce a new target.
     #[must_use]
     pub fn tried(&self, application: &NamespacedName) -> Option<&TriedRecord> {
         self.tried.get(application).map(|record| &**record)
     }
 
-    /// Since when nothing is heard of a cluster, by uid, if that is so.
+    /// Returns the time of last contact for the cluster with this UID, if its heartbeat timeout has expired.
     #[must_use]
     pub fn silent(&self, cluster: &str) -> Option<&SilenceRecord> {
         self.silent.get(cluster).map(|record| &**record)
     }
 
-    /// What the hub remembers of an Application that it syncs itself.
+    /// Returns the record of an app-of-apps Application, which the hub syncs itself.
     #[must_use]
     pub fn parent(&self, application: &NamespacedName) -> Option<&Arc<ParentRecord>> {
         self.parents.get(application)
@@ -485,30 +490,31 @@ impl State {
         self.rollouts.iter()
     }
 
-    /// The records of the audit after this number, the oldest first.
+    /// Returns the audit records after `number`, oldest first.
     pub fn decisions_after(&self, number: u64) -> impl DoubleEndedIterator<Item = &Link> {
         self.audit.range((Bound::Excluded(number), Bound::Unbounded)).map(|(_, link)| &**link)
     }
 
-    /// A join token, by its hash.
+    /// Returns the join token with this hash.
     #[must_use]
     pub fn token(&self, hash: &Digest) -> Option<&Arc<TokenRecord>> {
         self.tokens.get(hash)
     }
 
-    /// How many Applications an ApplicationSet, by uid, took away in the last day without an approval.
+    /// Returns how many Applications the ApplicationSet with this UID deleted or moved without approval in the last 24
+    /// hours.
     #[must_use]
     pub fn withdrawn_by(&self, set: &str) -> u64 {
         self.sets.get(set).map_or(0, |record| record.spent(self.meta.now))
     }
 
-    /// An Application that its set took away in the last day.
+    /// Returns the record of an Application that its ApplicationSet deleted in the last 24 hours.
     #[must_use]
     pub fn withdrawn(&self, application: &NamespacedName) -> Option<&Arc<WithdrawnRecord>> {
         self.withdrawn.get(application)
     }
 
-    /// All Applications that an ApplicationSet, by uid, took away in the last day.
+    /// Returns the Applications that the ApplicationSet with this UID deleted in the last 24 hours.
     pub fn withdrawals<'a>(
         &'a self,
         set: &'a str,
@@ -516,30 +522,32 @@ impl State {
         self.withdrawn.iter().filter(move |(_, record)| record.set == set)
     }
 
-    /// Addresses of all bundles that must not be collected, with what they name; some more than once.
+    /// Returns the digests of all bundles that garbage collection must keep. A digest may appear more than once.
     pub fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
         let current = self.assignments().flat_map(|(_, record)| record.bundles());
-        // What was taken away is brought back from its blobs.
+        // Restoring a deleted Application needs its bundles.
         let withdrawn = self.withdrawn.iter().filter_map(|(_, record)| record.assignment.as_ref());
         let withdrawn = withdrawn.flat_map(|record| record.bundles());
         let ending = self.endings.iter().flat_map(|(_, record)| record.bundles());
         let staged = self.staged.iter().flat_map(|(_, changes)| changes.iter());
         let staged = staged.filter_map(|planned| planned.change.target.as_ref());
         let frozen = self.gates.iter().flat_map(|(_, gates)| gates.frozen.iter().copied());
-        // Later candidates are compared with it.
+        // Later targets are compared with the failed bundle.
         let failed = self.quarantined.iter().filter_map(|(_, held)| held.repeats.as_ref());
         let named = current.chain(withdrawn).chain(ending).chain(staged).chain(failed);
         named.map(|bundle| bundle.digest).chain(frozen)
     }
 
-    /// Addresses of the details of all receipts.
+    /// Returns the digests of the per-resource details that the current status reports refer to.
     pub fn details(&self) -> impl Iterator<Item = Digest> + '_ {
         self.assignments().filter_map(|(_, record)| record.receipt.as_ref()?.detail)
     }
 }
 
-/// Whether a receipt proves the released bundle of an assignment: exactly this ordinal and digest, applied and Healthy. It may be OutOfSync:
-/// what a commit removes stays where nothing is pruned. Until version 6 it had to be Synced.
+/// Returns whether a status report verifies an assignment: the current ordinal and bundle are applied and Healthy.
+///
+/// The Application may be OutOfSync, because resources that were removed from Git remain unless they are pruned. Older
+/// state versions require Synced.
 #[must_use]
 pub fn is_proven(version: u32, record: &AssignmentRecord, receipt: &AssignmentReceipt) -> bool {
     use windlass_protocol::status::{HealthStatus, SyncStatus};

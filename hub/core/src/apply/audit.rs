@@ -1,4 +1,5 @@
-//! One chain of records: what people did, and every decision about a Rollout with gates, with its reason.
+//! Appends to the hash-chained audit log: the actions of users, and every transition of a gated Rollout with its
+//! reason.
 
 use std::sync::Arc;
 
@@ -14,13 +15,13 @@ use crate::{
     state::{GatesRecord, MemberState, RolloutRecord, Stage},
 };
 
-/// Records that go with one tick, when far fewer are to be kept than before.
+/// The maximum number of audit records that one tick deletes, which matters after the retention is lowered sharply.
 const FORGOTTEN_MAX: usize = 20_000;
-/// Who decides what no person does.
+/// The actor that is recorded for automatic decisions.
 const HUB: &str = "hub";
 
 impl Transaction {
-    /// A Rollout turns to something else.
+    /// Writes an audit record if a Rollout has entered another stage.
     pub(super) fn note_turn(&mut self, name: &NamespacedName, before: Option<Stage>, gates: &GatesRecord) {
         if before == Some(gates.stage) {
             return;
@@ -28,7 +29,7 @@ impl Transaction {
         let names: Vec<&str> = gates.rules.iter().map(|rules| rules.name.as_str()).collect();
         let (verdict, reason) = match gates.stage {
             _ if before.is_none() => ("Started", format!("steps {}", names.join(", "))),
-            // A person has approved, skipped or promoted it, which has a record of its own.
+            // A user approved, skipped or promoted the step, and that decision has its own record.
             Stage::Releasing if before != Some(Stage::Window) => return,
             Stage::Releasing => ("StepStarted", "its window is open".to_owned()),
             Stage::Window => return,
@@ -44,12 +45,12 @@ impl Transaction {
         self.record(name, gates, (verdict, HUB), reason);
     }
 
-    /// The step before is over.
+    /// Writes an audit record for the completion of the step `before`.
     pub(super) fn note_step(&mut self, name: &NamespacedName, gates: &GatesRecord, before: &str, next: &str) {
         self.record(name, gates, ("StepDone", HUB), format!("step {before} is over, step {next} is next"));
     }
 
-    /// Writes the next record.
+    /// Appends an audit record about a Rollout.
     pub(super) fn record(
         &mut self,
         name: &NamespacedName,
@@ -69,7 +70,8 @@ impl Transaction {
         self.append(decision);
     }
 
-    /// In the same entry as the change itself: neither is there without the other.
+    /// Writes the audit records for a command. They are part of the same log entry, so a change cannot be committed
+    /// without its record.
     pub(super) fn record_deeds(&mut self, envelope: &Envelope) {
         if self.state.has(Feature::Audit) {
             audit::deeds(&self.state, envelope).into_iter().for_each(|deed| self.append(deed.at(self.wall)));
@@ -89,7 +91,7 @@ impl Transaction {
     }
 }
 
-/// Where the Rollout stood at that moment.
+/// Returns the Rollout's current step and member counts, for an audit record.
 fn inputs(rollout: &RolloutRecord, gates: &GatesRecord) -> Vec<(String, String)> {
     let count = |state: MemberState| rollout.done.count(state).to_string();
     let step = gates.rule(rollout.step).map(|rules| rules.name.clone()).unwrap_or_default();

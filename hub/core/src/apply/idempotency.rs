@@ -1,4 +1,4 @@
-//! Requests that are remembered for a while, so that who repeats one is answered, and nothing is done twice.
+//! Remembers recent requests, so that a retried request gets its original response and is not applied twice.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl State {
-    /// What was answered to a request, if it was seen before.
+    /// Returns the original response if this request has been applied before.
     pub(super) fn answered(&self, envelope: &Envelope) -> Option<Result<Reply, Rejection>> {
         let known = self.requests.get(&envelope.request)?;
         Some(known.result.clone().map(|reply| match reply.bodies.is_empty() {
@@ -21,7 +21,8 @@ impl State {
         }))
     }
 
-    /// The objects that a command has written, as they are now; empty for one that is gone.
+    /// Returns the current JSON of each object that a command wrote, or an empty string for an object that no longer
+    /// exists.
     pub(super) fn bodies(&self, command: &Command) -> Vec<String> {
         let body = |key: &ObjectKey| self.object(key).map(|record| record.body.clone()).unwrap_or_default();
         match command {
@@ -75,7 +76,7 @@ impl State {
     pub(super) fn remember(&mut self, envelope: &Envelope, result: &Result<Reply, Rejection>) {
         let at = self.meta.now;
         let result = match result {
-            // Ten minutes of writes would outgrow the objects themselves.
+            // Drop the bodies: ten minutes of writes could use more memory than the objects themselves.
             Ok(reply) if self.has(Feature::ShortAnswers) => {
                 Ok(Reply { bodies: Vec::new(), cluster: reply.cluster.clone(), ..*reply })
             }

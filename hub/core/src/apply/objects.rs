@@ -1,4 +1,5 @@
-//! Writes of the resource API with Kubernetes' rules: uid, generation, resourceVersion, finalizers, immutable metadata.
+//! Creates, replaces and deletes API objects, following Kubernetes' rules for UID, generation, resourceVersion,
+//! finalizers and immutable metadata.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,10 +19,10 @@ use crate::{
     state::{ClusterRecord, Known, ObjectKey, ObjectRecord, Stage},
 };
 
-/// Metadata that only the state sets.
+/// Metadata fields that clients cannot set.
 const OWN_METADATA: [&str; 4] = ["uid", "creationTimestamp", "deletionTimestamp", "generation"];
 
-/// The Secret of the hub's accounts.
+/// The name of the Secret that stores the hub's accounts.
 const ACCOUNTS: &str = "windlass-accounts";
 const MANAGERS: &[&str] = &["metadata", "managedFields"];
 
@@ -84,7 +85,7 @@ impl Transaction {
                 let project = |value| json::text(value, &["spec", "project"]);
                 if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)
                 {
-                    // Whoever had it before must not take it over with one of them.
+                    // The previous project's users must not be able to take over the cluster with an unused join token.
                     self.forget_tokens(|token| token.cluster == record.uid && token.redeemed_by.is_none());
                 }
                 carry_own(&old, &mut new, key.kind.info().status);
@@ -93,7 +94,7 @@ impl Transaction {
                     let generation = json::at(&old, &["metadata", "generation"]).and_then(Value::as_u64).unwrap_or(1);
                     json::set(&mut new, &["metadata", "generation"], json!(generation.saturating_add(1)));
                     if key.kind == Kind::ApplicationSet && self.state.has(Feature::FreshSetConditions) {
-                        // They spoke of the spec before.
+                        // The conditions described the previous spec.
                         json::remove(&mut new, &["status", "conditions"]);
                     }
                 }
@@ -109,7 +110,7 @@ impl Transaction {
         if is_taken_back {
             self.release_after_refusal(&key.name);
         }
-        // The release before knows no decisions: it stores the annotation as any other.
+        // Earlier state versions do not support decisions, and store the annotation like any other.
         let is_decided = key.kind == Kind::Rollout && part == Part::Main && self.state.has(Feature::Decisions);
         if is_decided { self.take_decision(key) } else { Ok(()) }
     }
@@ -121,7 +122,7 @@ impl Transaction {
         self.check_running(key)?;
         let mut value = record.value();
         if self.state.has(Feature::ReversedDeletion) && !record.deleting && is_reversed(key, &record, &value) {
-            // It stays until the Applications of its steps are gone.
+            // The finalizer keeps the ApplicationSet until its Applications have been deleted step by step.
             let list =
                 manifest::finalizers(&value).into_iter().chain([RESOURCES_FINALIZER]).map(str::to_owned).collect();
             manifest::set_finalizers(&mut value, list);
@@ -132,20 +133,21 @@ impl Transaction {
             json::set(&mut value, &["metadata", "deletionTimestamp"], json!(self.wall.rfc3339()));
             json::set(&mut value, &["metadata", "deletionGracePeriodSeconds"], json!(0));
             if self.state.has(Feature::DeletionConsent) {
-                // Given for something else: times are whole seconds, so that the one before could be taken for consent to this.
+                // Remove an earlier approval. Timestamps have whole seconds, so it could be mistaken for approval of
+                // this deletion.
                 json::remove(&mut value, &["metadata", "annotations", DELETION_APPROVED_ANNOTATION]);
             }
             self.put(key, value, record.sealed.clone());
             self.leave_when_deleted(key);
         } else if !self.guarded && self.is_held(&value) {
-            // What a person deletes is not held for anybody.
+            // An explicit deletion by a user ends the undelete period.
             self.let_go(key, &record);
         }
         self.after_write(key, &record.uid);
         Ok(())
     }
 
-    /// What a Rollout releases is a record: people decide about it, and write no other.
+    /// Rejects a change to the spec of a Rollout, which is immutable.
     fn check_rollout(&self, key: &ObjectKey, old: &Value, new: &Value) -> Result<(), Rejection> {
         if key.kind != Kind::Rollout
             || !self.state.has(Feature::FixedRollouts)
@@ -161,7 +163,8 @@ impl Transaction {
         ))
     }
 
-    /// Who deletes a Rollout that moves leaves its members without anybody who finishes, or takes them back.
+    /// Rejects a user's deletion of a gated Rollout that is in progress, because nothing would complete it or roll it
+    /// back.
     fn check_running(&self, key: &ObjectKey) -> Result<(), Rejection> {
         let is_running = key.kind == Kind::Rollout && self.state.gates(&key.name).is_some_and(|gates| !gates.is_over());
         if !is_running || !self.subject.starts_with("user:") {
@@ -207,13 +210,13 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether this is a Namespace that something still lives in.
+    /// Returns whether `key` is a Namespace that still contains objects.
     fn holds_content(&self, key: &ObjectKey) -> bool {
         key.kind == Kind::Namespace
             && self.state.objects.iter().any(|(inside, _)| inside.name.namespace == key.name.name)
     }
 
-    /// Two Clusters cannot claim one URL.
+    /// Rejects a Cluster that lists a server URL which another Cluster already uses.
     fn check_cluster_servers(&self, key: &ObjectKey, value: &Value) -> Result<(), Rejection> {
         if key.kind != Kind::Cluster {
             return Ok(());
@@ -227,7 +230,7 @@ impl Transaction {
             return Ok(());
         }
         for (other, record) in self.state.objects(Kind::Cluster, None).filter(|(other, _)| *other != key) {
-            // Few bodies hold the text at all: parsing thousands of Clusters for each new one would take minutes.
+            // Search the text first: parsing thousands of Clusters for each new one would take minutes.
             let mut shared = claimed.iter().filter(|url| record.body.contains(url.as_str()));
             if let Some(url) = shared.find(|url| servers(&record.value()).contains(url)) {
                 let owner = &other.name.name;
@@ -239,7 +242,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Stores an object under the next revision, unless nothing would change.
+    /// Stores an object with the next resource version, unless it is unchanged.
     pub(super) fn put(&mut self, key: &ObjectKey, mut value: Value, sealed: Option<Vec<u8>>) {
         let previous = self.state.object(key).cloned();
         if let Some(previous) = &previous {
@@ -262,7 +265,7 @@ impl Transaction {
         self.effects.push(Effect::Object(Change { change, key: key.clone(), revision, object, previous }));
     }
 
-    /// Takes an object away; its last form travels with the revision of the deletion.
+    /// Removes an object. The watch event contains its last content with the resource version of the deletion.
     pub(super) fn remove(&mut self, key: &ObjectKey) {
         let Some(previous) = self.state.object(key).cloned() else { return };
         let revision = self.next_revision();
@@ -279,7 +282,7 @@ impl Transaction {
         self.state.meta.revision
     }
 
-    /// What a write of a kind brings with it.
+    /// Updates the records that depend on an object, after the object was written or deleted.
     fn after_write(&mut self, key: &ObjectKey, uid: &str) {
         let exists = self.state.object(key).is_some_and(|record| record.uid == uid);
         if matches!(key.kind, Kind::Application | Kind::ApplicationSet | Kind::AppProject) {
@@ -314,7 +317,8 @@ impl Transaction {
     }
 }
 
-/// Whether the Applications of an ApplicationSet go one step after the other, and nothing says so yet.
+/// Returns whether an object is an ApplicationSet that deletes its Applications in reverse step order and has no
+/// finalizer for that yet.
 fn is_reversed(key: &ObjectKey, record: &ObjectRecord, value: &Value) -> bool {
     let known = manifest::finalizers(value);
     key.kind == Kind::ApplicationSet
@@ -322,7 +326,7 @@ fn is_reversed(key: &ObjectKey, record: &ObjectRecord, value: &Value) -> bool {
         && Rolling::of(record).is_ok_and(|rolling| rolling.is_some_and(|rolling| rolling.deletes_in_reverse()))
 }
 
-/// Takes away the finalizers that the hub itself honours.
+/// Removes Argo CD's resource finalizers, which the hub handles itself.
 pub(super) fn drop_resource_finalizers(value: &mut Value) {
     let Some(Value::Array(list)) = value.pointer_mut("/metadata/finalizers") else { return };
     list.retain(|entry| !entry.as_str().is_some_and(|name| name.starts_with(RESOURCES_FINALIZER)));
@@ -331,7 +335,7 @@ pub(super) fn drop_resource_finalizers(value: &mut Value) {
     }
 }
 
-/// A written body, at the name that it is written to.
+/// Parses the body of a write, checks that its name matches `key`, and sets its namespace.
 pub(super) fn json_of(key: &ObjectKey, body: &str) -> Result<Value, Rejection> {
     let mut value: Value = serde_json::from_str(body)
         .map_err(|error| Rejection::Invalid(format!("{key}: the body is not JSON: {error}")))?;
@@ -349,7 +353,7 @@ pub(super) fn json_of(key: &ObjectKey, body: &str) -> Result<Value, Rejection> {
     Ok(value)
 }
 
-/// What the state set in the old object stands in the new one, whatever the writer sent.
+/// Copies the metadata that clients cannot set from `old` to `new`, and also the status if `status` is true.
 fn carry_own(old: &Value, new: &mut Value, status: bool) {
     for field in OWN_METADATA {
         match json::at(old, &["metadata", field]) {
@@ -369,7 +373,7 @@ fn carry_own(old: &Value, new: &mut Value, status: bool) {
     }
 }
 
-/// Everything that counts for `metadata.generation`.
+/// Returns the top-level fields whose change increments `metadata.generation`.
 fn main_part(value: &Value) -> BTreeMap<&String, &Value> {
     let fields = value.as_object().into_iter().flatten();
     fields.filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status")).collect()
@@ -379,7 +383,7 @@ fn record(value: &Value, revision: windlass_protocol::ids::StateRevision, sealed
     let labels = value.pointer("/metadata/labels").and_then(Value::as_object).into_iter().flatten();
     let owners = value.pointer("/metadata/ownerReferences").and_then(Value::as_array).into_iter().flatten();
     let mut body = value.to_string();
-    // It is kept for long, and was written into a buffer that doubles.
+    // The string is long-lived, and its buffer can be up to twice as large as needed.
     body.shrink_to_fit();
     ObjectRecord {
         uid: json::text(value, &["metadata", "uid"]).to_owned(),
@@ -394,7 +398,7 @@ fn record(value: &Value, revision: windlass_protocol::ids::StateRevision, sealed
     }
 }
 
-/// Whether two texts mean the same: clients leave out what is null.
+/// Returns whether two JSON values are equal when a null field is treated as absent, because clients omit null fields.
 fn says_same(old: &Value, new: &Value) -> bool {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => old

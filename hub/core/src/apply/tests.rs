@@ -1,4 +1,4 @@
-//! The state driven through its only door, with properties that hold for every history.
+//! Tests of `State::apply`, including properties that must be true after any sequence of commands.
 
 mod agent_upgrade;
 mod app_of_apps;
@@ -36,15 +36,15 @@ use crate::{
 
 const CLUSTER: &str = "cluster-uid";
 
-/// A state with its proposer.
+/// A state and a simulated hub that proposes commands to it.
 #[derive(Default)]
 struct Hub {
     state: State,
     requests: u64,
     effects: Vec<Effect>,
-    /// What its clock shows.
+    /// The wall-clock time of the proposing hub.
     clock: Millis,
-    /// The moment whose commands were tried last, see `gates::offers`.
+    /// The situation whose suggested commands were tried last; see `gates::offers`.
     tried: String,
     seen: StateRevision,
 }
@@ -128,7 +128,7 @@ impl Hub {
         self.apply(Command::Activate { rollout, rollout_uid, owner, cause: RolloutCause::Commit, parts: 0, changes })
     }
 
-    /// A change that was planned for what there is now.
+    /// Wraps a change as if it had been planned against the current state.
     fn planned(&self, change: TargetChange) -> Planned {
         let key = ObjectKey::application(&change.application);
         let target = self.state.assignment(&change.application).and_then(|record| record.target.as_ref());
@@ -197,7 +197,7 @@ fn at<'a>(value: &'a Value, pointer: &str) -> &'a str {
 }
 
 #[test]
-fn a_change_is_released_and_proven_by_a_receipt() {
+fn a_change_is_deployed_and_verified_by_a_status_report() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[]);
     hub.target("web", "u1", "v1", true).unwrap();
@@ -218,7 +218,7 @@ fn a_change_is_released_and_proven_by_a_receipt() {
     assert_eq!(hub.state.rollout(&rollout).unwrap().phase, RolloutPhase::Succeeded);
     assert_eq!(hub.state.assignment(&application).unwrap().last_good, Some(bundle("v1")));
 
-    // The next change supersedes nothing that is proven, and its failure leaves last-good alone.
+    // A later change that fails does not move `last_good`.
     hub.target("web", "u1", "v2", true).unwrap();
     hub.receipt(3, "web", "v2", HealthStatus::Degraded).unwrap();
     let record = hub.state.assignment(&application).unwrap();
@@ -238,7 +238,7 @@ fn an_unchanged_target_changes_nothing_for_the_agent() {
 }
 
 #[test]
-fn a_planner_that_is_behind_is_void() {
+fn outdated_plans_and_preconditions_change_nothing() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[]);
     hub.target("web", "another-uid", "v1", true).unwrap();
@@ -251,7 +251,7 @@ fn a_planner_that_is_behind_is_void() {
 }
 
 #[test]
-fn a_repeated_request_gets_the_first_answer() {
+fn a_retried_request_gets_the_original_response() {
     let mut hub = Hub::new();
     let key = ObjectKey::new(Kind::ConfigMap, "default", "a");
     let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}).to_string();
@@ -264,11 +264,11 @@ fn a_repeated_request_gets_the_first_answer() {
     assert!(second.effects.is_empty());
     assert_eq!(snapshot::hash(&hub.state), hash);
     let remembered = hub.state.requests.get(&envelope.request).unwrap().result.clone().unwrap();
-    assert!(remembered.bodies.is_empty(), "what is written is kept once");
+    assert!(remembered.bodies.is_empty(), "written objects are not stored a second time");
 }
 
 #[test]
-fn what_runs_is_gone_back_to_although_it_left_something_behind() {
+fn a_healthy_bundle_with_unpruned_resources_becomes_the_rollback_target() {
     let last_good = |version: u32| {
         let mut hub = Hub::running(true);
         hub.state.meta.version = version;
@@ -287,7 +287,7 @@ fn what_runs_is_gone_back_to_although_it_left_something_behind() {
 }
 
 #[test]
-fn hubs_of_two_releases_write_the_same_of_a_deletion() {
+fn deletion_status_depends_on_the_state_version() {
     let health = |version: u32| {
         let mut hub = Hub::new();
         hub.state.meta.version = version;
@@ -309,7 +309,7 @@ fn deletion_waits_for_the_agent() {
     hub.application("web", "u1", &[RESOURCES_FINALIZER, "example.com/other"]);
     hub.target("web", "u1", "v1", true).unwrap();
     hub.delete("web");
-    let value = hub.object("web").expect("it waits");
+    let value = hub.object("web").expect("the deletion waits for the agent");
     assert!(at(&value, "/status/conditions/0/message").starts_with("AgentUnreachable"), "{value}");
     let delta = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation(1));
     assert_eq!(delta[0].tombstones.len(), 1);
@@ -317,13 +317,13 @@ fn deletion_waits_for_the_agent() {
 
     let ended = Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned() };
     hub.receipts(1, ended).unwrap();
-    let value = hub.object("web").expect("another finalizer holds it");
+    let value = hub.object("web").expect("another finalizer keeps the object");
     assert_eq!(value["metadata"]["finalizers"], json!(["example.com/other"]));
     assert!(hub.state.cluster(CLUSTER).unwrap().tombstones.is_empty());
 }
 
 #[test]
-fn an_agent_that_lost_its_disk_hears_what_it_ends() {
+fn an_agent_that_lost_its_disk_gets_the_assignment_that_it_must_delete() {
     let mut hub = Hub::new();
     hub.state.meta.version = crate::STATE_VERSION;
     hub.application("web", "u1", &[RESOURCES_FINALIZER]);
@@ -338,10 +338,10 @@ fn an_agent_that_lost_its_disk_hears_what_it_ends() {
     assert_eq!(
         (assignment.uid.as_str(), released),
         ("u1", Some(Digest::of(b"v1"))),
-        "its hooks are those that were deployed"
+        "the deletion uses the hooks that were deployed"
     );
-    assert!(hub.state.bundles().any(|digest| digest == Digest::of(b"v1")), "and are kept");
-    assert!(told(&hub, Generation(1)).is_empty(), "who has a disk knows it");
+    assert!(hub.state.bundles().any(|digest| digest == Digest::of(b"v1")), "the deployed bundle is kept");
+    assert!(told(&hub, Generation(1)).is_empty(), "an agent with its disk already has the assignment");
     assert!(desired::delta(&hub.state, CLUSTER, epoch, Generation::ZERO)[0].assignments.is_empty(), "older agents");
 
     let ended = Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned() };
@@ -350,7 +350,7 @@ fn an_agent_that_lost_its_disk_hears_what_it_ends() {
 }
 
 #[test]
-fn lost_certificates_do_not_end_the_one_in_use() {
+fn lost_renewals_do_not_invalidate_the_certificate_in_use() {
     let mut hub = Hub::new();
     hub.state.meta.version = crate::STATE_VERSION;
     let record = hub.state.cluster(CLUSTER).unwrap().clone();
@@ -366,7 +366,7 @@ fn lost_certificates_do_not_end_the_one_in_use() {
 }
 
 #[test]
-fn without_finalizer_what_runs_is_left_alone() {
+fn deletion_without_a_finalizer_orphans_the_resources() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[]);
     hub.target("web", "u1", "v1", true).unwrap();
@@ -377,14 +377,14 @@ fn without_finalizer_what_runs_is_left_alone() {
 }
 
 #[test]
-fn an_end_that_is_given_up_leaves_the_rest_alone() {
+fn removing_the_finalizer_orphans_the_remaining_resources() {
     let mut hub = Hub::new();
     hub.state.meta.version = crate::STATE_VERSION;
     hub.application("web", "u1", &[RESOURCES_FINALIZER]);
     hub.target("web", "u1", "v1", true).unwrap();
     hub.delete("web");
     let told = hub.state.cluster(CLUSTER).unwrap().generation;
-    let mut value = hub.object("web").expect("it waits");
+    let mut value = hub.object("web").expect("the deletion waits for the agent");
     value["metadata"]["finalizers"] = json!([]);
     let key = ObjectKey::new(Kind::Application, "argocd", "web");
     hub.apply(Command::Write {
@@ -394,11 +394,11 @@ fn an_end_that_is_given_up_leaves_the_rest_alone() {
     assert!(hub.object("web").is_none());
     let delta = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, told);
     let cascades: Vec<Cascade> = delta[0].tombstones.iter().map(|tombstone| tombstone.cascade).collect();
-    assert_eq!(cascades, [Cascade::Orphan], "the agent hears of it");
+    assert_eq!(cascades, [Cascade::Orphan], "the agent gets the new deletion mode");
 }
 
 #[test]
-fn a_removed_cluster_frees_what_waits_for_it() {
+fn removing_a_cluster_completes_its_pending_deletions() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[RESOURCES_FINALIZER]);
     hub.target("web", "u1", "v1", true).unwrap();
@@ -416,7 +416,11 @@ fn an_operation_is_numbered_and_leaves_the_object() {
     hub.application("web", "u1", &[]);
     hub.target("web", "u1", "v1", false).unwrap();
     let rollout = hub.state.rollouts().next().unwrap().1.clone();
-    assert_eq!(rollout.phase, RolloutPhase::Succeeded, "a person decides when a manual application syncs");
+    assert_eq!(
+        rollout.phase,
+        RolloutPhase::Succeeded,
+        "an Application without automated sync does not block its rollout"
+    );
     let mut value = hub.object("web").unwrap();
     value["operation"] = json!({"sync": {}});
     let key = ObjectKey::new(Kind::Application, "argocd", "web");
@@ -440,7 +444,7 @@ fn an_operation_is_numbered_and_leaves_the_object() {
     let operation = hub.state.assignment(&application).unwrap().operation.clone().unwrap();
     assert_eq!((operation.id.0, operation.initiated_by.as_str()), (1, "user:test"));
 
-    // An agent that has lost its memory is not asked again for what it has done.
+    // A finished operation is not sent again to an agent that has lost its local state.
     hub.receipt(1, "web", "v1", HealthStatus::Healthy).unwrap();
     let receipt = hub.state.assignment(&application).unwrap().receipt.clone().unwrap();
     let report = |phase| OperationReport {
@@ -527,18 +531,22 @@ fn a_namespace_is_needed_and_protected() {
 }
 
 #[test]
-fn late_receipts_prove_nothing() {
+fn outdated_status_reports_are_ignored() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[]);
     hub.target("web", "u1", "v1", true).unwrap();
     hub.receipt(5, "web", "v1", HealthStatus::Healthy).unwrap();
     hub.receipt(4, "web", "v1", HealthStatus::Degraded).unwrap();
-    assert_eq!(at(&hub.object("web").unwrap(), "/status/health/status"), "Healthy", "a repetition changes nothing");
+    assert_eq!(
+        at(&hub.object("web").unwrap(), "/status/health/status"),
+        "Healthy",
+        "an older sequence number is ignored"
+    );
     hub.receipt(6, "web", "v1", HealthStatus::Degraded).unwrap();
     assert_eq!(at(&hub.object("web").unwrap(), "/status/health/status"), "Degraded");
 }
 
-/// One step of a random history.
+/// One step of a random sequence of commands.
 #[derive(Clone, Debug)]
 enum Step {
     Create(u8),
@@ -564,7 +572,7 @@ fn run(hub: &mut Hub, seq: &mut u64, step: &Step) {
     let name = |app: u8| format!("app{app}");
     let key = |app: u8| ObjectKey::new(Kind::Application, "argocd", name(app));
     let uid = |hub: &Hub, app: u8| hub.state.object(&key(app)).map(|record| record.uid.clone()).unwrap_or_default();
-    // Refusals are part of the history; only what is true afterwards counts.
+    // Commands may be rejected. Only the resulting state is checked.
     match step {
         Step::Create(app) if hub.state.object(&key(*app)).is_none() => {
             let uid = format!("u{}", hub.requests);
@@ -593,7 +601,7 @@ fn run(hub: &mut Hub, seq: &mut u64, step: &Step) {
     }
 }
 
-/// Whether the index of assignments says what a look at all of them says.
+/// Returns whether the index by cluster agrees with a scan of all assignments.
 fn finds_every_assignment(state: &State) -> bool {
     let clusters = state.clusters().map(|(uid, _)| uid.as_str());
     clusters.chain(["gone"]).all(|uid| {
@@ -605,7 +613,7 @@ fn finds_every_assignment(state: &State) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Counters never go back, snapshots restore to the same state, and every delta leads to what a whole one says.
+    /// Counters never decrease, a snapshot restores the same state, and each delta contains every changed assignment.
     #[test]
     fn histories_keep_the_invariants(steps in proptest::collection::vec(step(), 1..60)) {
         let mut hub = Hub::new();
@@ -620,7 +628,7 @@ proptest! {
             for (name, record) in before.assignments() {
                 match hub.state.assignment(name) {
                     Some(now) => prop_assert!(now.uid != record.uid || now.ordinal >= record.ordinal),
-                    // What is gone was ended by a tombstone, never by absence.
+                    // A removed assignment must have a tombstone.
                     None => {
                         let tombstones = &hub.state.cluster(CLUSTER).unwrap().tombstones;
                         prop_assert!(tombstones.values().any(|tombstone| tombstone.uid == record.uid));
@@ -630,13 +638,13 @@ proptest! {
             let from = before.cluster(CLUSTER).unwrap().generation;
             let parts = desired::delta(&hub.state, CLUSTER, new.epoch, from);
             let told: Vec<_> = parts.iter().flat_map(|part| &part.assignments).map(|one| &one.application).collect();
-            // `last_good` alone is no news for an agent: it travels with the next change.
+            // A change of `last_good` alone is not sent. The agent gets it with the next change.
             let seen = |state: &State, name: &NamespacedName| {
                 state.assignment(name).map(|record| Assignment { last_good: None, ..record.assignment(name) })
             };
             for (name, _) in hub.state.assignments() {
                 let changed = seen(&before, name) != seen(&hub.state, name);
-                prop_assert!(!changed || told.contains(&name), "{name} changed and its agent is not told");
+                prop_assert!(!changed || told.contains(&name), "{name} changed but is not in the agent's delta");
             }
             prop_assert!(finds_every_assignment(&hub.state));
         }
@@ -653,7 +661,7 @@ proptest! {
 }
 
 #[test]
-fn a_changed_detail_is_a_change_of_its_application() {
+fn changed_resource_details_raise_the_resource_version() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[]);
     hub.target("web", "u1", "v1", true).unwrap();
@@ -666,7 +674,7 @@ fn a_changed_detail_is_a_change_of_its_application() {
         hub.state.object(&ObjectKey::new(Kind::Application, "argocd", "web")).unwrap().revision
     };
     let first = report(&mut hub, 2, "one");
-    assert_eq!(report(&mut hub, 3, "one"), first, "nothing is new");
+    assert_eq!(report(&mut hub, 3, "one"), first, "the details are unchanged");
     let second = report(&mut hub, 4, "two");
     assert_eq!(second.0, first.0 + 1, "one revision for one changed object");
 }

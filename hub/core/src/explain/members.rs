@@ -1,4 +1,4 @@
-//! Where one member of a Rollout stands, and why it does not move.
+//! Explains the state of one Application in a Rollout, and why it is not progressing.
 
 use windlass_protocol::{
     application,
@@ -15,28 +15,28 @@ use crate::{
 };
 
 impl Explainer<'_> {
-    /// Where a member stands; with the reason, where it has not proven the change.
+    /// Returns the state of a member and, unless it is verified, the reason.
     pub(super) fn place(&self, step: usize, member: &RolloutMember) -> (Place, Wait) {
         let application = &member.application;
         let record = self.state.assignment(application).filter(|record| record.cluster == member.cluster);
         let Some(record) = record else { return (Place::Superseded, Wait::default()) };
-        let look = |wait: Wait| wait.or(format!("windlass app get {application}"), "shows more");
-        // One that was deleted and made again has its step yet.
+        let look = |wait: Wait| wait.or(format!("windlass app get {application}"), "shows details");
+        // An Application that was deleted and recreated is still updated if its step has not started.
         let is_ahead = step > self.rollout.step;
         let stands = self.rollout.done.get(application).filter(|stands| *stands != MemberState::Gone || !is_ahead);
         if self.state.is_overridden(self.name, member) {
             let how = self.state.standing(application, &record.uid).health();
             return (
                 Place::Superseded,
-                look(Wait::new(format!("a person has synced the change all the same; it is {how}"))),
+                look(Wait::new(format!("a user has manually synced the change anyway; the Application is {how}"))),
             );
         }
         let is_back = self.goes_back() && stands == Some(MemberState::Proven);
         if let Some(words) = self.gates.and_then(|gates| gates.failed.get(application)) {
             let open = self.gates.and_then(|gates| gates.open.get(application)).filter(|_| self.goes_back());
             let back = match open {
-                Some(_) => format!("; on its way back: {}", self.on_way(step, record, member, None).why),
-                None if is_back => "; it runs again what ran before".to_owned(),
+                Some(_) => format!("; rolling back: {}", self.on_way(step, record, member, None).why),
+                None if is_back => "; rolled back to the previous revision".to_owned(),
                 None => String::new(),
             };
             return (Place::Failed, look(Wait::new(format!("{words}{back}"))));
@@ -45,32 +45,34 @@ impl Explainer<'_> {
             return (Place::Progressing, self.on_way(step, record, member, Some(open)));
         }
         if let Some(commit) = self.state.unproven_commit(member).filter(|_| self.goes_back()) {
-            let wait = Wait::new(format!(
-                "it did not get the change, and keeps commit {commit}, which no rollout has completed"
-            ));
+            let wait = Wait::new(format!("not updated; it keeps commit {commit}, whose rollout never completed"));
             return (Place::Waiting, look(wait));
         }
         let keeps_it = record.released.as_ref().is_some_and(|released| released.digest == member.digest);
         match stands {
-            None if keeps_it && self.rollout.phase == RolloutPhase::Aborted => {
-                (Place::Progressing, look(Wait::new(format!("it keeps the change: {}", self.words(member, record)))))
-            }
+            None if keeps_it && self.rollout.phase == RolloutPhase::Aborted => (
+                Place::Progressing,
+                look(Wait::new(format!("keeps the change after the abort: {}", self.words(member, record)))),
+            ),
             Some(MemberState::Proven) if is_back => (Place::Returned, Wait::default()),
             Some(MemberState::Proven) if self.lacks_answers(application) => {
-                (Place::Progressing, Wait::new("it is healthy, and a check of it has no good answer"))
+                (Place::Progressing, Wait::new("healthy, but one of its checks has no passing result"))
             }
             Some(MemberState::Proven) => (Place::Proven, Wait::default()),
             Some(MemberState::Superseded | MemberState::Gone) => (Place::Superseded, Wait::default()),
             Some(MemberState::Manual) => {
-                let wait = Wait::new("it is synced by hand").or(format!("windlass app sync {application}"), "");
+                let wait = Wait::new("waiting for a manual sync").or(format!("windlass app sync {application}"), "");
                 (Place::Waiting, wait)
             }
             Some(MemberState::Failed) => (Place::Failed, look(Wait::new(self.words(member, record)))),
             Some(MemberState::Unreached) => (Place::Unreachable, self.unreached(member, record, keeps_it)),
             Some(MemberState::Skipped) => {
-                let why =
-                    if keeps_it { self.words(member, record) } else { "it waits for the next rollout".to_owned() };
-                (Place::Skipped, Wait::new(format!("a person went on without it; {why}")))
+                let why = if keeps_it {
+                    self.words(member, record)
+                } else {
+                    "it will be updated by the next rollout".to_owned()
+                };
+                (Place::Skipped, Wait::new(format!("skipped by a user; {why}")))
             }
             None if self.gates.is_none() => (Place::Progressing, self.on_way(step, record, member, None)),
             None => match self.unreleased(step, application) {
@@ -80,50 +82,52 @@ impl Explainer<'_> {
         }
     }
 
-    /// What is known of a member that was left out since nobody reaches it.
+    /// Returns the message for a member that was skipped because its cluster is unreachable.
     fn unreached(&self, member: &RolloutMember, record: &AssignmentRecord, keeps_it: bool) -> Wait {
         let silence = self.silence(member).unwrap_or_else(|| "its agent could not be reached".to_owned());
         let has_it = record.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(member.digest));
         let what = match (keeps_it, self.goes_back()) {
-            (_, true) if self.state.may_have_change(self.rollout, member) => ": it may run the change until it is back",
+            (_, true) if self.state.may_have_change(self.rollout, member) => {
+                ": the Application may still run the change until the cluster reconnects"
+            }
             (_, true) => "",
-            (true, false) if has_it => ": it has the change, and proves nothing",
-            (true, false) => ": the change is released to it, and nobody knows whether it has arrived",
-            (false, false) => ": it gets the change when it is back",
+            (true, false) if has_it => ": the Application has the change, but its health cannot be verified",
+            (true, false) => ": the Application was updated, but it is unknown whether the agent received the change",
+            (false, false) => ": the Application gets the change when the cluster reconnects",
         };
         Wait::new(format!("{silence}{what}"))
     }
 
-    /// Whether the Rollout has stopped, and the checks of a member prove nothing.
+    /// Returns whether the Rollout has halted and a member has a check without a passing result.
     fn lacks_answers(&self, application: &NamespacedName) -> bool {
         let checked = || self.state.checked.get(&(self.name.clone(), application.clone()));
         self.gates.is_some_and(|gates| gates.stage == Stage::Halted)
             && checked().is_some_and(|record| !record.is_good(self.state.meta().now))
     }
 
-    /// Why a member has not got the change.
+    /// Returns why a member has not been updated, or `None` if this Rollout has succeeded or was superseded.
     fn unreleased(&self, step: usize, application: &NamespacedName) -> Option<Wait> {
         let gates = self.gates?;
         let current = self.rollout.step;
         match gates.stage {
             Stage::Succeeded | Stage::Superseded => None,
             Stage::Aborted => {
-                Some(Wait::new("it did not get the change; the next commit brings it unless that reverts it"))
+                Some(Wait::new("not updated; it gets the change with the next commit unless that commit reverts it"))
             }
             Stage::RolledBack | Stage::Returning | Stage::Stranded => {
-                Some(Wait::new("it did not get the change, and is not to get it"))
+                Some(Wait::new("not updated, because the rollout was rolled back"))
             }
             Stage::Releasing if gates.paused_by.is_empty() && step == current => {
                 let most = gates.rule(step).and_then(|rules| rules.max_update);
                 Some(match most {
-                    Some(0) => Wait::new("nobody but people releases it (maxUpdate: 0)")
+                    Some(0) => Wait::new("waiting for a manual sync (maxUpdate: 0)")
                         .or(format!("windlass app sync {application}"), ""),
-                    Some(most) => Wait::new(format!("it waits for a place: maxUpdate lets {most} go at once")),
-                    None => Wait::new("it is about to be released"),
+                    Some(most) => Wait::new(format!("queued, because maxUpdate limits concurrent updates to {most}")),
+                    None => Wait::new("about to be updated"),
                 })
             }
             Stage::Approval | Stage::Window | Stage::Releasing | Stage::Halted | Stage::Unhealthy if step > current => {
-                Some(Wait::new(format!("it waits for the end of step {}", self.step_name(current))))
+                Some(Wait::new(format!("waiting for step {} to complete", self.step_name(current))))
             }
             Stage::Approval | Stage::Window | Stage::Releasing | Stage::Halted | Stage::Unhealthy => {
                 Some(self.own.clone())
@@ -131,7 +135,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Why a member that has got the change has not proven it.
+    /// Returns why an updated member is not verified yet.
     fn on_way(
         &self,
         step: usize,
@@ -143,21 +147,21 @@ impl Explainer<'_> {
         let patience = open.zip(self.rules(step)).filter(|_| !is_paused).map(|(open, rules)| {
             let meta = self.state.meta();
             let ends = open.patience_ends(rules.deadline, meta).min(open.fails_at().unwrap_or(Millis(u64::MAX)));
-            format!("; it fails at {}", meta.wall.plus(ends.since(meta.now)).rfc3339())
+            format!("; it fails at {} unless it is healthy by then", meta.wall.plus(ends.since(meta.now)).rfc3339())
         });
         let patience = patience.unwrap_or_default();
         if let Some(silence) = self.silence(member) {
             return Wait::new(silence).and(&self.exits);
         }
         if let Some(closed) = self.closed(&member.application) {
-            let wait = Wait::new(format!("{closed}: that counts for no deadline"));
+            let wait = Wait::new(format!("{closed}; the step's deadline is suspended meanwhile"));
             return wait
                 .or(format!("windlass proj windows list {}", self.project(&member.application)), "shows the windows");
         }
         if awaits_consent(record) {
-            let wait = Wait::new(format!("{}; that counts for no deadline", self.words(member, record)));
+            let wait = Wait::new(format!("{}; the step's deadline is suspended meanwhile", self.words(member, record)));
             return wait
-                .or(format!("windlass app confirm-deletion {}", member.application), "lets it go on")
+                .or(format!("windlass app confirm-deletion {}", member.application), "confirms the pruning")
                 .and(&self.exits);
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
@@ -173,19 +177,19 @@ impl Explainer<'_> {
             {
                 self.words(member, record)
             }
-            _ => "its agent has not begun".to_owned(),
+            _ => "its agent has not started the sync".to_owned(),
         };
         Wait::new(format!("{why}{patience}")).and(&self.exits)
     }
 
-    /// What its agent says of a member.
+    /// Returns the sync or health message from a member's last status report.
     fn words(&self, member: &RolloutMember, record: &AssignmentRecord) -> String {
-        let Some(receipt) = &record.receipt else { return "its agent has not said anything".to_owned() };
+        let Some(receipt) = &record.receipt else { return "its agent has not reported its status yet".to_owned() };
         let charged = self.gates.map(|gates| gates.charged(&member.application, receipt));
         complaint(charged.as_deref().unwrap_or(receipt), record.released.as_ref().map(|bundle| bundle.digest))
     }
 
-    /// Why nothing is heard of a member, if that is so.
+    /// Returns a message if a member's cluster is disconnected.
     fn silence(&self, member: &RolloutMember) -> Option<String> {
         let cluster = self.state.cluster(&member.cluster)?;
         if let Some(silence) = self.state.silent(&member.cluster) {
@@ -200,7 +204,7 @@ impl Explainer<'_> {
             .then(|| format!("the agent of cluster {} is not connected", cluster.name))
     }
 
-    /// What the sync windows of its project say, while they hold it.
+    /// Returns a message if the sync windows of an Application's project currently block its sync.
     fn closed(&self, application: &NamespacedName) -> Option<String> {
         let object = self.state.object(&ObjectKey::application(application)).filter(|_| self.has_windows)?;
         let windows = windows::of_application(self.state, object, &application.name);

@@ -1,4 +1,4 @@
-//! Which Applications each cluster has: an index over the assignments. It follows from them, so no snapshot holds it.
+//! An index of the assignments by cluster. It is derived from the assignments, so snapshots do not contain it.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use windlass_protocol::ids::NamespacedName;
 use super::{AssignmentRecord, State};
 
 impl State {
-    /// The assignments of one cluster, those that agents have of what the hub syncs last.
+    /// Returns the assignments of one cluster, followed by its agent's shares of app-of-apps Applications.
     pub fn assignments_of<'a>(
         &'a self,
         cluster: &'a str,

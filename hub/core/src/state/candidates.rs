@@ -1,4 +1,4 @@
-//! Applications that wait for a Rollout: which may begin one, and why the others wait.
+//! Decides which waiting Applications can start a Rollout, and explains why the remaining ones cannot.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,17 +20,17 @@ use crate::{
     rules,
 };
 
-/// What an owner may release next.
+/// The content of the next Rollout that an owner could start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Startable {
-    /// Applications for a new Rollout.
+    /// The Applications that the new Rollout would include.
     pub applications: Vec<NamespacedName>,
-    /// Rollouts whose place it takes.
+    /// The running Rollouts that the new one would supersede.
     pub replaces: Vec<NamespacedName>,
 }
 
 impl Startable {
-    /// Tells one set of applications and targets from another.
+    /// Returns a hash of the Applications and their targets, which `apply` uses to detect an outdated proposal.
     #[must_use]
     pub fn digest(&self, state: &State) -> Digest {
         let mut text = Vec::new();
@@ -45,40 +45,45 @@ impl Startable {
 }
 
 impl State {
-    /// Applications whose target waits for a Rollout, with its owner.
+    /// Returns the Applications whose target is waiting for a Rollout, each with the owner of that future Rollout.
     pub fn candidates(&self) -> impl Iterator<Item = (&NamespacedName, &Owner)> {
         self.candidates.iter().map(|(name, owner)| (name, &**owner))
     }
 
-    /// What a new Rollout of an owner would take. A Rollout that is on its way is finished first; one that waits for a person makes
-    /// room, so that a mend need not wait for the approval of what it mends.
+    /// Returns what a new Rollout of `owner` would include.
+    ///
+    /// A Rollout that is making progress must finish first. One that is waiting for a user is superseded, so that a fix
+    /// does not have to wait for approval of the broken change.
     #[must_use]
     pub fn startable(&self, owner: &Owner) -> Startable {
-        // Who deletes deploys nothing.
+        // An owner that is being deleted starts no Rollouts.
         if self.object(&owner.key).is_none_or(|record| record.deleting || self.goes_with_its_set(&owner.key, record)) {
             return Startable::default();
         }
         let own = self.candidates().filter(|(_, of)| *of == owner).map(|(application, _)| application);
         let own: Vec<&NamespacedName> = own.filter(|application| self.is_waiting(application)).collect();
-        // Who came from another owner may be on its way there.
+        // An Application that changed its owner may still be in a Rollout of the previous owner.
         let concerns = |rollout: &RolloutRecord| own.iter().any(|application| rollout.has(application));
         let running: Vec<_> =
             self.gated().filter(|(_, gates, rollout)| owner.has(Some(gates), rollout) || concerns(rollout)).collect();
         let is_held = self.pause_of(owner).is_some();
         let rolling = self.rolling(&owner.key);
-        // What came late of one commit follows the others; the steps of a set hold for all that it made.
+        // An Application that was rendered late waits for the Rollout of its commit. An ApplicationSet's steps apply to
+        // all of its Applications.
         let in_way = |application: &NamespacedName| {
             running.iter().any(|(_, gates, rollout)| {
                 let is_own = owner.has(Some(gates), rollout);
                 let is_same = is_own && self.revision(application) == Some(rollout.spec.revision.as_str());
-                // Beside one that waits for an approval or a window, a second one of the same commit would get it.
+                // A second Rollout of the same commit would bypass the approval or window that the first is waiting
+                // for.
                 let is_late =
                     matches!(gates.stage, Stage::Approval | Stage::Window) && is_same && !rollout.has(application);
                 let holds = is_own && rolling.is_some() || is_same || rollout.has(application);
                 is_late || holds && !gates.gives_way_to(rollout, self.revision(application))
             })
         };
-        // Who is free does not get a commit before those in the steps ahead that are still busy with another one.
+        // No Application gets a commit while others that need it, possibly in earlier steps, are still in another
+        // Rollout.
         let busy = own.iter().filter(|application| in_way(application));
         let awaited: BTreeSet<&str> = busy.filter_map(|application| self.revision(application)).collect();
         let is_ahead = |application: &NamespacedName| self.revision(application).is_some_and(|it| awaited.contains(it));
@@ -92,17 +97,17 @@ impl State {
             .collect();
         let followers = self.followers(owner, &applications);
         let applications: Vec<_> = applications.into_iter().filter(|it| !followers.contains(*it)).collect();
-        // Who is away alone begins nothing, but has its step where others begin.
+        // Unreachable Applications cannot start a Rollout on their own, but they are included if one starts.
         let first = applications.iter().copied().find(|application| self.is_reachable(application));
         let Some(first) = first.filter(|_| !self.is_being_read(owner, &applications)) else {
             return Startable::default();
         };
-        // A canary with an older commit proves nothing of a newer one that has reached some others.
+        // A project's Rollout covers one commit, because a canary on an older commit does not verify a newer one.
         let is_shared = |application: &&NamespacedName| {
             owner.key.kind != Kind::AppProject || self.revision(application) == self.revision(first)
         };
         let applications: Vec<_> = applications.into_iter().filter(is_shared).collect();
-        // Who was missing may be there now.
+        // The Application that was blocking a step may be available now.
         let is_blocked = |gates: &GatesRecord, rollout: &RolloutRecord| {
             gates.stage == Stage::Halted && gates.rule(rollout.step).is_some_and(|rules| !rules.blocked_by.is_empty())
         };
@@ -116,8 +121,8 @@ impl State {
         Startable { replaces, applications: applications.into_iter().cloned().collect() }
     }
 
-    /// Of what people write into one project from one repository, those that share their commits with `first`: they follow the same branch,
-    /// or another one that names the same commit.
+    /// Returns the Applications that share commits with `first`, directly or indirectly, because they follow the same
+    /// branch or have the same target revision.
     fn alike<'a>(&self, first: &'a NamespacedName, applications: Vec<&'a NamespacedName>) -> Vec<&'a NamespacedName> {
         let place = |application: &NamespacedName| {
             let reference = self.origin(application).map(|origin| origin.reference).unwrap_or_default();
@@ -128,7 +133,7 @@ impl State {
         let (mut references, mut revisions) = (BTreeSet::new(), BTreeSet::new());
         let mut found = vec![(place(first), first)];
         let mut alike = Vec::new();
-        // Each round finds another branch, or is the last.
+        // Each iteration either finds another branch or ends the loop.
         while !found.is_empty() {
             for ((reference, revision), _) in found {
                 references.insert(reference);
@@ -145,27 +150,28 @@ impl State {
         alike
     }
 
-    /// The commit of an Application's target.
+    /// Returns the commit of an Application's target.
     fn revision(&self, application: &NamespacedName) -> Option<&str> {
         self.assignment(application).and_then(|record| Some(record.target.as_ref()?.revision.as_str()))
     }
 
-    /// Whether nobody knows yet what some Applications want that came with these: who is read first is not to be the first step.
+    /// Returns whether a first install must wait for other Applications of the owner to be rendered. Otherwise the
+    /// first one to be rendered would become the canary.
     fn is_being_read(&self, owner: &Owner, applications: &[&NamespacedName]) -> bool {
         let has_released = |name: &&NamespacedName| self.assignment(name).is_some_and(|it| it.released.is_some());
-        // One that joins holds nobody who runs something.
+        // A newly added Application must not delay Applications that are already deployed.
         owner.key.kind != Kind::Application
             && !applications.iter().any(has_released)
             && self.members_of(owner).iter().any(|name| {
                 let object = self.object(&ObjectKey::application(name)).filter(|object| !object.deleting);
                 let has_target = self.assignment(name).is_some_and(|record| record.target.is_some());
-                // What cannot be read says so.
+                // An Application that cannot be rendered has an error condition.
                 let is_read = has_target || self.tried(name).is_some();
                 !is_read && object.is_some_and(|it| !says_error(it) && !rules::is_skipped(it))
             })
     }
 
-    /// Whether an Application names an ApplicationSet as its owner that is gone: it is about to follow.
+    /// Returns whether an Application is owned by a deleted ApplicationSet, and is therefore about to be deleted too.
     pub(crate) fn goes_with_its_set(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
         let is_there = |uid: &String| {
             let mut sets = self.objects(Kind::ApplicationSet, Some(&key.name.namespace));
@@ -174,13 +180,14 @@ impl State {
         key.kind == Kind::Application && !record.owners.is_empty() && !record.owners.iter().any(is_there)
     }
 
-    /// Why the target of an Application is not released yet, after the words "commit X".
+    /// Returns why an Application's target has not been deployed yet. The text continues a sentence that starts with
+    /// "commit X".
     #[must_use]
     pub fn why_waiting(&self, application: &NamespacedName) -> String {
         let known = self.gated().find(|(_, _, rollout)| rollout.has(application)).map(|(name, ..)| name);
         if !self.candidates.contains_key(application) {
             let Some(name) = known else {
-                return format!("waits for a sync by hand: `windlass app sync {application}`");
+                return format!("waits for a manual sync: run `windlass app sync {application}`");
             };
             return format!("waits for its step in rollout {name}{}", self.hint(name, application));
         }
@@ -189,43 +196,52 @@ impl State {
         let rolling = owner.as_ref().and_then(|owner| self.rolling(&owner.key));
         if !self.has_step(rolling.as_ref(), application) {
             return format!(
-                "is synced by nobody, since no step of spec.strategy.rollingSync takes the Application: `windlass app sync {application}` \
-                 deploys it"
+                "is not deployed automatically, because no step of spec.strategy.rollingSync matches the \
+                 Application: run `windlass app sync {application}` to deploy it"
             );
         }
         let condemned = owner.map(|owner| self.condemned(&owner)).unwrap_or_default();
         if let Some(held @ QuarantineRecord { revision, is_left_out, repeats, .. }) =
             self.condemnation(&condemned, application)
         {
-            let what = if *is_left_out { "a person ended the rollout of" } else { "others went back from" };
+            let what =
+                if *is_left_out { "a user aborted the rollout of" } else { "other Applications were rolled back from" };
             let rollout = held.rollout().filter(|name| self.refusal(name, Decision::Retry).is_none());
             let way = match rollout {
                 Some(name) => format!("windlass rollout retry {name}"),
                 None => format!("windlass app sync {application}"),
             };
             let failed = match repeats {
-                Some(failed) => format!("{}, and this one still has all that it changed", failed.revision),
+                Some(failed) => format!("{}, and this commit still contains the same changes", failed.revision),
                 None => revision.clone(),
             };
-            return format!("is held: {what} commit {failed}. A commit that changes it, or `{way}`, ends that");
+            return format!(
+                "is blocked: {what} commit {failed}. Push a commit that changes the manifests, or run `{way}`"
+            );
         }
         if let Some(obstacle) = self.obstacle(&governed, application) {
-            return format!("is held: {obstacle}");
+            return format!("is blocked: {obstacle}");
         }
         let is_follower = |owner: &Arc<Owner>| self.followers(owner, &[application]).contains(application);
         if self.candidates.get(application).is_some_and(is_follower) {
-            return "waits for the others of its set, which have yet to prove what comes from this path".to_owned();
+            return "waits until the other Applications of the ApplicationSet that use the same source path are \
+                 healthy at this commit"
+                .to_owned();
         }
         match (known, self.ahead_of(application)) {
-            (Some(name), _) => format!("waits for the end of rollout {name}"),
+            (Some(name), _) => format!("waits for rollout {name} to finish"),
             (None, Some(name)) => {
-                format!("waits for the end of rollout {name}, which has others that wait for the same commit")
+                format!(
+                    "waits for rollout {name} to finish, because other Applications in that rollout also need \
+                     this commit"
+                )
             }
             (None, None) => "waits for its rollout to begin".to_owned(),
         }
     }
 
-    /// Why no Rollout can take what an Application waits for, if its project, its policy or a pause between two of them is the reason.
+    /// Returns why no Rollout can start for an Application, if the cause is its project, its policy, or a pause on a
+    /// finished Rollout.
     pub(super) fn obstacle(&self, governed: &Governed, application: &NamespacedName) -> Option<Wait> {
         let owner = self.candidates.get(application);
         if let Some((name, gates)) = owner.and_then(|owner| self.pause_of(owner)).filter(|(_, gates)| gates.is_over()) {
@@ -239,7 +255,7 @@ impl State {
         }
     }
 
-    /// The Rollout that others are busy with who wait for the same commit.
+    /// Returns the running Rollout that contains other Applications which are waiting for the same commit as this one.
     fn ahead_of(&self, application: &NamespacedName) -> Option<&NamespacedName> {
         let revision = self.revision(application);
         let waits = |other: &NamespacedName| self.candidates.contains_key(other) && self.revision(other) == revision;
@@ -250,36 +266,43 @@ impl State {
         self.gated().find(|(_, gates, rollout)| is_ahead(gates, rollout)).map(|(name, ..)| name)
     }
 
-    /// What a member can be told beside the name of its Rollout: the command that releases it, where a person has to.
+    /// Returns the end of the message for an Application that is waiting for its step, with the command that unblocks
+    /// or explains it.
     fn hint(&self, name: &NamespacedName, application: &NamespacedName) -> String {
         let (Some(gates), Some(rollout)) = (self.gates(name), self.rollout(name)) else { return String::new() };
         let step = rollout.step_of(application);
         let rules = step.filter(|step| *step == rollout.step).and_then(|step| gates.rule(step));
         match (gates.stage, rules) {
             _ if !gates.paused_by.is_empty() => {
-                format!(", which {} has paused: `windlass rollout resume {name}`", gates.paused_by)
+                format!(", which {} has paused: run `windlass rollout resume {name}`", gates.paused_by)
             }
-            (Stage::Approval, Some(_)) => format!(", which waits for an approval: `windlass rollout approve {name}`"),
+            (Stage::Approval, Some(_)) => {
+                format!(", which waits for an approval: run `windlass rollout approve {name}`")
+            }
             (Stage::Releasing, Some(rules)) if rules.max_update == Some(0) => {
-                format!(", which releases nobody by itself: `windlass app sync {application}`")
+                format!(
+                    ", which does not update Applications automatically (maxUpdate: 0): run `windlass app sync \
+                     {application}`"
+                )
             }
-            _ => format!(": `windlass rollout explain {name}` says more"),
+            _ => format!(": run `windlass rollout explain {name}` for details"),
         }
     }
 
-    /// The steps of an ApplicationSet, if it has any and they can be read.
+    /// Returns the RollingSync steps of an ApplicationSet, if it has any and they are valid.
     fn rolling(&self, owner: &ObjectKey) -> Option<Rolling> {
         Rolling::of(self.object(owner)?).ok().flatten().filter(Rolling::has_steps)
     }
 
-    /// Whether a step takes an Application, where its set has steps: the others are synced by nobody, and hold nobody.
+    /// Returns whether a RollingSync step matches an Application, or true if there are no steps. An unmatched
+    /// Application is not synced automatically and does not block others.
     pub(super) fn has_step(&self, rolling: Option<&Rolling>, application: &NamespacedName) -> bool {
         let Some(rolling) = rolling else { return true };
         let record = self.object(&ObjectKey::application(application));
         record.is_some_and(|record| rolling.step(&record.labels).is_some())
     }
 
-    /// Whether an Application runs something else than its target, and has not gone back from that.
+    /// Returns whether an Application's target is neither deployed nor quarantined.
     pub(crate) fn is_waiting(&self, application: &NamespacedName) -> bool {
         self.assignment(application).is_some_and(|record| {
             let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|it| it.digest);
@@ -293,17 +316,18 @@ impl State {
         self.assignment(application).is_some_and(|record| self.silent(&record.cluster).is_none())
     }
 
-    /// Whether nobody has heard of its cluster for so long that nobody waits for it.
+    /// Returns whether an Application's cluster has been disconnected for so long that Rollouts exclude it.
     fn is_lost(&self, application: &NamespacedName) -> bool {
         let cluster = self.assignment(application).map(|record| record.cluster.as_str()).unwrap_or_default();
         self.silent(cluster).is_some_and(|silence| silence.since.plus(LOST) < self.meta.wall)
     }
 
-    /// Bundles that Rollouts of an owner went back from, or were ended before they came everywhere.
+    /// Returns the bundles that an owner's Rollouts rolled back, or did not deploy everywhere because they were
+    /// aborted.
     fn condemned(&self, owner: &Owner) -> Vec<(Digest, &QuarantineRecord)> {
         let held = self.quarantined.iter().filter(|(_, record)| !record.is_partial);
         let by_rollout = held.filter(|(_, record)| record.by.starts_with(BY_ROLLOUT));
-        // Failures that Git has left behind hold only who gets them again.
+        // A failed bundle that is no longer the Application's target does not block other Applications.
         let target = |key: &ObjectKey| Some(self.assignment(&key.name)?.target.as_ref()?.digest);
         let held: Vec<_> = by_rollout.filter(|((key, digest), _)| target(key) == Some(*digest)).collect();
         if held.is_empty() {
@@ -314,7 +338,8 @@ impl State {
         own.map(|((_, digest), record)| (*digest, &**record)).collect()
     }
 
-    /// What others went back from, if an Application would get it now: one that is new, or was away.
+    /// Returns the quarantine record of another Application if this one would get the same bundle or commit. That
+    /// affects Applications that are new or were unreachable.
     fn condemnation<'a>(
         &self,
         condemned: &[(Digest, &'a QuarantineRecord)],
@@ -327,7 +352,8 @@ impl State {
         same.next().map(|(_, record)| *record)
     }
 
-    /// Members of an owner that get nothing new, and yet decide whether others do.
+    /// Returns the owner's Applications that get no new bundle but still affect whether the `changing` ones may be
+    /// updated.
     pub(crate) fn witnesses(&self, owner: &Owner, changing: &[NamespacedName]) -> Vec<(NamespacedName, Testimony)> {
         let revision = changing.iter().find_map(|name| Some(self.assignment(name)?.target.as_ref()?.revision.clone()));
         let members = self.members_of(owner);
@@ -340,7 +366,7 @@ impl State {
         others.filter_map(|name| Some((name.clone(), self.testimony(name, revision.as_deref())?))).collect()
     }
 
-    /// What an Application that gets nothing new says about a commit that others get.
+    /// Returns how an Application without a new bundle affects the rollout of `revision`, or `None` if it does not.
     fn testimony(&self, application: &NamespacedName, revision: Option<&str>) -> Option<Testimony> {
         let key = ObjectKey::application(application);
         let object = self.object(&key).filter(|object| !object.deleting && !rules::is_skipped(object))?;
@@ -360,18 +386,18 @@ impl State {
         let has_ended =
             |name| self.gates(name).is_some_and(|it| matches!(it.stage, Stage::Superseded | Stage::Aborted));
         let is_good = record.last_good.as_ref().is_some_and(|good| good.digest == target.digest);
-        // The same commit begins anew, so that who has got it already has to prove it anew.
+        // When the same commit is rolled out again, Applications that already have it must be verified again.
         let begins_anew = Some(target.revision.as_str()) == revision && record.rollout.as_ref().is_some_and(has_ended);
         if runs_target && begins_anew && !is_good {
             return Some(Testimony::Doubtful);
         }
         let stands = record.rollout.as_ref().and_then(|name| self.rollout(name)?.done.get(application));
         let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
-        // Its Rollout ended before anything was known.
+        // The Application's Rollout ended before the Application had an outcome.
         let is_left =
             stands.is_none() && gates.is_some_and(|gates| matches!(gates.stage, Stage::Superseded | Stage::Aborted));
         let is_doubtful = runs_target && (is_left || stands == Some(MemberState::Failed));
-        // Where the sync failed, what ran before may be as healthy as ever.
+        // Check the applied bundle too: after a failed sync, the previous bundle may still be Healthy.
         let is_healthy = record
             .receipt
             .as_ref()
@@ -380,22 +406,22 @@ impl State {
     }
 }
 
-/// What is known of a member that gets nothing new.
+/// The way in which an Application without a new bundle affects a new Rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Testimony {
-    /// It failed with what was released to it, or has not proven it.
+    /// The Application has failed on its current bundle, or has not been verified on it.
     Doubtful,
-    /// It went back from its newest commit, in a sentence.
+    /// The Application's newest commit is quarantined. The string is the message for users.
     Held(String),
-    /// It cannot get the change, in a sentence.
+    /// The Application has no manifests for the change. The string is the message for users.
     Missing(String),
 }
-/// A cluster that was silent for so long is no part of a Rollout before it is back.
+/// The time after which a disconnected cluster is excluded from new Rollouts until it reconnects.
 const LOST: Millis = Millis::from_secs(86_400);
-/// How a Rollout signs what it went back from.
+/// The prefix of a quarantine record's `by` field when a Rollout, not a user, created the record.
 pub(crate) const BY_ROLLOUT: &str = "rollout ";
 
-/// Whether an Application has a condition that is an error, by Argo CD's names.
+/// Returns whether an Application has an error condition. As in Argo CD, the type of such a condition ends in `Error`.
 fn says_error(application: &ObjectRecord) -> bool {
     let value = application.value();
     ApplicationStatus::of(&value).conditions().any(|condition| condition.kind().ends_with("Error"))

@@ -1,4 +1,4 @@
-//! What agents answer of the checks of a step, as long as that is on its way.
+//! The results that agents report for the checks of a Rollout's current step.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
@@ -12,59 +12,60 @@ use windlass_protocol::{
 use super::{ObjectKey, State};
 use crate::gating::{CheckRules, Verdict};
 
-/// An answer that is older says nothing any more: three others should have come since.
+/// The age at which a check result is stale. By then, three newer results should have arrived.
 const ANSWER_AGE_MAX: Millis = Millis(4 * CHECK_INTERVAL.0);
-/// Answers outside of the limits, one after the other, that fail a member.
+/// The number of consecutive results outside the limits that fails an Application.
 const OUTSIDE_MAX: u32 = 3;
-/// What an agent that asks checks says of its cluster.
+/// The key in a Cluster's `status.facts` that only agents with support for checks report.
 const ENDPOINTS_FACT: &str = "endpoints";
 
-/// The checks of one member.
+/// The results of all checks for one Application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedRecord {
-    /// In the order of its step's rules.
+    /// One entry for each check, in the order of the step's rules.
     pub checks: Vec<Checked>,
 }
 
-/// Where one check of a member stands.
+/// The latest result and the history of one check for one Application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checked {
-    /// What the agent said last; `None` before its first word.
+    /// The latest result, or `None` before the first.
     pub answer: Option<CheckAnswer>,
     pub verdict: Verdict,
-    /// `state.now` of the answer.
+    /// `state.now` when the latest result arrived.
     pub at: Millis,
-    /// `state.now` when it was last within its limits, or first asked for.
+    /// `state.now` when the check last passed, or when it was started if it has never passed.
     pub good_at: Millis,
-    /// Answers outside of its limits since then.
+    /// The number of results outside the limits since `good_at`.
     pub outside: u32,
 }
 
 impl Checked {
-    /// Asked for at this `state.now`.
+    /// Returns the record of a check that starts at `now`.
     #[must_use]
     pub const fn asked(now: Millis) -> Self {
         Self { answer: None, verdict: Verdict::Open, at: now, good_at: now, outside: 0 }
     }
 
-    /// Takes an answer.
+    /// Records a new result.
     pub fn learn(&mut self, answer: &CheckAnswer, verdict: Verdict, now: Millis) {
         (self.answer, self.verdict, self.at) = (Some(answer.clone()), verdict, now);
         match verdict {
             Verdict::Within => (self.good_at, self.outside) = (now, 0),
             Verdict::Outside => self.outside = self.outside.saturating_add(1),
-            // Neither for nor against: the next answer goes on counting.
+            // An inconclusive result neither resets nor increases the count.
             Verdict::Open => {}
         }
     }
 
-    /// Whether it is known to be within its limits.
+    /// Returns whether the latest result is recent and within the limits.
     #[must_use]
     pub fn is_good(&self, now: Millis) -> bool {
         self.verdict == Verdict::Within && now.since(self.at) < ANSWER_AGE_MAX
     }
 
-    /// Whether it is known to be outside of its limits: the next answers decide, however long they take.
+    /// Returns whether the latest result is recent and outside the limits. Such a check is decided by its next results,
+    /// not by the step's deadline.
     #[must_use]
     pub fn is_outside(&self, now: Millis) -> bool {
         self.verdict == Verdict::Outside && now.since(self.at) < ANSWER_AGE_MAX
@@ -75,7 +76,7 @@ impl Checked {
         self.outside >= OUTSIDE_MAX
     }
 
-    /// For people: what is known of it, against its limits.
+    /// Returns a message that describes the latest result and, if it is outside the limits, those limits.
     #[must_use]
     pub fn words(&self, rules: &CheckRules, now: Millis) -> String {
         let name = &rules.question.name;
@@ -95,7 +96,7 @@ impl Checked {
 }
 
 impl CheckedRecord {
-    /// Whether every check is known to be within its limits.
+    /// Returns whether every check has a recent result within its limits.
     #[must_use]
     pub fn is_good(&self, now: Millis) -> bool {
         self.checks.iter().all(|check| check.is_good(now))
@@ -108,7 +109,7 @@ impl CheckedRecord {
 }
 
 impl State {
-    /// The members of a Rollout whose checks are asked, with what is known.
+    /// Returns the members of a Rollout whose checks are running, with their results.
     pub fn checked_by<'a>(
         &'a self,
         rollout: &'a NamespacedName,
@@ -118,7 +119,7 @@ impl State {
         known.map(|((_, application), record)| (application, &**record))
     }
 
-    /// What the agent of an Application has to ask at present, and the name of these questions.
+    /// Returns the checks that an Application's agent must currently run, and an identifier for this set of checks.
     #[must_use]
     pub fn asked(&self, application: &NamespacedName) -> Option<(Asked, Vec<Question>)> {
         let record = self.assignment(application)?;
@@ -126,15 +127,15 @@ impl State {
         self.checked.get(&(name.clone(), application.clone()))?;
         let rules = self.gates(name)?.rule(self.rollout(name)?.step)?;
         let questions: Vec<Question> = rules.checks.iter().map(|check| check.question.clone()).collect();
-        // Texts and nothing else always have a JSON form.
+        // The checks contain only strings, so serialization cannot fail.
         let digest = Digest::of(&serde_json::to_vec(&questions).unwrap_or_default());
         Some((Asked { questions: digest.short(), ordinal: record.ordinal }, questions))
     }
 
-    /// Why the soak of a step stands still, if a check of a member is not known to be within its limits.
+    /// Returns a message if the soak is blocked because a check has no recent passing result.
     pub(crate) fn stalled_by(&self, rollout: &NamespacedName, rules: &[CheckRules]) -> Option<String> {
         let now = self.meta.now;
-        // A member that has failed is waited for by nobody.
+        // The soak does not wait for an Application that has already failed.
         let mut lacking = self.checked_by(rollout).filter(|(_, record)| !record.has_failed() && !record.is_good(now));
         let (application, record) = lacking.next()?;
         let mut pairs = record.checks.iter().zip(rules);
@@ -147,7 +148,8 @@ impl State {
         })
     }
 
-    /// Why an agent may not answer at all.
+    /// Returns a hint to append to a message if the Application's agent is too old to run checks, or else an empty
+    /// string.
     fn why_unasked(&self, application: &NamespacedName) -> String {
         let cluster = self.assignment(application).and_then(|record| self.cluster(&record.cluster));
         let Some(cluster) = cluster else { return String::new() };

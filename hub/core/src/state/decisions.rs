@@ -1,5 +1,5 @@
-//! What people may decide about a Rollout at this moment. What is refused and what is offered follow from here, so that nobody is told a
-//! command that does nothing.
+//! Determines which decisions a Rollout currently accepts. Rejections and suggested commands both come from here, so
+//! users are never offered a command that has no effect.
 
 use windlass_protocol::{
     ids::NamespacedName,
@@ -10,7 +10,7 @@ use windlass_protocol::{
 use super::{GatesRecord, MemberState, ObjectKey, RolloutRecord, Stage, State, Wait};
 
 impl State {
-    /// Why a Rollout does not take a decision now; `None` where it does.
+    /// Returns why a Rollout rejects a decision at this moment, or `None` if it accepts it.
     #[must_use]
     pub fn refusal(&self, name: &NamespacedName, decision: Decision) -> Option<String> {
         let Some((gates, rollout)) = self.gates(name).zip(self.rollout(name)) else {
@@ -36,7 +36,7 @@ impl State {
                     "nobody is left to release it to: Git has something else by now"
                 }
             }
-            // No new Rollout would begin, and this one could not go back any more.
+            // No new Rollout could start, and the retry would end this one, which could then no longer roll back.
             Decision::Retry
                 if !gates.is_over()
                     && rollout.members().all(|it| !self.awaits_again(it) || self.is_away(&it.application)) =>
@@ -72,13 +72,15 @@ impl State {
         Some(why.to_owned())
     }
 
-    /// Whether a decision would bring about now what its name says.
+    /// Returns whether a decision is accepted and would have its intended effect. A rollback of a first install is
+    /// accepted but only halts it.
     pub(crate) fn is_of_use(&self, name: &NamespacedName, decision: Decision) -> bool {
         let has_past = || self.rollout(name).is_some_and(|rollout| !rollout.is_first_install());
         self.refusal(name, decision).is_none() && (decision != Decision::Rollback || has_past())
     }
 
-    /// Whether a member would get the change if it was released again: who runs it already gets nothing new by it.
+    /// Returns whether a retry would deploy the change to a member: the change is still its target and is not deployed
+    /// yet.
     pub(crate) fn awaits_again(&self, member: &RolloutMember) -> bool {
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
         self.assignment(&member.application).is_some_and(|record| {
@@ -87,14 +89,16 @@ impl State {
         })
     }
 
-    /// The target of a member, where that is a newer candidate which is held since it repeats this one.
+    /// Returns a member's target if that is a newer bundle which is quarantined because it still contains this
+    /// Rollout's change.
     pub(crate) fn repetition(&self, member: &RolloutMember) -> Option<&BundleRef> {
         let target = self.assignment(&member.application)?.target.as_ref()?;
         let held = self.quarantine(&ObjectKey::application(&member.application), &target.digest)?;
         held.repeats.as_ref().filter(|failed| failed.digest == member.digest).map(|_| target)
     }
 
-    /// The same where a Rollout may have ended: another one may be at it already, and then nothing holds the change back.
+    /// Does the same as `awaits_again`, but for a finished Rollout also requires that the change is still quarantined.
+    /// Otherwise another Rollout may already be deploying it.
     pub(super) fn awaits_retry(&self, gates: &GatesRecord, member: &RolloutMember) -> bool {
         let is_held = || {
             let owner = ObjectKey::application(&member.application);
@@ -108,8 +112,8 @@ impl State {
         is_blocked || self.stuck(name, gates, rollout).next().is_some()
     }
 
-    /// Members that a person can leave out: released without a proof, failed, away, gone, or to be released by people alone. Some come more
-    /// than once.
+    /// Returns the members that `skip` would leave out: those that are updated but not verified, failed, unreachable,
+    /// deleted, or waiting for a manual sync or a check. A member may appear more than once.
     pub(crate) fn stuck<'a>(
         &'a self,
         name: &'a NamespacedName,
@@ -121,7 +125,7 @@ impl State {
         let is_stuck = move |(index, member): &(usize, &RolloutMember)| {
             let stands = rollout.done.get(&member.application);
             let is_left = waits_for_people && *index >= gates.next && stands.is_none();
-            // What it said last is no word on now.
+            // The last report from a disconnected cluster does not show its current health.
             let is_silent = stands == Some(MemberState::Proven) && self.is_away(&member.application);
             is_left || is_silent || stands == Some(MemberState::Unreached) || self.is_gone(member)
         };
@@ -136,18 +140,19 @@ impl State {
             .chain(unchecked.map(|(of, _)| of))
     }
 
-    /// Whether nobody hears of the cluster of an Application.
+    /// Returns whether an Application's cluster is disconnected or has exceeded its heartbeat timeout.
     pub(crate) fn is_away(&self, application: &NamespacedName) -> bool {
         let cluster = self.assignment(application).map(|record| record.cluster.as_str());
         cluster.is_some_and(|cluster| self.is_unheard(cluster) || self.silent(cluster).is_some())
     }
 
-    /// Whether the agent of a cluster has no session. The hub needs none for what it syncs itself.
+    /// Returns whether a cluster's agent has no session. Always false for the hub's own app-of-apps destination, which
+    /// has no agent.
     pub(crate) fn is_unheard(&self, cluster: &str) -> bool {
         cluster != crate::app_of_apps::CLUSTER && self.cluster(cluster).is_some_and(|cluster| cluster.session.is_none())
     }
 
-    /// Whether a member is not where it was when its Rollout began.
+    /// Returns whether a member was deleted or moved to another cluster after its Rollout began.
     pub(crate) fn is_gone(&self, member: &RolloutMember) -> bool {
         let is_deleted = || {
             let object = self.object(&ObjectKey::application(&member.application));
@@ -158,7 +163,7 @@ impl State {
 }
 
 impl Wait {
-    /// Names the command of a decision, where it would bring about now what is said of it.
+    /// Adds the `windlass rollout` command for a decision, if the decision would currently have its intended effect.
     #[must_use]
     pub(crate) fn offer(self, state: &State, name: &NamespacedName, decision: Decision, effect: &'static str) -> Self {
         if !state.is_of_use(name, decision) {

@@ -1,4 +1,4 @@
-//! Members that had sick objects before a Rollout came: what of their receipts is held against its change.
+//! Separates the failures that a Rollout is responsible for from those that an Application had before.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,8 @@ use windlass_protocol::{ids::NamespacedName, message::AssignmentReceipt, status:
 use super::{AssignmentRecord, GatesRecord, Stage, State};
 
 impl GatesRecord {
-    /// What a member says, without what the release does not answer for. Nobody expects a way back to mend what was sick before.
+    /// Returns the status report with only the health problems that this Rollout is responsible for. During a rollback,
+    /// resources that were already unhealthy are ignored.
     pub(crate) fn charged<'a>(
         &self,
         application: &NamespacedName,
@@ -19,25 +20,27 @@ impl GatesRecord {
         Cow::Owned(AssignmentReceipt { health, worst_health: release.worst_health, message, ..receipt.clone() })
     }
 
-    /// Whether an object is Degraded that was not sick before: the others have until the deadline to recover.
+    /// Returns whether a resource is Degraded that was not unhealthy before the change. Resources that were already
+    /// unhealthy have until the deadline to recover.
     pub(crate) fn is_newly_degraded(&self, application: &NamespacedName, receipt: &AssignmentReceipt) -> bool {
         self.excused.get(application).map_or(receipt.health, |release| release.new_health) == HealthStatus::Degraded
     }
 
-    /// Whether nothing is sick on a member that was not before.
+    /// Returns whether all unhealthy resources of an Application were already unhealthy before the change.
     pub(crate) fn is_as_before(&self, application: &NamespacedName) -> bool {
         self.excused.get(application).is_some_and(|release| release.new_health == HealthStatus::Healthy)
     }
 }
 
 impl State {
-    /// Whether a member was sick before its last Rollout, which has succeeded all the same.
+    /// Returns whether an Application's last Rollout succeeded and left it with only pre-existing failures.
     pub(crate) fn was_sick_anyway(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
         let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
         gates.is_some_and(|gates| gates.stage == Stage::Succeeded && gates.is_as_before(application))
     }
 
-    /// Whether all that is sick on a member was so before what it runs, by the last word of its agent.
+    /// Returns whether the agent's last report attributes none of an Application's health problems to its current
+    /// bundle.
     pub(crate) fn is_blameless(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
         let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
         let release = gates.and_then(|gates| gates.excused.get(application));

@@ -1,4 +1,4 @@
-//! Rollouts that follow a policy: how far each is between its gates.
+//! The progress of gated Rollouts, which follow a policy or RollingSync steps.
 
 use std::sync::Arc;
 
@@ -15,120 +15,123 @@ use windlass_protocol::{
 use super::{MemberState, Meta, Owner, RolloutRecord, State};
 use crate::gating::{Failure, Opening, StepRules};
 
-/// Where a Rollout stands between its gates.
+/// The progress of one gated Rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatesRecord {
-    /// Frozen at creation: one for each step.
+    /// The rules of each step, copied from the policy when the Rollout is created.
     pub rules: Vec<StepRules>,
-    /// Where its members come from, if its owner is a project; else empty.
+    /// The repository of the members if the owner is a project, or else empty.
     pub repository: String,
     pub stage: Stage,
-    /// Members of the current step that are decided; of all steps, while the Rollout goes back.
+    /// The index of the next member to update in the current step. During a rollback, it is an index into the members
+    /// of all steps.
     pub next: usize,
-    /// Released members that have no proof at present.
+    /// The members that have been updated or rolled back, and are not verified as healthy at the moment.
     pub open: RedBlackTreeMapSync<NamespacedName, OpenMember>,
-    /// Released members that had sick objects before, with what their agents say of the rest.
+    /// The health, excluding pre-existing failures, of each updated member that had unhealthy resources before.
     pub excused: RedBlackTreeMapSync<NamespacedName, ReleaseHealth>,
-    /// `state.now` when all of them were last known to be fine.
+    /// `state.now` at the start of the soak. It is reset whenever a member becomes healthy.
     pub calm_since: Millis,
-    /// Failed members of the current step.
+    /// The number of failures that count against the current step.
     pub failures: usize,
-    /// A person has waived the soak of the current step.
+    /// Whether a user has waived the soak of the current step.
     pub is_promoted: bool,
-    /// When the window of the current step is open, as far as a leader has told.
+    /// The next opening of the current step's window, once the leader has calculated it.
     pub opening: Option<Opening>,
-    /// Who holds it; empty for nobody.
+    /// The user who paused the Rollout, or empty if it is not paused.
     pub paused_by: String,
-    /// `state.now` when somebody did: that time counts for no deadline and no soak.
+    /// `state.now` at the start of the pause. Paused time counts toward neither deadlines nor the soak.
     pub paused_at: Millis,
-    /// Why it goes back, or stands still.
+    /// The message that explains why the Rollout is rolling back or is blocked.
     pub reason: String,
-    /// Members that have failed, with the words of their agents, also after they went back; at most [`FAILED_MAX`].
+    /// The failure message of each failed member, kept even after its rollback. At most [`FAILED_MAX`] are stored.
     pub failed: RedBlackTreeMapSync<NamespacedName, String>,
-    /// What people have decided, the newest last; at most [`DECISIONS_MAX`].
+    /// The decisions of users, oldest first. At most [`DECISIONS_MAX`] are stored.
     pub decisions: Vec<Decided>,
-    /// The bundles that it may still release; shared, since the record is copied for each receipt.
+    /// The digests of the bundles that the Rollout may still deploy. They are shared, because the record is cloned for
+    /// each status report.
     pub frozen: Arc<[Digest]>,
-    /// Members that were not healthy when it began: what they say later is no news.
+    /// The members that were already unhealthy when the Rollout began, with their health at that time.
     pub unwell: RedBlackTreeMapSync<NamespacedName, HealthStatus>,
-    /// Why the soak of the current step stands still, if a check has no good answer.
+    /// Set while the soak is blocked by a check without a passing result.
     pub stalled: Option<Stall>,
 }
 
-/// A soak that stands still.
+/// The start time and the cause of a blocked soak.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stall {
-    /// `state.now` when it began.
+    /// `state.now` when the soak became blocked.
     pub since: Millis,
     pub why: String,
 }
 
-/// Failed members that are remembered with their words.
+/// The maximum number of failure messages that a Rollout stores.
 const FAILED_MAX: usize = 200;
-/// Decisions that are remembered.
+/// The maximum number of user decisions that a Rollout stores.
 pub const DECISIONS_MAX: usize = 20;
 
-/// What a person has decided about a Rollout.
+/// A decision that a user made about a Rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decided {
     pub decision: Decision,
     pub by: String,
-    /// Wall time.
+    /// The wall-clock time of the decision.
     pub at: Millis,
 }
 
-/// What a Rollout does or waits for. Stored: it grows at its end.
+/// The state of a gated Rollout. Variants are stored by position, so add new ones at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// A person has to approve the current step.
+    /// The current step is waiting for a user's approval.
     Approval,
-    /// Members of the current step are released and proven.
+    /// The Applications of the current step are being updated and verified.
     Releasing,
-    /// Members go back to what they ran before.
+    /// The updated Applications are being rolled back.
     Returning,
-    /// A person has to decide.
+    /// The Rollout has stopped and is waiting for a user's decision.
     Halted,
     Succeeded,
     RolledBack,
     Superseded,
-    /// Members have failed: it goes on by itself when they are healthy.
+    /// Applications have failed, and the Rollout continues automatically when they are healthy.
     Unhealthy,
-    /// The window of the current step has to open.
+    /// The current step is waiting for its window to open.
     Window,
-    /// A person has ended it.
+    /// A user has aborted the Rollout.
     Aborted,
-    /// Members went back and were not healthy in time: it is over when they are, and a person may send them again.
+    /// Applications did not become healthy in time after the rollback. The rollback completes when they do, and a user
+    /// can retry it.
     Stranded,
 }
 
-/// A released member without a proof.
+/// A member that has been updated and is not verified as healthy at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenMember {
-    /// `state.now` when it was released, or left its proof.
+    /// `state.now` when the member was updated or stopped being healthy.
     pub since: Millis,
-    /// `state.now` when it was first said to be Degraded.
+    /// `state.now` when the member was first reported as Degraded.
     pub degraded: Option<Millis>,
-    /// Wall time until which its project let nobody sync it, as far as a leader has told: that counts for no deadline.
+    /// The wall-clock time until which a sync window or another wait blocks the member. The deadline starts after it.
     pub closed_until: Option<Millis>,
 }
 
-/// A member that is Degraded for so long has failed.
+/// The time for which a member may be Degraded before it fails.
 const DEGRADED_MAX: Millis = Millis::from_secs(30);
 
 impl OpenMember {
-    /// `state.now` at which it fails for being Degraded.
+    /// Returns the `state.now` at which the member fails for being Degraded, if it is Degraded.
     #[must_use]
     pub fn fails_at(&self) -> Option<Millis> {
         self.degraded.map(|since| since.plus(DEGRADED_MAX))
     }
 
-    /// Released at this `state.now`.
+    /// Returns the record of a member that was updated at `since`.
     #[must_use]
     pub const fn since(since: Millis) -> Self {
         Self { since, degraded: None, closed_until: None }
     }
 
-    /// `state.now` at which a member has been not healthy for as long as it may.
+    /// Returns the `state.now` at which the member's deadline for becoming healthy expires.
     #[must_use]
     pub fn patience_ends(&self, deadline: Millis, meta: &Meta) -> Millis {
         let opened = |until: Millis| Millis(meta.now.plus(until).0.saturating_sub(meta.wall.0));
@@ -137,30 +140,31 @@ impl OpenMember {
 }
 
 impl GatesRecord {
-    /// Notes why a member has failed.
+    /// Stores the failure message of a member, unless the limit on stored messages is reached.
     pub fn note_failure(&mut self, application: &NamespacedName, words: String) {
         if self.failed.size() < FAILED_MAX || self.failed.contains_key(application) {
             self.failed.insert_mut(application.clone(), words);
         }
     }
 
-    /// Ends a pause.
+    /// Ends a pause, and extends the soak and the deadlines by its length.
     pub fn resume(&mut self, now: Millis) {
         let pause = now.since(self.paused_at);
         self.paused_by.clear();
         self.calm_since = self.calm_since.plus(pause);
-        // Who was Degraded all the time has failed nevertheless.
+        // `degraded` is not extended, so a member that was Degraded throughout the pause still fails.
         let later = |open: &OpenMember| OpenMember { since: open.since.plus(pause), ..*open };
         self.open = self.open.iter().map(|(name, open)| (name.clone(), later(open))).collect();
     }
 
-    /// Whether nothing more will happen.
+    /// Returns whether the Rollout has finished.
     #[must_use]
     pub const fn is_over(&self) -> bool {
         matches!(self.stage, Stage::Succeeded | Stage::RolledBack | Stage::Superseded | Stage::Aborted)
     }
 
-    /// Whether members are sent back, or were: what they prove then is that.
+    /// Returns whether a rollback is in progress or has failed. In these stages, members are verified at their previous
+    /// revision.
     #[must_use]
     pub const fn is_returning(&self) -> bool {
         matches!(self.stage, Stage::Returning | Stage::Stranded)
@@ -179,7 +183,8 @@ impl GatesRecord {
         }
     }
 
-    /// What a step waits for before its members are released; an approval comes before the window that it is good for.
+    /// Returns the stage in which a step starts. Approval comes before the window, so a step can be approved in
+    /// advance.
     #[must_use]
     pub const fn first_stage(rules: &StepRules) -> Stage {
         if rules.approval { Stage::Approval } else { Self::after_approval(rules) }
@@ -190,20 +195,20 @@ impl GatesRecord {
         if rules.window.is_some() { Stage::Window } else { Stage::Releasing }
     }
 
-    /// Whether somebody has to look when the window of the current step opens.
+    /// Returns whether the leader must calculate when the current step's window opens.
     #[must_use]
     pub fn needs_calendar(&self, now: Millis) -> bool {
         let is_known = self.opening.as_ref().is_some_and(|opening| now < opening.until);
         self.stage == Stage::Window && self.paused_by.is_empty() && !is_known
     }
 
-    /// The rules of the current step.
+    /// Returns the rules of the step with this index.
     #[must_use]
     pub fn rule(&self, step: usize) -> Option<&StepRules> {
         self.rules.get(step)
     }
 
-    /// How many members may be released or taken back now.
+    /// Returns how many members may be updated or rolled back now.
     #[must_use]
     pub fn room(&self, rollout: &RolloutRecord) -> usize {
         if !self.paused_by.is_empty() {
@@ -229,13 +234,15 @@ impl GatesRecord {
         }
     }
 
-    /// Whether a member of an earlier step is not healthy, so that the current one may not begin, whoever has approved it.
+    /// Returns whether a member of an earlier step is not healthy. The current step may not start then, even if it is
+    /// approved.
     fn waits_for_earlier(&self, rollout: &RolloutRecord) -> bool {
         let is_earlier = |name: &NamespacedName| rollout.step_of(name).is_some_and(|step| step < rollout.step);
         rollout.step > 0 && self.open.keys().any(is_earlier)
     }
 
-    /// Whether a newer candidate may take its place: nothing of it is on its way.
+    /// Returns whether a newer Rollout may supersede this one, because this one is not paused and will update no
+    /// further Application on its own for now.
     #[must_use]
     pub fn may_be_replaced(&self, rollout: &RolloutRecord) -> bool {
         self.paused_by.is_empty()
@@ -259,8 +266,8 @@ impl GatesRecord {
 }
 
 impl GatesRecord {
-    /// Whether a commit may take its place. Where nothing but the steps of an ApplicationSet is followed, another one does so at once, as
-    /// with Argo CD: it may be the mend.
+    /// Returns whether a Rollout of `revision` may supersede this one. With plain RollingSync steps, a different commit
+    /// does so at once, as in Argo CD, because it may be the fix.
     #[must_use]
     pub fn gives_way_to(&self, rollout: &RolloutRecord, revision: Option<&str>) -> bool {
         let is_other = revision.is_some_and(|revision| revision != rollout.spec.revision);
@@ -269,36 +276,37 @@ impl GatesRecord {
         self.may_be_replaced(rollout) || is_other && is_argos && is_on_way
     }
 
-    /// Whether it stands still for good, or until a person decides: what can be done then changes without it.
+    /// Returns whether the Rollout has failed or was aborted and is no longer progressing. The commands that its
+    /// message suggests can then change without an update to the Rollout.
     #[must_use]
     pub const fn is_at_rest(&self) -> bool {
         matches!(self.stage, Stage::Halted | Stage::Unhealthy | Stage::Stranded | Stage::RolledBack | Stage::Aborted)
     }
 }
 
-/// Members of all steps.
+/// Returns the number of members in all steps.
 fn size(spec: &RolloutSpec) -> usize {
     spec.steps.iter().map(|step| step.members.len()).sum()
 }
 
 impl State {
-    /// How far a Rollout is between its gates; `None` for one that follows no policy.
+    /// Returns the progress of a gated Rollout, or `None` if the Rollout has no gates.
     #[must_use]
     pub fn gates(&self, rollout: &NamespacedName) -> Option<&GatesRecord> {
         self.gates.get(rollout).map(|record| &**record)
     }
 
-    /// Rollouts that a person has paused. One that is over holds the next.
+    /// Returns the paused Rollouts. A pause on a finished Rollout keeps the next one from starting.
     pub fn paused(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord)> {
         self.gates.iter().filter(|(_, gates)| !gates.paused_by.is_empty()).map(|(name, gates)| (name, &**gates))
     }
 
-    /// The pause that holds everything of an owner.
+    /// Returns the paused Rollout that blocks all Rollouts of an owner, if there is one.
     pub(crate) fn pause_of(&self, owner: &Owner) -> Option<(&NamespacedName, &GatesRecord)> {
         self.paused().find(|(name, gates)| self.rollout(name).is_some_and(|rollout| owner.has(Some(gates), rollout)))
     }
 
-    /// Rollouts that follow a policy and are not over.
+    /// Returns the gated Rollouts that have not finished.
     pub fn gated(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord, &RolloutRecord)> {
         let known = self.gates.iter().filter(|(_, gates)| !gates.is_over());
         known.filter_map(|(name, gates)| Some((name, &**gates, &**self.rollouts.get(name)?)))
@@ -306,30 +314,30 @@ impl State {
 }
 
 impl RolloutRecord {
-    /// Whether nobody has anything to go back to.
+    /// Returns whether no member has a previous bundle to roll back to.
     #[must_use]
     pub fn is_first_install(&self) -> bool {
         self.members().all(|member| member.previous.is_none())
     }
 
-    /// Those of all steps.
+    /// Returns the members of all steps.
     pub fn members(&self) -> impl Iterator<Item = &RolloutMember> {
         self.spec.steps.iter().flat_map(|step| &step.members)
     }
 
-    /// How many there are by now: who was deleted on the way is none any more.
+    /// Returns the number of members, excluding those that were deleted during the Rollout.
     #[must_use]
     pub fn members_left(&self) -> usize {
         size(&self.spec).saturating_sub(self.done.count(MemberState::Gone))
     }
 
-    /// Whether an Application is among its members, which are sorted in each step.
+    /// Returns whether an Application is a member of the Rollout.
     #[must_use]
     pub fn has(&self, application: &NamespacedName) -> bool {
         self.step_of(application).is_some()
     }
 
-    /// The step that an Application is in, from 0.
+    /// Returns the index of the step that contains an Application. It relies on each step's members being sorted.
     #[must_use]
     pub fn step_of(&self, application: &NamespacedName) -> Option<usize> {
         let is_in = |step: &RolloutStep| step.members.binary_search_by(|one| one.application.cmp(application)).is_ok();

@@ -1,5 +1,8 @@
-//! Changes that no Rollout can take, since nothing can follow their policy, a person holds them, or they repeat a failure. They are told with a Rollout of
-//! their owner: there people look for what became of a commit.
+//! Finds commits for which no Rollout can start: their policy is invalid, their rollouts are paused, or they repeat a
+//! failed change.
+//!
+//! Each is reported on an existing Rollout of the same owner, because that is where users look for the status of a
+//! commit.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +15,21 @@ use windlass_protocol::{
 use super::{GatesRecord, ObjectKey, Owner, RolloutRecord, State, Wait};
 use crate::gating::Governed;
 
-/// A change that no Rollout can take.
+/// A commit for which no Rollout can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Of one of the Applications that wait; others of the same owner may have another.
+    /// The commit of one waiting Application. Other Applications of the same owner may be waiting for a different one.
     pub revision: String,
-    /// Which commit, why, and what ends that.
+    /// The message that names the commit and the cause, with the commands that unblock it.
     pub wait: Wait,
 }
 
-/// Which of two Rollouts is newer: one that is on its way, then the one that began later, or was changed last.
+/// The sort key for finding an owner's newest Rollout: whether it is still running, then its start time, then its
+/// resource version.
 type Age = (bool, Millis, Option<StateRevision>);
 
 impl State {
-    /// What is held, by the Rollout that it is told with.
+    /// Returns the blocked commits, keyed by the Rollout on which each is reported.
     #[must_use]
     pub fn held(&self) -> BTreeMap<NamespacedName, Held> {
         let mut all = self.held_by_policies();
@@ -33,14 +37,17 @@ impl State {
         for (_, held) in self.quarantined.iter().filter(|(_, held)| held.repeats.is_some() && !held.is_partial) {
             let (Some(rollout), revision) = (held.rollout(), &held.revision) else { continue };
             all.entry(rollout).or_insert_with(|| {
-                let why = format!("commit {revision} is held, since it still has all that this one changed");
+                let why = format!(
+                    "commit {revision} is blocked, because it still contains the changes that this rollout rolled \
+                     back"
+                );
                 Held { revision: revision.clone(), wait: Wait::new(why) }
             });
         }
         all
     }
 
-    /// Commits that bring back what failed before another one came between.
+    /// Returns the blocked commits that restore a change which an earlier Rollout rolled back.
     fn come_again(&self) -> BTreeMap<NamespacedName, Held> {
         let again = self.candidates().filter_map(|(application, owner)| {
             let target = self.assignment(application)?.target.as_ref()?;
@@ -53,7 +60,9 @@ impl State {
         }
         let newest = self.newest_of(again.keys().copied());
         let held = again.into_iter().filter_map(|(owner, (revision, failed))| {
-            let wait = Wait::new(format!("commit {revision} is held, since rollout {failed} went back from the same"));
+            let wait = Wait::new(format!(
+                "commit {revision} is blocked, because rollout {failed} rolled back the same change"
+            ));
             let wait = wait.offer(self, &failed, Decision::Retry, "tries it again");
             Some((newest.get(owner)?.1.clone(), Held { revision: revision.clone(), wait }))
         });
@@ -70,7 +79,7 @@ impl State {
         }
         let governed = Governed::of(self);
         let waiting = waiting.iter().filter_map(|(owner, all)| {
-            // Those of one owner follow one policy, and each may add its own.
+            // The Applications of one owner share a policy, and each may add a policy of its own.
             let first = all.first()?;
             Some((*owner, (first, self.obstacle(&governed, first).or_else(|| governed.added(self, all).err())?)))
         });
@@ -81,7 +90,7 @@ impl State {
             let rollout = newest.get(owner).map(|(_, name)| (*name).clone()).or_else(before)?;
             let revision = self.assignment(application)?.target.as_ref()?.revision.clone();
             let Wait { why, ways, until } = obstacle;
-            let why = format!("commit {revision} is held: {why}");
+            let why = format!("commit {revision} is blocked: {why}");
             Some((rollout, Held { revision, wait: Wait { why, ways, until } }))
         });
         held.collect()
@@ -106,7 +115,7 @@ impl State {
         newest
     }
 
-    /// Whether a Rollout is the one that its owner's name stands for.
+    /// Returns whether a Rollout is the newest of its owner, which is the one that commands select by the owner's name.
     pub(super) fn is_newest(&self, name: &NamespacedName, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
         let kind = [Kind::ApplicationSet, Kind::Application, Kind::AppProject];
         let Some(kind) = kind.into_iter().find(|kind| kind.info().name == rollout.spec.owner_kind) else {

@@ -1,66 +1,67 @@
-//! What the state knows of the hubs themselves: members, their join tokens, what everybody trusts, and the hashes by which
-//! replicas are compared.
+//! The records of the hubs themselves: members, join tokens, trusted root certificates and state hashes.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{ids::Digest, time::Millis};
 
-/// One hub node. Records of removed nodes stay: a node id is never given twice.
+/// The record of one hub. It is kept after the hub is removed, so that a node ID is never reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HubRecord {
-    /// Made with the node's store: tells a wiped or exchanged disk from the one that was admitted.
+    /// The ID of the hub's data directory. It reveals when a disk was wiped or replaced after the hub was admitted.
     pub store: [u8; 16],
-    /// For people.
+    /// The display name of the hub.
     pub name: String,
-    /// `host:port` (UDP) that the other hubs dial.
+    /// The `host:port` (UDP) that the other hubs connect to.
     pub address: String,
-    /// `host:port` that agents and users dial.
+    /// The `host:port` addresses that agents and users connect to.
     pub agents: Vec<String>,
-    /// Fingerprint of the issuing key's public key.
+    /// The fingerprint of the public key with which the hub issues certificates.
     pub key: Digest,
-    /// Release that it runs.
+    /// The Windlass version that the hub runs.
     pub software: String,
-    /// Newest state version that it understands.
+    /// The highest state version that the hub supports.
     pub state_version: u32,
-    /// Wall time of its admission.
+    /// The wall-clock time at which the hub was admitted.
     pub joined_at: Millis,
-    /// Taken out of the group: its id, store and certificate are refused for ever.
+    /// Whether the hub was removed. Its node ID, data directory and certificate are then rejected permanently.
     pub removed: bool,
 }
 
-/// A join token for a hub, kept as a hash.
+/// A hub's join token. Only the hash of the token is stored, as the map key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HubTokenRecord {
-    /// Wall time after which it is refused.
+    /// The wall-clock time at which the token expires.
     pub expires_at: Millis,
-    /// The issuing key that redeemed it, and the node id that it got; only this key may use it again.
+    /// The issuing key that redeemed the token, and the node ID that it got. Only this key may use the token again.
     pub redeemed_by: Option<(Digest, u64)>,
 }
 
-/// What everybody trusts. The root key is sealed with the operator key: only a hub that has that key can sign issuers.
+/// The root certificates that hubs and agents trust. The root key is encrypted with the operator key, so only a hub
+/// that has that key can sign issuing certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrustRecord {
-    /// Raised with each change.
+    /// A counter that increases with each change.
     pub version: u64,
-    /// Roots to trust (PEM), the signing one first.
+    /// The trusted root certificates in PEM. The first one signs new certificates.
     pub roots: String,
-    /// Key of the first root, sealed.
+    /// The private key of the first root, encrypted with the operator key.
     pub sealed_root_key: Vec<u8>,
-    /// The first root signed by the one before it (PEM), while agents may know only that one; empty otherwise.
+    /// The first root cross-signed by the previous root, in PEM, for agents that only know the previous one. Empty
+    /// outside a rotation.
     pub cross: String,
 }
 
-/// The hashes that replicas have stated of the state at one point.
+/// The state hashes that the hubs computed at the same position in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hashes {
-    /// Number of applied envelopes at that point.
+    /// The number of envelopes that had been applied when the hashes were computed.
     pub applied: u64,
     pub by_node: BTreeMap<u64, Digest>,
 }
 
 impl Hashes {
-    /// The hash of more than half of `voters`, if there is one.
+    /// Returns the hash that more than half of `voters` reported, if there is one.
     #[must_use]
     pub fn majority(&self, voters: &[u64]) -> Option<Digest> {
         let mut counts: BTreeMap<Digest, usize> = BTreeMap::new();

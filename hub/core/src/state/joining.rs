@@ -1,4 +1,5 @@
-//! Clusters that join an ApplicationSet: what the others run from the same place in Git needs no further proof.
+//! Decides what the Applications of newly added clusters get. A commit that other Applications of the ApplicationSet
+//! already run from the same source needs no further verification.
 
 use std::{
     cmp::Reverse,
@@ -22,23 +23,23 @@ use crate::{
     rules,
 };
 
-/// Members of a Rollout that are looked at for one from the same place in Git.
+/// The maximum number of a Rollout's verified members that are searched for one with the same sources.
 const WITNESSES_MAX: usize = 100;
 
-/// An Application that has nothing yet while the newest commit is on its way to the others, or held.
+/// A new Application that can get an already verified commit while the newest commit is in progress or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newcomer {
     pub application: NamespacedName,
-    /// The commit that the others have completed last.
+    /// The last commit that the other Applications were rolled out to successfully.
     pub revision: String,
-    /// The Rollout that has proven it.
+    /// The Rollout that verified this commit.
     pub rollout: NamespacedName,
 }
 
-/// Where something comes from: repository, chart, path and reference of each source.
+/// The repository, chart, path and target revision of each source of an Application.
 type Place = Vec<[String; 4]>;
 
-/// What a set has completed, the newest first.
+/// The RollingSync steps of an ApplicationSet and its successful Rollouts, newest first.
 #[derive(Default)]
 struct Completed<'a> {
     rolling: Option<Rolling>,
@@ -46,7 +47,8 @@ struct Completed<'a> {
 }
 
 impl State {
-    /// Those of some Applications that have nothing yet, and can have what the others of their set have completed.
+    /// Returns those of `applications` that have nothing deployed and can get a commit which their ApplicationSet has
+    /// already verified.
     pub fn newcomers<'a>(&self, applications: impl Iterator<Item = &'a NamespacedName>) -> Vec<Newcomer> {
         let has_nothing = |name: &&NamespacedName| {
             self.assignment(name).is_some_and(|record| {
@@ -77,10 +79,11 @@ impl State {
         new.filter_map(newcomer).collect()
     }
 
-    /// `None` for a set that releases nothing now, or nothing by itself.
+    /// Returns the successful Rollouts of an ApplicationSet, or `None` if it is paused, is being deleted or only
+    /// deploys manually.
     fn completed(&self, governed: &Governed, owner: &Owner, member: &NamespacedName) -> Option<Completed<'_>> {
         let set = self.object(&owner.key).filter(|set| owner.key.kind == Kind::ApplicationSet && !set.deleting)?;
-        // A policy that nobody can follow holds changes: what the others run is none.
+        // An invalid policy blocks changes, but deploying what the other Applications already run is not a change.
         let releases = governed.policy_for(self, member).ok().is_none_or(|policy| policy.releases_by_itself());
         if self.pause_of(owner).is_some() || !releases {
             return None;
@@ -94,7 +97,7 @@ impl State {
         Some(Completed { rolling: Rolling::of(set).ok().flatten().filter(Rolling::has_steps), rollouts })
     }
 
-    /// The commit that a Rollout has proven for a member from this place.
+    /// Returns the commit that a Rollout verified on a member with the sources `place`.
     fn proven_at(&self, rollout: &RolloutRecord, place: &Place) -> Option<String> {
         let proven =
             rollout.members().filter(|member| rollout.done.get(&member.application) == Some(MemberState::Proven));
@@ -106,9 +109,10 @@ impl State {
         alike.next()
     }
 
-    /// Whether all of these are new, and get what runs on the clusters that were there before: no commit is on its way to anybody.
+    /// Returns whether all `applications` are new and only get what healthy Applications of the same ApplicationSet
+    /// already run, with no commit in progress.
     pub(crate) fn are_joining(&self, owner: &Owner, applications: &[NamespacedName]) -> bool {
-        // They may have got an earlier commit meanwhile, by no Rollout.
+        // A new Application may already have received an earlier commit, but not through a Rollout.
         let is_new = |name: &NamespacedName| self.assignment(name).is_some_and(|record| record.rollout.is_none());
         if owner.key.kind != Kind::ApplicationSet || !applications.iter().all(is_new) {
             return false;
@@ -127,10 +131,11 @@ impl State {
         applications.iter().all(|name| self.place_in_git(name).is_some_and(|place| known.contains(&place)))
     }
 
-    /// Those of some Applications that are new and would get by themselves what others from the same place have not proven: it is on
-    /// its way to them, or they went back from it. They get what those have completed.
+    /// Returns the new Applications that must not start a Rollout of their own, because existing Applications with the
+    /// same sources are still waiting for the commit or were rolled back from it. They get the last verified commit
+    /// instead.
     pub(super) fn followers(&self, owner: &Owner, applications: &[&NamespacedName]) -> BTreeSet<NamespacedName> {
-        // What it may have by now, it got with no Rollout.
+        // A new Application may already have received an earlier commit, but not through a Rollout.
         let is_new = |name: &&&NamespacedName| self.assignment(name).is_some_and(|record| record.rollout.is_none());
         let is_alone = owner.key.kind == Kind::ApplicationSet && applications.iter().all(|name| is_new(&name));
         if !is_alone || applications.is_empty() || !self.has(Feature::Newcomers) {

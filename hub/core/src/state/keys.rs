@@ -1,4 +1,5 @@
-//! Which operator key the group seals with, and which keys the hubs hold. The keys themselves never come here.
+//! Records which operator key encrypts data at rest, and which keys each hub has. Only key IDs are stored, never the
+//! keys.
 
 use std::{fmt, sync::Arc};
 
@@ -7,7 +8,7 @@ use windlass_protocol::hex;
 
 use super::State;
 
-/// Names an operator key without telling anything about it.
+/// The ID of an operator key. It reveals nothing about the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyId(pub [u8; 8]);
 
@@ -17,38 +18,38 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// The operator key that everything is sealed with, once the first one was replaced.
+/// The current operator key of the hub cluster. It is recorded only after the first key rotation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupKey {
     pub id: KeyId,
-    /// What names of sealed blobs and random values of templates derive from, sealed; opaque here. It stays when the key
-    /// changes: another name would be another release for every agent.
+    /// The encrypted secret from which the names of encrypted blobs and the random values in templates are derived. It
+    /// survives key rotation, because new blob names would look like new bundles to every agent.
     pub derived: Vec<u8>,
 }
 
-/// What a hub says of operator keys.
+/// The operator keys that one hub has reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldKeys {
-    /// Those in its file, the newest last.
+    /// The keys in the hub's key file, oldest first.
     pub held: Vec<KeyId>,
-    /// The one that everything on its disk is sealed with.
+    /// The key with which all data on the hub's disk is encrypted.
     pub disk: KeyId,
 }
 
 impl State {
-    /// The group's key; `None` while it is the one that the group began with.
+    /// Returns the current operator key, or `None` if the key has never been rotated.
     #[must_use]
     pub fn group_key(&self) -> Option<&Arc<GroupKey>> {
         self.group_key.as_ref()
     }
 
-    /// What a hub has said of its keys.
+    /// Returns the operator keys that a hub has reported.
     #[must_use]
     pub fn held_keys(&self, node: u64) -> Option<&HeldKeys> {
         self.held_keys.get(&node).map(|record| &**record)
     }
 
-    /// The hubs that have not said that they hold a key.
+    /// Returns the node IDs of the hubs that have not reported having `key`.
     pub fn without_key(&self, key: KeyId) -> impl Iterator<Item = u64> {
         self.hubs()
             .map(|(node, _)| node)

@@ -1,4 +1,4 @@
-//! What is read from the text of an object once, and then known: lists ask it of all objects, again and again.
+//! Caches values that are parsed from an object's JSON. List requests need them for every object, repeatedly.
 
 use std::sync::OnceLock;
 
@@ -8,7 +8,7 @@ use windlass_protocol::resource::Kind;
 use super::ObjectRecord;
 use crate::summary;
 
-/// No part of the state. A clone is empty, since it may be given another text.
+/// The cached values of one object. They are not replicated, and a clone starts empty because its JSON may be replaced.
 #[derive(Debug, Default)]
 pub struct Known {
     project: OnceLock<Box<str>>,
@@ -16,7 +16,7 @@ pub struct Known {
 }
 
 impl ObjectRecord {
-    /// `spec.project`, or `default`.
+    /// Returns `spec.project`, or `default` if it is not set.
     #[must_use]
     pub fn project(&self) -> &str {
         #[derive(Deserialize)]
@@ -33,7 +33,7 @@ impl ObjectRecord {
         })
     }
 
-    /// Its [`summary::of`]; `kind` is that of its key.
+    /// Returns the cached result of [`summary::of`]. `kind` must be the object's kind.
     #[must_use]
     pub fn summary(&self, kind: Kind) -> Option<&str> {
         self.known.summary.get_or_init(|| summary::of(kind, &self.body).map(|text| text.as_str().into())).as_deref()

@@ -1,5 +1,5 @@
-//! Whose Rollouts release an Application, and who shares them: what an ApplicationSet made, or what people write into one project from
-//! one repository.
+//! Determines which Applications are rolled out together: those that one ApplicationSet generates, or the standalone
+//! Applications of one project that use the same repository.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
@@ -11,13 +11,14 @@ use windlass_protocol::{
 use super::{GatesRecord, ObjectKey, ObjectRecord, RolloutRecord, State};
 use crate::{app_of_apps, projects};
 
-/// Whose Rollouts release some Applications.
+/// The identity of a group of Applications that share their Rollouts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
-    /// The ApplicationSet that made them, the project whose policy holds for those that people write, or an Application alone.
+    /// The ApplicationSet that generates the Applications, the project whose policy applies to standalone Applications,
+    /// or a single Application.
     pub key: ObjectKey,
-    /// Of a project: where they come from, as URLs are compared. Two repositories never wait for each other, nor do two charts,
-    /// or two lists of sources.
+    /// For a project, the normalized repository URL of the Applications. Different repositories, charts or lists of
+    /// sources never wait for each other.
     pub repository: String,
 }
 
@@ -28,7 +29,7 @@ impl From<ObjectKey> for Owner {
 }
 
 impl Owner {
-    /// Whether a Rollout is one of its own.
+    /// Returns whether a Rollout belongs to this owner.
     #[must_use]
     pub fn has(&self, gates: Option<&GatesRecord>, rollout: &RolloutRecord) -> bool {
         let (spec, kind) = (&rollout.spec, self.key.kind.info().name);
@@ -37,7 +38,8 @@ impl Owner {
     }
 }
 
-/// What an Application says of where it belongs, read without the rest of it: there are thousands.
+/// The few fields of an Application that determine its owner. Parsing only these is faster for thousands of
+/// Applications.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Application {
@@ -57,18 +59,18 @@ struct Spec {
 struct Source {
     #[serde(rename = "repoURL")]
     repo_url: String,
-    /// Of a Helm repository.
+    /// The chart name, if the source is a Helm repository.
     chart: String,
     target_revision: Option<String>,
 }
 
-/// Where an Application belongs, by its own words.
+/// The project, repository and target revision that an Application's spec names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) project: String,
-    /// As URLs are compared; with the chart, since each has versions of its own.
+    /// The normalized repository URL. It includes the chart name, because each chart has its own versions.
     repository: String,
-    /// The branch, tag or commit that it follows.
+    /// The branch, tag or commit that the Application follows.
     pub(super) reference: String,
 }
 
@@ -93,14 +95,14 @@ impl Origin {
         }
     }
 
-    /// The project, for what people write into it from this repository.
+    /// Returns the owner that the standalone Applications of this project and repository share.
     pub(crate) fn owner(self) -> Owner {
         Owner { key: ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, self.project), repository: self.repository }
     }
 }
 
 impl State {
-    /// All Applications of an owner.
+    /// Returns all Applications of an owner.
     pub(crate) fn members_of(&self, owner: &Owner) -> Vec<NamespacedName> {
         let key = &owner.key;
         if key.kind == Kind::AppProject {
@@ -119,14 +121,16 @@ impl State {
         own.filter(|(_, record)| record.owners.contains(&set.uid)).map(|(key, _)| key.name.clone()).collect()
     }
 
-    /// Where an Application belongs, while it is there.
+    /// Returns the project, repository and target revision of an Application, if it exists.
     pub(crate) fn origin(&self, application: &NamespacedName) -> Option<Origin> {
         self.object(&ObjectKey::application(application)).map(|record| Origin::of(record))
     }
 }
 
-/// Whether an Application on a cluster is released with others of its project: nobody but people made it. One that makes Applications is
-/// released alone, since it is healthy only when they are, and they may wait for their steps.
+/// Returns whether an Application shares Rollouts with the other standalone Applications of its project.
+///
+/// Generated Applications do not. Neither does an app-of-apps Application, because it is healthy only when its children
+/// are, and they may be waiting for their steps.
 pub(crate) fn is_shared(application: &ObjectRecord, cluster: &str) -> bool {
     application.owners.is_empty() && cluster != app_of_apps::CLUSTER
 }

@@ -1,4 +1,4 @@
-//! Plans that are too large for one command, and what a Rollout knows of its members.
+//! The records of plans that are too large for one command, and the states of a Rollout's members.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,21 @@ use windlass_protocol::{ids::NamespacedName, time::Millis};
 use super::{MemberState, State};
 use crate::command::Planned;
 
-/// A plan in parts: staged, then carried out one part after the other.
+/// A plan that is staged in parts and then carried out one part at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanRecord {
     /// `state.now` when its last part was staged.
     pub staged_at: Millis,
-    /// The Rollout of those whose digest changes, once the plan is activated; `None` where nothing does.
+    /// The Rollout for the Applications whose bundle changes. `None` before activation, or if no bundle changes.
     pub rollout: Option<NamespacedName>,
-    /// Number of parts; known once the plan is activated.
+    /// The number of parts, which is set on activation.
     pub parts: u32,
-    /// The part that is carried out next; `None` until the plan is activated.
+    /// The next part to carry out, or `None` before activation.
     pub next: Option<u32>,
 }
 
-/// Where the members of a Rollout stand, and how many stand where: thousands report one after the other, so neither a change nor
-/// a count may look at all of them.
+/// The state of each Rollout member that has an outcome, with a count for each state. Thousands of members report one
+/// by one, so neither updating nor counting may iterate over all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     states: RedBlackTreeMapSync<NamespacedName, MemberState>,
@@ -31,36 +31,36 @@ pub struct Members {
 }
 
 impl Members {
-    /// Where one member stands; `None` while it is in flight.
+    /// Returns the state of a member, or `None` if it has no outcome yet.
     #[must_use]
     pub fn get(&self, application: &NamespacedName) -> Option<MemberState> {
         self.states.get(application).copied()
     }
 
-    /// All that are not in flight, by Application.
+    /// Returns the members that have an outcome, sorted by Application name.
     pub fn iter(&self) -> impl Iterator<Item = (&NamespacedName, MemberState)> {
         self.states.iter().map(|(name, state)| (name, *state))
     }
 
-    /// How many are not in flight.
+    /// Returns the number of members that have an outcome.
     #[must_use]
     pub fn len(&self) -> usize {
         self.states.size()
     }
 
-    /// Whether all are in flight.
+    /// Returns whether no member has an outcome yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.states.is_empty()
     }
 
-    /// How many stand so.
+    /// Returns the number of members in `state`.
     #[must_use]
     pub fn count(&self, state: MemberState) -> usize {
         self.counts.get(&state).copied().unwrap_or_default()
     }
 
-    /// The member is on its way again.
+    /// Clears the outcome of a member, which is then in progress again.
     pub(crate) fn remove(&mut self, application: &NamespacedName) {
         if let Some(count) = self.get(application).and_then(|before| self.counts.get_mut(&before)) {
             *count = count.saturating_sub(1);
@@ -92,12 +92,12 @@ impl<'de> Deserialize<'de> for Members {
 }
 
 impl State {
-    /// Plans in parts that are staged or being carried out, by uid of their Rollout.
+    /// Returns the plans that are staged or in progress, with the UIDs of their Rollouts.
     pub fn plans(&self) -> impl Iterator<Item = (&String, &PlanRecord)> {
         self.plans.iter().map(|(uid, record)| (uid, &**record))
     }
 
-    /// One part of a plan, until it is carried out.
+    /// Returns one part of a plan, if it has not been carried out yet.
     #[must_use]
     pub fn staged(&self, plan: &str, part: u32) -> Option<&[Planned]> {
         self.staged.get(&(plan.to_owned(), part)).map(|changes| changes.as_slice())

@@ -1,4 +1,5 @@
-//! Candidates that are not to be released again.
+//! Quarantined bundles, which are not deployed automatically because they were rolled back or their Rollout was
+//! aborted.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
@@ -9,42 +10,46 @@ use windlass_protocol::{
 
 use super::{BY_ROLLOUT, GatesRecord, ObjectKey, State};
 
-/// Why a candidate is not released for its owner, until a person lifts it or, but for a failure, the owner has another one. The
-/// candidate itself is in the key: the digest of a bundle.
+/// The reason why a bundle is not deployed to an Application. The bundle's digest is in the map key.
+///
+/// The quarantine lasts until a user lifts it or, unless a Rollout failed on this bundle, until the Application has a
+/// new target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineRecord {
-    /// uid of the owner.
+    /// The UID of the Application.
     pub uid: String,
-    /// Commit that the candidate came from.
+    /// The commit that the bundle was rendered from.
     pub revision: String,
-    /// Who took it back: `admin`.
+    /// The user who rolled the bundle back, or `rollout NAMESPACE/NAME` if a Rollout did.
     pub by: String,
-    /// Wall time.
+    /// The wall-clock time at which the quarantine began.
     pub at: Millis,
-    /// It never ran there: a person had ended the Rollout before.
+    /// Whether the bundle was never deployed to this Application, because a user aborted the Rollout first.
     pub is_left_out: bool,
-    /// What went back, where this is a newer candidate that still has what was changed there.
+    /// The bundle that was rolled back, if this one is newer and still contains its changes.
     pub repeats: Option<BundleRef>,
-    /// It has only a part of that: nothing holds it, but one member has to prove it before others get it.
+    /// Whether this bundle contains only some of the failed changes. It is then not blocked, but one Application must
+    /// verify it before the rest get it.
     pub is_partial: bool,
-    /// Nobody has looked yet how much of that it has.
+    /// Whether the leader has yet to compare this bundle with the failed one.
     pub is_uncompared: bool,
 }
 
 impl QuarantineRecord {
-    /// What a Rollout went back from, if one did; `candidate` is what is held.
+    /// Returns the bundle that a Rollout rolled back, if that is the cause of the quarantine. `candidate` is the
+    /// quarantined bundle.
     #[must_use]
     pub fn failed<'a>(&'a self, candidate: &'a BundleRef) -> Option<&'a BundleRef> {
         (self.rollout().is_some() && !self.is_left_out).then(|| self.repeats.as_ref().unwrap_or(candidate))
     }
 
-    /// Whether a Rollout went back from this very candidate.
+    /// Returns whether a Rollout rolled back exactly this bundle.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         self.by.starts_with(BY_ROLLOUT) && !self.is_left_out && self.repeats.is_none()
     }
 
-    /// The Rollout that went back from the candidate, or was ended before it came; `None` where a person did.
+    /// Returns the Rollout whose rollback or abort caused the quarantine, or `None` after a manual rollback.
     #[must_use]
     pub fn rollout(&self) -> Option<NamespacedName> {
         let (namespace, name) = self.by.strip_prefix(BY_ROLLOUT)?.split_once('/')?;
@@ -53,29 +58,29 @@ impl QuarantineRecord {
 }
 
 impl State {
-    /// Why a candidate is not released for its owner, if that is so.
+    /// Returns the quarantine record that blocks the bundle `candidate` for an Application, if there is one.
     #[must_use]
     pub fn quarantine(&self, owner: &ObjectKey, candidate: &Digest) -> Option<&QuarantineRecord> {
         self.objection(owner, candidate).filter(|held| !held.is_partial)
     }
 
-    /// What there is against a candidate, be it held or not.
+    /// Returns the quarantine record of a bundle, including a partial one that does not block it.
     pub(crate) fn objection(&self, owner: &ObjectKey, candidate: &Digest) -> Option<&QuarantineRecord> {
         self.quarantined.get(&(owner.clone(), *candidate)).map(|record| &**record)
     }
 
-    /// Candidates that are yet to be compared with what failed before them.
+    /// Returns the bundles that have yet to be compared with an earlier failed change.
     pub(crate) fn uncompared(&self) -> impl Iterator<Item = (&NamespacedName, Digest, &QuarantineRecord)> {
         let open = self.quarantined.iter().filter(|(_, held)| held.is_uncompared);
         open.map(|((owner, candidate), held)| (&owner.name, *candidate, &**held))
     }
 
-    /// Whether the target of an Application still has a part of what others went back from.
+    /// Returns whether an Application's target contains part of a change that was rolled back.
     pub(crate) fn is_suspect(&self, application: &NamespacedName) -> bool {
         self.objection_to_target(application).is_some_and(|it| it.is_partial)
     }
 
-    /// Whether nobody has looked yet how much of a failure the target of an Application has.
+    /// Returns whether an Application's target has yet to be compared with an earlier failed change.
     pub(crate) fn is_uncompared(&self, application: &NamespacedName) -> bool {
         self.objection_to_target(application).is_some_and(|it| it.is_uncompared)
     }
@@ -85,7 +90,8 @@ impl State {
         self.objection(&ObjectKey::application(application), &target.digest)
     }
 
-    /// Whether the Rollout that holds back the target of an Application would release it again. Asked for thousands: one member is enough.
+    /// Returns whether retrying the Rollout that quarantined an Application's target would deploy it. Only this one
+    /// member is examined, because the function is called for thousands of Applications.
     pub(crate) fn may_retry(&self, application: &NamespacedName, held: &QuarantineRecord) -> bool {
         let Some(name) = held.rollout() else { return false };
         let has_ended = self.gates(&name).is_some_and(GatesRecord::is_at_rest);

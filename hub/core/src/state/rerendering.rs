@@ -13,14 +13,15 @@ use windlass_protocol::{
 
 use super::State;
 
-/// The record of an Application whose target is outdated or held. Other Applications have none.
+/// The record of an Application whose target was rendered by an earlier version, or was changed only by an upgrade.
+/// Other Applications have none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenderingRecord {
     /// uid of the Application.
     pub uid: String,
     /// The state version at which the target was rendered.
     pub version: u32,
-    /// The bundle that is not released automatically.
+    /// The bundle that is not deployed automatically, because only an upgrade changed it.
     pub held: Option<Digest>,
 }
 
@@ -45,7 +46,7 @@ impl State {
         self.renderings.get(application).map(|record| &**record).filter(|record| record.uid == uid)
     }
 
-    /// Returns whether a bundle must not be released automatically when it becomes the target.
+    /// Returns whether a bundle must not be deployed automatically when it becomes the target.
     pub(crate) fn is_held_rendering(&self, application: &NamespacedName, uid: &str, bundle: &Digest) -> bool {
         self.rendering(application, uid).is_some_and(|record| record.held == Some(*bundle))
     }

@@ -22,7 +22,7 @@ impl State {
         }
     }
 
-    /// Returns the response to the probe of a standby with this key.
+    /// Returns the response for a standby agent with this key that asks whether the cluster has an active agent.
     #[must_use]
     pub fn probe(&self, cluster: &str, key: &Digest) -> Dismissal {
         let Some(record) = self.cluster(cluster) else { return Dismissal::Removed };

@@ -1,4 +1,5 @@
-//! What the state remembers of Applications that ApplicationSets took away: for the budget, and to bring them back.
+//! Records the Applications that ApplicationSets have deleted, to enforce the deletion budget and to allow restoring
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +8,21 @@ use windlass_protocol::time::Millis;
 
 use super::AssignmentRecord;
 
-/// The time over which a set's deletions are summed, and for which what was deleted can be brought back.
+/// The period over which an ApplicationSet's deletions count toward its budget, and during which they can be undone.
 pub const WITHDRAWAL_MEMORY: Millis = Millis::from_secs(86_400);
-/// Deletions are counted per hour: a bounded record, at the price of a window that is up to one hour longer.
+/// One hour in milliseconds. Counting deletions per hour bounds the record's size, but lengthens the period by up to an
+/// hour.
 const HOUR: u64 = 3_600_000;
 
-/// How much an ApplicationSet has taken away without anybody's approval.
+/// The number of Applications that an ApplicationSet has deleted or moved without approval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetRecord {
-    /// Number of Applications, by hour of `state.now`.
+    /// The number of Applications for each hour of `state.now`.
     pub withdrawn: BTreeMap<u64, u64>,
 }
 
 impl SetRecord {
-    /// Sum of the last [`WITHDRAWAL_MEMORY`].
+    /// Returns the total for the last [`WITHDRAWAL_MEMORY`].
     #[must_use]
     pub fn spent(&self, now: Millis) -> u64 {
         let from = now.0.saturating_sub(WITHDRAWAL_MEMORY.0) / HOUR;
@@ -33,7 +35,7 @@ impl SetRecord {
         *self.withdrawn.entry(now.0 / HOUR).or_default() += count;
     }
 
-    /// One that was taken away at `at` is back.
+    /// Subtracts one deletion made at `at`, because the Application was restored.
     pub(crate) fn refund(&mut self, at: Millis) {
         if let Some(count) = self.withdrawn.get_mut(&(at.0 / HOUR)) {
             *count = count.saturating_sub(1);
@@ -42,20 +44,21 @@ impl SetRecord {
     }
 }
 
-/// An Application that its set took away, as it was.
+/// A copy of an Application from just before its ApplicationSet deleted it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WithdrawnRecord {
     /// uid of the ApplicationSet.
     pub set: String,
     /// uid of the Application.
     pub uid: String,
-    /// `state.now` when it was taken away.
+    /// `state.now` at the deletion.
     pub at: Millis,
-    /// `state.now` at which its resources go; `None` once they may.
+    /// `state.now` at which the undelete period ends and the resources are deleted. `None` if the period has ended or
+    /// there was none.
     pub held_until: Option<Millis>,
-    /// It counts in the set's budget.
+    /// Whether the deletion counts toward the ApplicationSet's deletion budget.
     pub counted: bool,
     pub body: String,
-    /// What it ran, and where.
+    /// The Application's last assignment, with its cluster and bundles.
     pub assignment: Option<Box<AssignmentRecord>>,
 }

@@ -1,11 +1,11 @@
-//! Clusters that nothing is heard of.
+//! The record of a cluster whose heartbeat timeout has expired.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::time::Millis;
 
-/// A cluster whose agent has said nothing for so long that what it reported last is no news any more.
+/// A cluster whose agent has been disconnected for so long that its last reports are considered stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SilenceRecord {
-    /// Wall time of its last word.
+    /// The wall-clock time of the last contact with the agent.
     pub since: Millis,
 }

@@ -1,39 +1,40 @@
-//! What the state remembers of commits: where the newest one gives an Application nothing new, or nothing at all, and what commits
-//! released bundles came from.
+//! Records the commits that an assignment's target does not identify: those that rendered nothing new, and those whose
+//! bundle was replaced.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::message::BundleRef;
 
-/// Bundles of one Application that were replaced before anybody heard what became of them; reports about older ones name no commit.
+/// The maximum number of replaced bundles that are remembered for one Application. Reports about older bundles are
+/// shown without a commit.
 const REPLACED_MAX: usize = 5;
 
-/// The newest commit that was tried for an Application, where its target does not tell.
+/// The newest commit that was rendered for an Application, kept only if it did not produce a new target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriedRecord {
     /// uid of the Application.
     pub uid: String,
-    /// The commit; empty where the source names none.
+    /// The commit, or empty if the source could not be resolved to one.
     pub revision: String,
-    /// What came of it.
+    /// The result of rendering the commit.
     pub outcome: TriedOutcome,
 }
 
-/// What a commit gave.
+/// The reason why a commit did not produce a new target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TriedOutcome {
-    /// The manifests of the target, which an earlier commit gave first.
+    /// The commit renders the same manifests as the current target.
     Same,
-    /// No manifests: the conditions say why.
+    /// The commit could not be rendered. The Application's conditions give the reason.
     Failed,
 }
 
-/// Bundles that were released to an Application's cluster and replaced by others before a receipt spoke of them: an agent that was
-/// away may have deployed one, and history names its commit.
+/// The bundles of an Application that were replaced before its agent verified them. A disconnected agent may have
+/// deployed one, and the sync history needs its commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedRecord {
     /// uid of the Application.
     pub uid: String,
-    /// The newest last.
+    /// The replaced bundles, oldest first.
     pub bundles: Vec<BundleRef>,
 }
 

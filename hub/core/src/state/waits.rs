@@ -1,4 +1,6 @@
-//! What a Rollout does or waits for, in words, with the commands that end a waiting.
+//! Builds the message that describes what a Rollout is doing or waiting for, with the commands that unblock it.
+//!
+//! `apply` stores these messages, so their text must not change. [`crate::wording`] translates them when they are read.
 
 use std::fmt;
 
@@ -14,24 +16,24 @@ use windlass_protocol::{
 use super::{AssignmentRecord, GatesRecord, MemberState, Meta, RolloutRecord, Stage, State};
 use crate::gating::{Opening, StepRules};
 
-/// How a complaint about a sync begins.
+/// The prefix of the failure message of an Application whose sync has failed. Other code matches on it.
 pub(crate) const SYNC_FAILED: &str = "its sync failed";
 
-/// Something that is said of a Rollout or of one of its members.
+/// A status message about a Rollout or one of its Applications, with suggested commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Wait {
     pub why: String,
-    /// What a person can do; nothing where it ends by itself, or is over.
+    /// The commands that a user can run to proceed. Empty if no action is needed or possible.
     pub ways: Vec<Way>,
-    /// When it ends by itself, in RFC 3339; empty where nobody knows.
+    /// The time, in RFC 3339, at which the wait ends automatically. Empty if unknown.
     pub until: String,
 }
 
-/// A command for a person.
+/// A command that a message suggests to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Way {
     pub command: String,
-    /// What it brings about; empty where that is plain.
+    /// A description of what the command does. Empty if that is obvious.
     pub effect: &'static str,
 }
 
@@ -40,14 +42,14 @@ impl Wait {
         Self { why: why.into(), ..Self::default() }
     }
 
-    /// Says when it ends by itself.
+    /// Sets the time at which the wait ends automatically.
     #[must_use]
     pub(crate) fn until(mut self, at: Millis) -> Self {
         self.until = at.rfc3339();
         self
     }
 
-    /// Says something else, too.
+    /// Appends the message and the suggested commands of `other`.
     #[must_use]
     pub fn and(mut self, other: &Self) -> Self {
         let between = if self.why.is_empty() || other.why.is_empty() { "" } else { "; " };
@@ -57,7 +59,7 @@ impl Wait {
         self
     }
 
-    /// Names a command that ends it.
+    /// Adds a suggested command.
     #[must_use]
     pub(crate) fn or(mut self, command: String, effect: &'static str) -> Self {
         self.ways.push(Way { command, effect });
@@ -77,8 +79,8 @@ impl fmt::Display for Wait {
 }
 
 impl State {
-    /// What a Rollout does or waits for; nothing for one that follows no policy. Only commands are named that would do now what is said of
-    /// them.
+    /// Returns what a gated Rollout is doing or waiting for, or an empty message for a Rollout without gates. It
+    /// suggests only commands that would currently have the described effect.
     #[must_use]
     pub fn wait(&self, name: &NamespacedName) -> Wait {
         let Some((gates, rollout)) = self.gates(name).zip(self.rollout(name)) else { return Wait::default() };
@@ -92,7 +94,8 @@ impl State {
         }
     }
 
-    /// Names who was given something and has not applied it, as behind a sync window: a pause or an abort does not call that back.
+    /// Returns a message suffix that names the updated Applications whose agents have not applied the change yet, for
+    /// example because of a sync window. Pausing or aborting does not cancel those updates.
     pub(crate) fn yet_to_apply(&self, gates: &GatesRecord) -> String {
         let is_behind = |record: &AssignmentRecord| {
             record.receipt.as_ref().and_then(|it| it.applied) != record.released.as_ref().map(|it| it.digest)
@@ -157,7 +160,7 @@ impl State {
         }
     }
 
-    /// Whether a member that nobody reaches has not said that it went back.
+    /// Returns whether an unreachable member may still run the change, because it has not reported its rollback.
     pub(crate) fn may_have_change(&self, rollout: &RolloutRecord, member: &RolloutMember) -> bool {
         let is_unsure = |record: &AssignmentRecord| {
             record.receipt.as_ref().is_some_and(|it| it.ordinal != record.ordinal || it.applied == Some(member.digest))
@@ -166,7 +169,7 @@ impl State {
             && self.assignment(&member.application).is_some_and(|record| is_unsure(record))
     }
 
-    /// Whether a member has the change although its Rollout went back, and no other one has brought it.
+    /// Returns whether a user has manually synced the change to a member although the Rollout was rolled back.
     pub(crate) fn is_overridden(&self, name: &NamespacedName, member: &RolloutMember) -> bool {
         let is_back = self.gates(name).is_some_and(|gates| matches!(gates.stage, Stage::RolledBack | Stage::Stranded));
         let is_its = |digest: Option<Digest>| digest == Some(member.digest);
@@ -183,7 +186,7 @@ impl State {
             })
     }
 
-    /// The commit that a member has from before its Rollout, where the one that brought it was never completed.
+    /// Returns the commit that a member still runs from an earlier Rollout which was superseded before it completed.
     pub(crate) fn unproven_commit(&self, member: &RolloutMember) -> Option<&str> {
         let record = self.assignment(&member.application)?;
         let (released, good) = record.released.as_ref().zip(record.last_good.as_ref())?;
@@ -192,7 +195,7 @@ impl State {
             .then_some(released.revision.as_str())
     }
 
-    /// What a step waits for whose members are being released.
+    /// Returns what the current step is waiting for while it updates its Applications.
     fn wait_of_step(
         &self,
         name: &NamespacedName,
@@ -233,7 +236,7 @@ impl State {
 }
 
 impl GatesRecord {
-    /// The members that have to be healthy, for people.
+    /// Returns the first Application that the step is waiting for and the number of others, for a message.
     fn unhealthy(&self) -> Option<String> {
         let first = self.open.keys().next()?;
         Some(match self.open.size() {
@@ -251,19 +254,19 @@ impl GatesRecord {
         }
     }
 
-    /// Wall time at which the soak of the current step ends, if nothing happens.
+    /// Returns the wall-clock time at which the current step's soak ends, unless it is interrupted.
     #[must_use]
     pub fn soaks_until(&self, soak: Millis, meta: &Meta) -> Millis {
         meta.wall.plus(self.calm_since.plus(soak).since(meta.now))
     }
 
-    /// The first member of the current step that nobody has released.
+    /// Returns the next Application of the current step that has not been updated.
     fn undecided<'a>(&self, rollout: &'a RolloutRecord) -> Option<&'a NamespacedName> {
         Some(&rollout.spec.steps.get(rollout.step)?.members.get(self.next)?.application)
     }
 }
 
-/// The first of some members, and how many follow.
+/// Formats Applications as "NAME" or "NAME and N more", or returns `None` if there are none.
 fn some<'a>(mut members: impl Iterator<Item = &'a NamespacedName>) -> Option<String> {
     let first = members.next()?;
     Some(match members.count() {
@@ -280,7 +283,8 @@ fn opens(opening: &Opening) -> String {
     }
 }
 
-/// What an agent says of a member that has no proof: of its sync, if that has failed or is what holds it, else of its resources.
+/// Returns why an Application is not verified: the state of its sync if that has failed or is unfinished, or else its
+/// health.
 pub(crate) fn complaint(receipt: &AssignmentReceipt, released: Option<Digest>) -> String {
     let operation = receipt.operation.as_ref().filter(|_| has_sync_failed(receipt, released));
     if let Some(operation) = operation {
@@ -305,14 +309,14 @@ fn running(receipt: &AssignmentReceipt, released: Option<Digest>) -> Option<&Ope
     receipt.operation.as_ref().filter(|it| Some(it.bundle) == released && it.phase == OperationPhase::Running)
 }
 
-/// Whether the sync of what was released waits for a person's consent to a deletion.
+/// Returns whether the sync of the deployed bundle is waiting for a user to confirm pruning.
 pub(crate) fn awaits_consent(record: &AssignmentRecord) -> bool {
     let released = record.released.as_ref().map(|bundle| bundle.digest);
     let operation = record.receipt.as_ref().and_then(|receipt| running(receipt, released));
     operation.is_some_and(|operation| operation.message.starts_with(CONSENT_AWAITED))
 }
 
-/// Whether the sync of what was released has failed for good.
+/// Returns whether the sync of the bundle `released` has failed and will not be retried by the agent.
 pub(crate) fn has_sync_failed(receipt: &AssignmentReceipt, released: Option<Digest>) -> bool {
     receipt.operation.as_ref().is_some_and(|operation| {
         Some(operation.bundle) == released && matches!(operation.phase, OperationPhase::Failed | OperationPhase::Error)

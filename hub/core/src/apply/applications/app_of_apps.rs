@@ -1,4 +1,5 @@
-//! Applications that the hub syncs itself: what must outlive a leader, and the part of them that an agent runs.
+//! Commands for app-of-apps Applications, which the hub syncs itself. They store the sync progress for the next leader,
+//! and the subset of resources that an agent deploys.
 
 use std::sync::Arc;
 
@@ -17,11 +18,11 @@ use crate::{
     state::{AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, is_proven},
 };
 
-/// Bytes of one resume point: an inventory of thousands of objects.
+/// The maximum size of an Application's saved sync progress, which can include an inventory of thousands of resources.
 const RESUME_BYTES_MAX: usize = 768 * 1024;
 
 impl Transaction {
-    /// The hub stands for a cluster as soon as something is assigned to it.
+    /// Creates the cluster record that represents the hub itself, when the first Application is assigned to the hub.
     pub(in crate::apply) fn know_hub_cluster(&mut self, cluster: &str) {
         if cluster == app_of_apps::CLUSTER && self.state.cluster(cluster).is_none() {
             self.state.clusters.insert_mut(cluster.to_owned(), Arc::new(ClusterRecord::default()));
@@ -77,7 +78,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// What is remembered of an Application that the hub syncs, or ends; only the newest leader may change it.
+    /// Returns the record of an Application that the hub is syncing or deleting. Rejects the command if it comes from a
+    /// former leader.
     fn own_record(
         &self,
         application: &NamespacedName,
@@ -106,7 +108,7 @@ impl Transaction {
         self.state.parents.insert_mut(application.clone(), Arc::new(record));
     }
 
-    /// Whether an assignment is this very Application's on `in-cluster`, whose API the hub shares.
+    /// Returns whether `record` assigns the Application in `change` to the `in-cluster` destination.
     pub(in crate::apply) fn is_in_cluster(&self, change: &TargetChange, record: &AssignmentRecord) -> bool {
         let Some(cluster) = self.state.cluster(&record.cluster).filter(|_| record.uid == change.uid) else {
             return false;
@@ -120,7 +122,8 @@ impl Transaction {
         cluster.name == IN_CLUSTER_NAME || object.is_some_and(claims)
     }
 
-    /// An assignment moves from the agent of `in-cluster` to the hub: the agent keeps what it runs until it is told otherwise.
+    /// Moves an assignment from the `in-cluster` agent to the hub. The agent keeps its resources until it gets a new
+    /// bundle for them.
     pub(in crate::apply) fn take_over(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
         self.supersede_member(application, record);
         self.state.remove_assignment(application);
@@ -128,7 +131,7 @@ impl Transaction {
         self.put_parent(application, ParentRecord { uid: record.uid.clone(), resume: String::new(), part: Some(part) });
     }
 
-    /// The agent's part of an Application ends with the whole.
+    /// Ends the agent's share of an app-of-apps Application, when the Application's own assignment ends.
     pub(in crate::apply) fn end_part(&mut self, application: &NamespacedName, cascade: Cascade) {
         let Some(record) = self.state.parent(application).cloned() else { return };
         let Some(part) = &record.part else { return };
@@ -136,14 +139,14 @@ impl Transaction {
         self.put_parent(application, ParentRecord { part: None, ..(*record).clone() });
     }
 
-    /// The cluster of an agent's part is gone.
+    /// Drops the agent's share of an app-of-apps Application, because the agent's cluster was removed.
     pub(in crate::apply) fn forget_part(&mut self, application: &NamespacedName) {
         if let Some(record) = self.state.parent(application).cloned() {
             self.put_parent(application, ParentRecord { part: None, ..(*record).clone() });
         }
     }
 
-    /// A receipt about the agent's part of an Application that the hub syncs.
+    /// Stores a status report about the resources that an agent deploys for an app-of-apps Application.
     pub(in crate::apply) fn part_receipt(&mut self, cluster: &str, receipt: &AssignmentReceipt) {
         let application = &receipt.application;
         let Some(record) = self.state.parent(application).cloned() else { return };

@@ -1,5 +1,7 @@
-//! Assignments: what each cluster should run, how it changes, and how it ends. Absence is never deletion: only a tombstone,
-//! made here, ends an assignment on its cluster.
+//! Creates, updates and ends assignments, which define what each cluster should run.
+//!
+//! An agent never treats a missing assignment as a deletion. Only a tombstone, created here, ends an assignment on its
+//! cluster.
 
 use std::sync::Arc;
 
@@ -20,14 +22,14 @@ use crate::{
     status::{self, operation::Reported},
 };
 
-/// Assignments of one cluster: an agent holds all of them in memory.
+/// The maximum number of Applications on one cluster. An agent keeps all of its assignments in memory.
 const ASSIGNMENTS_PER_CLUSTER_MAX: usize = 1_000;
 
-/// An assignment on its way to another content.
+/// An updated assignment that has not been stored yet.
 pub(in crate::apply) struct Draft {
     before: Option<Arc<AssignmentRecord>>,
     pub(in crate::apply) record: AssignmentRecord,
-    /// Its target has another digest.
+    /// Whether the digest of the target has changed.
     pub(in crate::apply) is_new: bool,
 }
 
@@ -48,7 +50,8 @@ impl Transaction {
                 change.application.namespace.as_str(),
                 change.application.name.as_str(),
             );
-            // A planner may be behind: what it says about another object of the same name, or one that goes, is void.
+            // The planner may have read an older state, so ignore changes for an Application that was recreated or is
+            // being deleted.
             let current = self.state.object(&key).is_some_and(|record| record.uid == change.uid && !record.deleting);
             if !current {
                 continue;
@@ -65,7 +68,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Takes over what the planner found; says whether the target digest changed.
+    /// Stores the planner's result for one Application, and returns whether the target digest changed.
     fn target(&mut self, change: &TargetChange) -> Result<bool, Rejection> {
         let Some(draft) = self.draft(change)? else { return Ok(false) };
         let is_new = draft.is_new;
@@ -73,7 +76,8 @@ impl Transaction {
         Ok(is_new)
     }
 
-    /// The assignment as the planner wants it; `None` where there is no cluster for it.
+    /// Returns the assignment with the planner's change applied, or `None` if the destination is not a registered
+    /// cluster.
     pub(in crate::apply) fn draft(&mut self, change: &TargetChange) -> Result<Option<Draft>, Rejection> {
         let Some(cluster) = &change.cluster else { return Ok(None) };
         self.know_hub_cluster(cluster);
@@ -86,7 +90,7 @@ impl Transaction {
             Some(record) if moved && cluster == app_of_apps::CLUSTER && self.is_in_cluster(change, record) => {
                 self.take_over(&change.application, record);
             }
-            // As Argo CD: what a former destination runs stays there, without an owner.
+            // As in Argo CD, resources on the previous destination are orphaned, not deleted.
             Some(_) if moved => self.end_assignment(&change.application, Cascade::Orphan),
             _ => {}
         }
@@ -105,13 +109,13 @@ impl Transaction {
         let approval = std::mem::replace(&mut record.policy, change.policy.clone()).prune_approval;
         record.namespace.clone_from(&change.namespace);
         record.tracking_name.clone_from(&change.tracking_name);
-        // The same bundle from a later commit is no change: its revision stays the one that made it.
+        // If a later commit renders the same bundle, the target keeps the revision that first produced it.
         let new_digest = change.target.as_ref().map(|bundle| bundle.digest);
         let is_new = new_digest.is_some() && new_digest != record.target.as_ref().map(|bundle| bundle.digest);
         if is_new {
             record.target.clone_from(&change.target);
         } else {
-            // It is for this target: another one that loses as much asks again.
+            // A prune approval applies to one target only. A new target needs its own approval.
             record.policy.prune_approval = approval;
         }
         Ok(Some(Draft { before, record, is_new }))
@@ -119,7 +123,7 @@ impl Transaction {
 
     pub(in crate::apply) fn keep_draft(&mut self, application: &NamespacedName, draft: Draft) {
         if draft.is_new {
-            // The target tells again.
+            // The new target now identifies the newest commit.
             self.state.tried.remove_mut(application);
             let before = draft.before.as_ref().and_then(|before| before.target.as_ref());
             self.hand_on_quarantine(application, before, &draft.record);
@@ -133,7 +137,7 @@ impl Transaction {
         }
     }
 
-    /// Stores an assignment and tells its agent.
+    /// Stores an assignment and notifies its agent.
     pub(in crate::apply) fn put_assignment(&mut self, application: &NamespacedName, mut record: AssignmentRecord) {
         let cluster = record.cluster.clone();
         record.changed_at = self.next_generation(&cluster);
@@ -141,13 +145,13 @@ impl Transaction {
         self.dirty_applications.insert(application.clone());
     }
 
-    /// Stores what the agent need not hear of.
+    /// Stores an assignment without notifying its agent.
     pub(in crate::apply) fn keep_assignment(&mut self, application: &NamespacedName, record: AssignmentRecord) {
         self.state.insert_assignment(application.clone(), record);
         self.dirty_applications.insert(application.clone());
     }
 
-    /// The agent that runs an Application, or a part of it, has to hear its rules anew.
+    /// Marks the agent that deploys an Application, or part of it, as needing updated rules.
     pub(in crate::apply) fn tell_rules(&mut self, application: &NamespacedName) {
         self.ruled.extend(self.state.on_agent(application).map(|record| record.cluster.clone()));
     }
@@ -162,7 +166,7 @@ impl Transaction {
         generation
     }
 
-    /// Ends an assignment by a tombstone for its agent.
+    /// Removes an assignment and creates a tombstone, which instructs the agent to delete or orphan the resources.
     pub(in crate::apply) fn end_assignment(&mut self, application: &NamespacedName, cascade: Cascade) {
         let Some(record) = self.state.assignment(application).cloned() else { return };
         self.state.remove_assignment(application);
@@ -179,7 +183,8 @@ impl Transaction {
             let tombstone = Tombstone { application: application.clone(), uid: record.uid.clone(), cascade };
             cluster.tombstones.insert(generation, tombstone);
             self.put_cluster(&record.cluster, cluster);
-            // An agent that loses its memory meanwhile must know what is protected, and which hooks there are.
+            // Keep the assignment, so that an agent that loses its local state still knows the hooks and the protected
+            // resources.
             if self.state.has(Feature::Endings) && cascade != Cascade::Orphan && record.cluster != app_of_apps::CLUSTER
             {
                 let key = (record.cluster.clone(), application.clone());
@@ -188,7 +193,7 @@ impl Transaction {
         }
     }
 
-    /// An Application began to be deleted.
+    /// Starts deleting an Application's resources, unless the Application is in its undelete period.
     pub(in crate::apply) fn begin_deletion(&mut self, application: &NamespacedName) {
         let key = ObjectKey::application(application);
         let Some(record) = self.state.object(&key).cloned() else { return };
@@ -199,7 +204,7 @@ impl Transaction {
         self.dirty_applications.insert(application.clone());
     }
 
-    /// An Application is gone.
+    /// Removes the records of an Application whose object has been deleted.
     pub(in crate::apply) fn forget_application(&mut self, application: &NamespacedName, uid: &str) {
         self.state.tried.remove_mut(application);
         self.state.replaced.remove_mut(application);
@@ -213,8 +218,8 @@ impl Transaction {
         }
     }
 
-    /// Somebody let an Application go whose end was under way (`--cascade=orphan`, or its finalizer taken off): what is still there
-    /// stays.
+    /// Changes a pending cascading deletion so that it orphans the remaining resources. This happens when a user
+    /// removes the finalizer or deletes again with `--cascade=orphan`.
     fn give_up_end(&mut self, application: &NamespacedName, uid: &str) {
         let is_left = |tombstone: &Tombstone| {
             tombstone.uid == uid && tombstone.application == *application && tombstone.cascade != Cascade::Orphan
@@ -234,7 +239,7 @@ impl Transaction {
         }
     }
 
-    /// The end of an Application on a cluster needs nothing any more.
+    /// Drops the copy of an assignment that was kept while a cluster deleted the Application's resources.
     pub(in crate::apply) fn forget_ending(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
         let key = (cluster.to_owned(), application.clone());
         if self.state.endings.get(&key).is_some_and(|record| record.uid == uid) {
@@ -250,7 +255,8 @@ impl Transaction {
         });
     }
 
-    /// Computes the status of an Application again, and finishes its deletion when nothing is left of it.
+    /// Recomputes the status of an Application, and completes its deletion once no cluster has resources left to
+    /// delete.
     pub(in crate::apply) fn settle_application(&mut self, application: &NamespacedName) {
         let key = ObjectKey::application(application);
         let Some(record) = self.state.object(&key).cloned() else { return };
@@ -284,7 +290,8 @@ impl Transaction {
             if let Some(last) =
                 reported.iter().rposition(is_answer).filter(|_| self.state.has(Feature::ShownOperations))
             {
-                // Who asked has to see the end; what the agent has begun by itself since is told with its next word.
+                // The user who requested the operation must see its result. A later automated sync is shown with the
+                // agent's next report.
                 reported.truncate(last + 1);
             }
             status::application(&mut value, &self.state.standing(application, &record.uid), &reported, self.wall);
@@ -295,7 +302,8 @@ impl Transaction {
         self.put(&key, value, record.sealed.clone());
     }
 
-    /// Whether a cluster still has to carry out the end of this Application, and whether its agent is connected.
+    /// Returns whether all agents that still have to process this Application's deletion are connected, or `None` if
+    /// there are no such agents.
     fn tombstone_holder(&self, application: &NamespacedName, uid: &str) -> Option<bool> {
         let holds = |tombstone: &Tombstone| tombstone.uid == uid && tombstone.application == *application;
         let clusters = self.state.clusters.iter();
@@ -325,7 +333,7 @@ fn new_assignment(change: &TargetChange, cluster: &str) -> AssignmentRecord {
     }
 }
 
-/// What the finalizers of a deleted Application ask for.
+/// Returns the deletion mode that the finalizers of a deleted Application specify.
 fn cascade(value: &Value) -> Cascade {
     let finalizers = manifest::finalizers(value);
     if finalizers.contains(&RESOURCES_FINALIZER_FOREGROUND) {

@@ -1,4 +1,4 @@
-//! What people ask of an Application: an operation, its end, or a fresh comparison.
+//! Commands that start or terminate a sync operation, or refresh an Application.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -19,9 +19,10 @@ use crate::{
     status::operation::{self, Begun},
 };
 
-/// Who proposes what planners found.
+/// The subject of the commands that the planner proposes.
 const HUB: &str = "hub";
-/// Operations that nobody asks for of one Application between two restores.
+/// The number of operation IDs that each epoch reserves per Application. It is far more than can be used between two
+/// restores.
 const RESTORE_OPERATIONS: u64 = 1 << 32;
 
 impl Transaction {
@@ -52,7 +53,7 @@ impl Transaction {
         if self.state.has(Feature::ShownOperations) {
             self.show_operation(application, uid, &record, &operation)?;
         } else if operation.terminate && unreported {
-            // Nothing that began could say that it ended.
+            // The agent has not started an operation, so it would never report the termination.
             let now = self.wall.rfc3339();
             self.edit_status(&key, |status| end(status, &now));
         }
@@ -62,7 +63,7 @@ impl Transaction {
             let bundle = operation.bundle.as_ref().or(record.released.as_ref());
             record.policy.prune_approval = bundle.map(|bundle| bundle.digest.to_string());
         }
-        // A step has decided that already.
+        // For a sync that a rollout step started, the step has already chosen the bundle.
         if !operation.sync_options.iter().any(|option| option == BY_STEP_OPTION) {
             self.decide_release(application, &mut record, &operation);
         }
@@ -71,7 +72,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// In one change of the object, so that nobody sees it without an operation and with the end of an earlier one.
+    /// Moves a requested operation into the Application's status. This is a single write, so that clients never see the
+    /// request gone while the status still shows the previous operation.
     fn show_operation(
         &mut self,
         application: &NamespacedName,
@@ -91,14 +93,15 @@ impl Transaction {
                 }
                 operation::ask(&mut status, asked, operation.id, &Begun::Waits(&waits), &now);
             } else if unreported || operation::is_unheard(&status) {
-                // No agent has begun anything that it could end.
+                // The agent has not started an operation, so it would never report the termination.
                 end(&mut status, &now);
             }
             json::set(value, &["status"], status);
         })
     }
 
-    /// Somebody takes an operation back that has not begun: who waits for it has to see its end.
+    /// Marks a pending operation as terminated when a write removes it from the Application, so that waiting clients
+    /// see a result. Returns whether it did so.
     pub(in crate::apply) fn take_back_operation(&self, key: &ObjectKey, old: &Value, new: &mut Value) -> bool {
         if key.kind != Kind::Application || !self.state.has(Feature::ShownOperations) {
             return false;
@@ -120,8 +123,8 @@ impl Transaction {
         true
     }
 
-    /// Numbers only grow, also where an Application has moved to another cluster or was refused something before it had one. A backup
-    /// does not know the newest, but agents do: each restore begins far above.
+    /// Returns the next operation ID of an Application. IDs keep increasing across moves to another cluster and across
+    /// rejected operations. After a restore they jump ahead, because agents have seen IDs that the backup lacks.
     fn next_operation(&self, application: &NamespacedName, record: Option<&AssignmentRecord>) -> OperationId {
         let last = record.map(|record| record.last_operation).unwrap_or_default();
         if !self.state.has(Feature::LastingOperationNumbers) {
@@ -199,7 +202,8 @@ impl Transaction {
     }
 }
 
-/// An ApplicationSet writes what it read a moment ago: what people asked for meanwhile stays.
+/// Copies the pending operation and refresh request from `old` to `new`. An ApplicationSet writes a copy that it read
+/// earlier, which must not undo a user's request.
 fn keep_asked(old: &Value, new: &mut Value) {
     for path in [&["operation"][..], &["metadata", "annotations", REFRESH_ANNOTATION]] {
         match json::at(old, path) {
@@ -209,7 +213,7 @@ fn keep_asked(old: &Value, new: &mut Value) {
     }
 }
 
-/// The operation that a status shows ended before it began.
+/// Marks the operation in a status as terminated before it started.
 fn end(status: &mut Value, now: &str) {
     let mut status = ApplicationStatusMut::new(status);
     status.set_operation_phase(OperationPhase::Failed);

@@ -1,4 +1,5 @@
-//! Plans of any size: made visible at once, carried out in parts that hold up nobody.
+//! Applies plans of any size. A plan becomes visible at once, and is carried out in small parts so that it does not
+//! block other commands.
 //!
 //! ```text
 //! Stage ─► Stage ─► … ─► Activate ─► Proceed ─► Proceed ─► …
@@ -26,15 +27,17 @@ use crate::{
     state::{MemberState, ObjectKey, PlanRecord},
 };
 
-/// Members of one Rollout: the design point of one ApplicationSet on every cluster.
+/// The maximum number of Applications in one Rollout. It allows one ApplicationSet to cover the largest supported
+/// fleet.
 pub const ROLLOUT_MEMBERS_MAX: usize = 10_000;
 pub const PLAN_PARTS_MAX: u32 = 1_000;
-/// Plans that are staged or carried out at a time.
+/// The maximum number of plans that can be staged or in progress at the same time.
 const PLANS_MAX: usize = 100;
-/// What nobody activates for so long, has lost its planner: to render a whole fleet may take many minutes.
+/// The time after which a staged plan that was never activated is discarded. It is long, because rendering a whole
+/// fleet can take many minutes.
 const STAGED_MAX: Millis = Millis::from_secs(3_600);
 
-/// A plan that takes effect.
+/// The arguments of the command that activates a plan.
 pub(in crate::apply) struct Activation<'a> {
     pub(in crate::apply) rollout: &'a NamespacedName,
     pub(in crate::apply) uid: &'a str,
@@ -76,7 +79,7 @@ impl Transaction {
         let revision = all.clone().find_map(revision).unwrap_or_default();
         let mut members = Vec::new();
         for planned in all {
-            // Members of a gated Rollout are frozen when it begins.
+            // A gated Rollout selects its members later, when it begins.
             let cluster = planned.change.cluster.as_deref().unwrap_or_default();
             if self.gated_by(&planned.change.application, cluster).is_none() {
                 members.extend(self.member(planned));
@@ -122,7 +125,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Time has passed: parts that no planner comes back to are forgotten.
+    /// Discards staged plans that were not activated in time.
     pub(in crate::apply) fn forget_plans(&mut self) {
         let now = self.state.meta.now;
         let plans = self.state.plans.iter();
@@ -131,7 +134,8 @@ impl Transaction {
         lost.iter().for_each(|uid| self.forget_plan(uid));
     }
 
-    /// A planner stages few plans at a time: the oldest that nobody has activated is that of an earlier one.
+    /// Discards the oldest plan that was never activated. A planner stages only a few plans at a time, so that plan was
+    /// left by a former planner.
     fn make_room(&mut self) -> Result<(), Rejection> {
         let staged = self.state.plans.iter().filter(|(_, record)| record.next.is_none());
         let oldest = staged.min_by_key(|(uid, record)| (record.staged_at, *uid)).map(|(uid, _)| uid.clone());
@@ -150,7 +154,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the Application and what it is to run are as the planner saw them.
+    /// Returns whether the Application and its target are unchanged since the planner read them.
     fn is_current(&self, planned: &Planned) -> bool {
         let change = &planned.change;
         let object = self.state.object(&ObjectKey::application(&change.application));
@@ -161,7 +165,8 @@ impl Transaction {
             })
     }
 
-    /// The member of a Rollout that a change is, where it brings another digest.
+    /// Returns the Rollout member for a planned change, or `None` if the change is outdated or has no new bundle to
+    /// deploy.
     fn member(&self, planned: &Planned) -> Option<RolloutMember> {
         let change = &planned.change;
         let (cluster, target) = (change.cluster.as_ref()?, change.target.as_ref()?);
@@ -202,7 +207,8 @@ impl Transaction {
         }
     }
 
-    /// Takes a change over, and releases it where its digest is new; says where its member stands if that is known already.
+    /// Stores a planned change and, if its bundle is new, allows the agent to apply it. Returns the member's state if
+    /// that is already decided.
     fn release(
         &mut self,
         rollout: Option<&NamespacedName>,
@@ -217,15 +223,17 @@ impl Transaction {
         } else if let Some(owner) = self.gated_by(&change.application, &draft.record.cluster).filter(|_| draft.is_new) {
             self.await_rollout(&change.application, owner);
             self.note_successor(&change.application, &draft.record);
-            // A policy came between its plan and this.
+            // The Application got a rollout policy after this change was planned.
             state = Some(MemberState::Superseded);
         } else if draft.is_new {
-            // Its Rollout was deleted meanwhile: without one nothing is released, and the next plan begins another.
+            // The Rollout was deleted in the meantime. Nothing is deployed without one, and the next plan creates
+            // another.
             let Some(name) = rollout else { return Ok(None) };
             let object = self.state.object(&ObjectKey::application(&change.application));
             let record = &mut draft.record;
             if self.state.has(Feature::GoingBack) && object.is_some_and(|object| asks_to_go_back(object)) {
-                // What they ask for is released instead, or this, where that cannot be.
+                // A user has requested a rollback, which takes precedence. If the rollback is rejected, this target is
+                // deployed then.
                 state = Some(MemberState::Superseded);
             } else {
                 if let Some(target) = record.target.clone() {

@@ -1,4 +1,4 @@
-//! What agents prove: receipts change assignments, finish tombstones, and move Rollouts.
+//! Applies the status reports of agents, which update assignments, complete deletions and advance Rollouts.
 
 use windlass_protocol::{
     ids::{Incarnation, NamespacedName, ReceiptSeq},
@@ -15,7 +15,7 @@ use crate::{
     status::operation::Reported,
 };
 
-/// Orphaned assignments of one cluster that are listed.
+/// The maximum number of orphaned assignments that are recorded for one cluster.
 const ORPHANED_MAX: usize = 1_000;
 
 impl Transaction {
@@ -39,14 +39,14 @@ impl Transaction {
             return Err(Rejection::Invalid(format!("{count} receipts in one command; the limit is {limit}")));
         }
         if incarnation > record.incarnation {
-            // A newer process counts from the beginning. Its session may become known only later: what it proves must not be
-            // taken for a repetition of what the process before it said.
+            // A new agent process numbers its reports from zero, and they can arrive before its session is recorded.
+            // Reset the counter, or they would be dropped as duplicates.
             record.incarnation = incarnation;
             record.receipts = ReceiptSeq::ZERO;
             self.begin_anew(cluster);
         }
         if up_to <= record.receipts {
-            // Sent again after a lost acknowledgement.
+            // The agent has sent these reports again because the acknowledgement was lost.
             return Ok(());
         }
         record.receipts = up_to;
@@ -74,37 +74,38 @@ impl Transaction {
             self.part_receipt(cluster, receipt);
             return;
         }
-        // A late receipt about another object of the same name, or another cluster's, proves nothing.
+        // Ignore a report from another cluster, about an earlier Application of the same name, or about an unknown
+        // ordinal.
         if record.cluster != cluster || record.uid != receipt.uid || receipt.ordinal > record.ordinal {
             return;
         }
         let mut record = (*record).clone();
         let detail = record.receipt.as_ref().and_then(|receipt| receipt.detail);
         if detail != receipt.detail {
-            // The Application shows another detail: its watchers must learn of it even where its own text stays.
+            // The resource details have changed, so watchers need an event even if the stored JSON is the same.
             self.touched.insert(ObjectKey::application(&receipt.application));
         }
         self.note_report(&record, receipt);
         let before = record.receipt.as_ref().and_then(|before| before.operation.clone());
         record.receipt = Some(receipt.clone());
-        // What was to be ended has ended, or another one runs: the next wish to end one is a new one.
+        // A termination request is complete once the operation has finished or another one has started.
         let is_over = receipt.operation.as_ref().is_some_and(|report| {
             let is_same = before.as_ref().is_some_and(|before| before.started_at == report.started_at);
             before.as_ref() != Some(report) && (report.phase.is_final() || !is_same)
         });
         let is_terminated = is_over && record.operation.as_ref().is_some_and(|asked| asked.terminate);
         if self.state.has(Feature::EndedOperations) && (record.has_ended() || is_terminated) {
-            // An agent that has lost its memory would begin it again.
+            // Clear the request, or an agent that lost its local state would run it again.
             record.operation = None;
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
         let proven = crate::state::is_proven(self.state.meta.version, &record, receipt);
-        // With gates, all members move on together.
+        // In a gated Rollout, `last_good` advances for all members together, when the Rollout finishes.
         let gates = record.rollout.as_ref().and_then(|name| self.state.gates(name));
         let is_decided = gates.is_none_or(|gates| matches!(gates.stage, Stage::Succeeded | Stage::RolledBack));
         if proven && is_decided && receipt.applied == released {
             if gates.is_some() && record.last_good != record.released {
-                // Its rules name the way back.
+                // The agent's rules include the bundle to roll back to.
                 self.tell_rules(&receipt.application);
             }
             record.last_good.clone_from(&record.released);
@@ -115,7 +116,7 @@ impl Transaction {
         self.keep_assignment(&receipt.application, record);
     }
 
-    /// Keeps what an agent newly says of an operation until the status is written.
+    /// Queues a changed operation report until the Application's status is written.
     fn note_report(&mut self, known: &AssignmentRecord, receipt: &AssignmentReceipt) {
         let Some(report) = &receipt.operation else { return };
         let applied = known.receipt.as_ref().and_then(|before| before.applied);
@@ -155,7 +156,7 @@ impl Transaction {
     }
 
     fn end_failed(&mut self, cluster: &str, application: &NamespacedName, uid: &str, message: &str) {
-        // Another cluster has nothing to say about it.
+        // Only the cluster that is deleting the Application may report a failure.
         let is_of = |tombstone: &Tombstone| tombstone.application == *application && tombstone.uid == uid;
         let is_its = self.state.cluster(cluster).is_some_and(|record| record.tombstones.values().any(is_of));
         if self.state.has(Feature::OwnEnds) && !is_its {

@@ -1,4 +1,4 @@
-//! Keeps the records of outdated and held targets; [`crate::state::RenderingRecord`] has the rule that they implement.
+//! Maintains the records of targets that an earlier Windlass version rendered. See [`crate::state::RenderingRecord`].
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use crate::{
 };
 
 impl Transaction {
-    /// Records every target as rendered at `previous`, after the state version has risen from there.
+    /// Records that every existing target was rendered at state version `previous`. Called after the state version is
+    /// raised.
     pub(in crate::apply) fn mark_targets_outdated(&mut self, previous: u32) {
         if previous >= self.state.meta.version || !self.state.has(Feature::HeldRenderings) {
             return;
@@ -40,7 +41,7 @@ impl Transaction {
             let record = if held.is_some() {
                 Some(RenderingRecord { held: *held, ..record })
             } else {
-                // A target that an earlier upgrade holds stays held.
+                // A target that an earlier upgrade blocked stays blocked.
                 self.state.has_held_target(application).then_some(RenderingRecord { version: *version, ..record })
             };
             match record {
@@ -51,7 +52,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Starts or ends a hold when an Application gets a new target.
+    /// Blocks or unblocks automatic deployment when an Application that was rendered by an earlier version gets a new
+    /// target.
     pub(in crate::apply) fn update_rendering(&mut self, application: &NamespacedName, assignment: &AssignmentRecord) {
         let Some(record) = self.state.rendering(application, &assignment.uid).cloned() else { return };
         let version = self.state.meta.version;
@@ -64,7 +66,7 @@ impl Transaction {
         }
     }
 
-    /// Ends the hold on the target of an Application; returns whether there was one.
+    /// Unblocks a target that only an upgrade had changed. Returns whether it was blocked.
     pub(in crate::apply) fn lift_rendering_hold(&mut self, application: &NamespacedName) -> bool {
         self.state.has_held_target(application) && self.state.renderings.remove_mut(application)
     }

@@ -1,4 +1,5 @@
-//! What ApplicationSets take away: within the budget or with an approval, held for a while, and brought back.
+//! Deletes and restores the Applications that an ApplicationSet no longer generates. A deletion must fit the deletion
+//! budget or be approved, and can be undone for a while.
 //!
 //! ```text
 //! Withdraw ─► Terminating, held ──time──► tombstone: the agent deletes what runs ──► gone
@@ -26,7 +27,7 @@ use crate::{
     state::{ObjectKey, ObjectRecord, SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
 };
 
-/// What a withdrawal is a part of.
+/// The position of one command within a batch of deletions and moves that is approved as a whole.
 pub(in crate::apply) struct Scope<'a> {
     pub(in crate::apply) parts: &'a [Digest],
     pub(in crate::apply) part: u32,
@@ -47,7 +48,7 @@ impl Transaction {
         if named != Some(&brake::part(changes)) {
             return Err(Rejection::Invalid("the changes are not those that the part names".to_owned()));
         }
-        // What a person did meanwhile stands.
+        // Skip Applications that a user has deleted, restored or detached since the planner read them.
         let owned = |change: &&Withdrawal| {
             let record = self.state.object(&beside(key, &change.name)).filter(|record| record.uid == change.uid);
             record.is_some_and(|record| {
@@ -87,7 +88,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Begins the deletion of an Application; what runs stays for as long as it is held.
+    /// Starts deleting an Application. Its resources keep running for the undelete period `hold`.
     fn take_away(&mut self, key: &ObjectKey, set: &str, counted: bool, hold: Millis) -> Result<(), Rejection> {
         let object = self.state.object(key).cloned().ok_or_else(|| not_found(key))?;
         let assignment = self.state.assignment(&key.name).map(|record| Box::new((**record).clone()));
@@ -112,18 +113,19 @@ impl Transaction {
         self.write(&Write::Delete { key: key.clone() })
     }
 
-    /// Whether an Application that is being deleted can still be brought back as it is.
+    /// Returns whether a deleted Application is in its undelete period, during which its resources keep running.
     pub(in crate::apply) fn is_held(&self, value: &Value) -> bool {
         manifest::finalizers(value).contains(&HELD_FINALIZER)
     }
 
-    /// How long an Application is held, for its status.
+    /// Returns the length of an Application's undelete period.
     pub(in crate::apply) fn held_for(&self, application: &NamespacedName) -> Millis {
         let record = self.state.withdrawn(application);
         record.map_or(Millis(0), |record| record.held_until.unwrap_or(record.at).since(record.at))
     }
 
-    /// Time has passed: what was held long enough goes, and what nobody brings back is forgotten.
+    /// Continues the deletions whose undelete period has expired, and drops the records of Applications that are too
+    /// old to restore.
     pub(in crate::apply) fn end_holds(&mut self) {
         let now = self.state.meta.now;
         let is_due = |record: &WithdrawnRecord| match record.held_until {
@@ -147,11 +149,11 @@ impl Transaction {
         }
     }
 
-    /// Ends the hold of an Application; its deletion goes on as for any other.
+    /// Ends an Application's undelete period, so that its deletion continues normally.
     pub(in crate::apply) fn let_go(&mut self, key: &ObjectKey, object: &ObjectRecord) {
         let mut value = object.value();
         without_hold(&mut value);
-        // It exists, and its text was made here: nothing can be refused.
+        // This cannot be rejected: the object exists, and its JSON was produced here.
         let _ = self.write(&replace(key, value.to_string()));
     }
 
@@ -175,7 +177,7 @@ impl Transaction {
                     self.restore(&application, &object, &record, (key, uid), !one.uid.is_empty());
                 }
                 None if !one.uid.is_empty() => changes.extend(self.make_again(&application, &record, &one.uid)?),
-                // Its end has begun, or another one has its name.
+                // Its resources are already being deleted, or another Application has taken its name.
                 _ => {}
             }
         }
@@ -186,7 +188,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Nothing has happened to what a held Application runs: only its deletion is taken back.
+    /// Cancels the deletion of an Application that is in its undelete period. Its resources have not been touched.
     fn restore(
         &mut self,
         key: &ObjectKey,
@@ -213,7 +215,7 @@ impl Transaction {
         self.dirty_applications.insert(key.name.clone());
     }
 
-    /// The Application once more, and the change that releases what it ran last.
+    /// Recreates a deleted Application, and returns the change that deploys the bundle that it last ran.
     fn make_again(
         &mut self,
         key: &ObjectKey,
@@ -240,7 +242,7 @@ impl Transaction {
         }))
     }
 
-    /// An Application is back: it counts no longer.
+    /// Drops the deletion record of a restored Application and refunds the deletion budget.
     fn forget_withdrawal(&mut self, application: &NamespacedName, record: &WithdrawnRecord) {
         self.state.withdrawn.remove_mut(application);
         if record.counted {
@@ -264,7 +266,8 @@ impl Transaction {
         set.cloned().ok_or_else(|| not_found(key))
     }
 
-    /// Holds the hub's own tasks to the brake: only [`crate::Command::Withdraw`] takes something away from a set that lives.
+    /// Rejects a direct deletion of a generated Application by one of the hub's own tasks. They must use
+    /// [`crate::Command::Withdraw`], which enforces the deletion budget.
     pub(in crate::apply) fn check_own_delete(&self, key: &ObjectKey) -> Result<(), Rejection> {
         if !self.guarded || !self.belongs_to_set(key) {
             return Ok(());
@@ -272,7 +275,8 @@ impl Transaction {
         Err(Rejection::Forbidden(format!("{key} belongs to an ApplicationSet: only a withdrawal may delete it")))
     }
 
-    /// As [`Self::check_own_delete`], for other places; and only a person approves what waits.
+    /// Rejects a write by one of the hub's own tasks that changes the destination or project of a generated
+    /// Application, or that approves pending deletions.
     pub(in crate::apply) fn check_own_replace(
         &self,
         key: &ObjectKey,
@@ -292,7 +296,8 @@ impl Transaction {
         Err(Rejection::Forbidden(format!("{key}: neither a move nor an approval is for the hub itself to write")))
     }
 
-    /// Whether an object is an Application of a set that is not being deleted.
+    /// Returns whether an object is an Application of an ApplicationSet, and neither they nor their namespace are being
+    /// deleted.
     fn belongs_to_set(&self, key: &ObjectKey) -> bool {
         let namespace = key.name.namespace.as_str();
         let Some(record) = self.state.object(key).filter(|record| key.kind == Kind::Application && !record.deleting)
@@ -305,7 +310,7 @@ impl Transaction {
     }
 }
 
-/// An Application of a set.
+/// Returns the key of the Application `name` in the namespace of an ApplicationSet.
 pub(in crate::apply) fn beside(set: &ObjectKey, name: &str) -> ObjectKey {
     ObjectKey::new(Kind::Application, set.name.namespace.as_str(), name)
 }

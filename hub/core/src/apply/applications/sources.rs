@@ -1,4 +1,5 @@
-//! What became of commits: noted where the target of an assignment does not tell.
+//! Records the commits that an assignment's target does not identify: those that rendered nothing new, and those whose
+//! bundle was replaced.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// A released bundle is about to be replaced: its agent may still speak of it.
+    /// Remembers the commit of a deployed bundle that is about to be replaced, because the agent may still report on
+    /// that bundle.
     pub(in crate::apply) fn note_replaced(&mut self, application: &NamespacedName, assignment: &AssignmentRecord) {
         let Some(released) = assignment.released.as_ref().filter(|_| self.state.has(Feature::ReplacedBundles)) else {
             return;

@@ -1,4 +1,4 @@
-//! The first entry of a group: what exists before any user does.
+//! Applies the first log entry of a hub cluster, which creates the built-in namespaces and the default project.
 
 use serde_json::json;
 use windlass_protocol::{
@@ -23,7 +23,7 @@ impl Transaction {
             let id = &self.state.meta.cluster_id;
             return Err(Rejection::Precondition(format!("the group {id} is bootstrapped already")));
         }
-        // Not this build's own: the entry is replayed by later ones and must give the same there.
+        // Not this build's version: later builds replay this entry and must get the same state.
         self.state.meta.version = crate::STATE_VERSION_MIN;
         cluster_id.clone_into(&mut self.state.meta.cluster_id);
         trust_domain.clone_into(&mut self.state.meta.trust_domain);

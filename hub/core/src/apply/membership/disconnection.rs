@@ -1,4 +1,4 @@
-//! Clusters that fall silent, and come back: one entry for each, whatever runs there.
+//! Marks clusters as disconnected or reconnected. One change covers all Applications of a cluster.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl Transaction {
         within_limit(changes.len())?;
         for change in changes {
             let (Silence::Begins { cluster, .. } | Silence::Ends { cluster }) = change;
-            // Whoever proposed this may have looked before the agent came, or went.
+            // The agent may have connected or disconnected since this was proposed.
             let Some(record) = self.state.cluster(cluster).cloned() else { continue };
             let is_true = match change {
                 Silence::Begins { since, .. } if record.session.is_none() => {
@@ -40,7 +40,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Another process of an agent speaks after a silence. It has to say anew how everything is: what the one before said is void.
+    /// Resets the reported status of a disconnected cluster's Applications when a new agent process connects. The new
+    /// process must report all of them again.
     pub(in crate::apply) fn begin_anew(&mut self, cluster: &str) {
         if !self.state.silent.contains_key(cluster) {
             return;
@@ -57,7 +58,7 @@ impl Transaction {
     }
 }
 
-/// An assignment of which nobody knows how it is; what was deployed stays known.
+/// Returns the assignment with its sync and health status set to Unknown. The deployed bundle is kept.
 fn without_word(record: &AssignmentRecord) -> AssignmentRecord {
     let receipt = record.receipt.clone().map(|receipt| AssignmentReceipt {
         sync: SyncStatus::Unknown,

@@ -1,6 +1,7 @@
-//! Members of the group: tokens, admission, announcement, removal; trust; comparison of replicas; restore.
+//! Commands that manage the hubs: join tokens, admission, announcement, removal, the trust bundle, state hashes and
+//! restore.
 //!
-//! Raft's own membership follows these records: the leader's shell makes it so.
+//! The leader keeps Raft's membership in line with these records.
 
 use std::sync::Arc;
 
@@ -17,31 +18,34 @@ use crate::{
     state::{ClusterRecord, Hashes, HubRecord, HubTokenRecord, State, TrustRecord},
 };
 
-/// Hubs at a time; Raft's cost grows with each, and five survive two failures.
+/// The maximum number of hubs. Each hub adds to the cost of every write, and five already survive two failures.
 pub(crate) const HUBS_MAX: usize = 7;
-/// Unexpired hub tokens at a time.
+/// The maximum number of unexpired hub tokens.
 const HUB_TOKENS_MAX: usize = 16;
-/// Bytes of an announced name, address or release.
+/// The maximum length of the name, an address or the Windlass version that a hub announces.
 const TEXT_BYTES_MAX: usize = 255;
-/// Addresses that one hub may announce for agents.
+/// The maximum number of addresses that one hub may announce for agents.
 const AGENT_ADDRESSES_MAX: usize = 8;
-/// A restore moves the revision by this much: past anything that the lost group can have handed out since the backup.
+/// The amount by which a restore advances the resource version, so that it exceeds every version issued after the
+/// backup.
 pub(crate) const RESTORE_REVISIONS: u64 = 1_000_000_000;
 
 impl State {
-    /// The hubs that belong to the group.
+    /// Returns the hubs that have not been removed, with their node IDs.
     pub fn hubs(&self) -> impl Iterator<Item = (u64, &Arc<HubRecord>)> {
         self.hubs.iter().filter(|(_, record)| !record.removed).map(|(node, record)| (*node, record))
     }
 
-    /// What is known of a node, removed ones included.
+    /// Returns the record of a hub, even if the hub has been removed.
     #[must_use]
     pub fn hub(&self, node: u64) -> Option<&Arc<HubRecord>> {
         self.hubs.get(&node)
     }
 
-    /// Whether a certificate of `node` may have been issued with the key `issuer`: by that hub itself, and for a node that is not
-    /// known here yet by none that is known. A hub that was removed keeps its key, and could call itself anything.
+    /// Returns whether the key `issuer` may have signed the certificate of `node`.
+    ///
+    /// A known node must use its own key, and an unknown node must not use the key of a known hub. Otherwise a removed
+    /// hub, which still has its key, could claim any node ID.
     #[must_use]
     pub fn may_issue(&self, issuer: Digest, node: u64) -> bool {
         match self.hub(node) {
@@ -50,19 +54,19 @@ impl State {
         }
     }
 
-    /// What everybody trusts.
+    /// Returns the root certificates that hubs and agents trust.
     #[must_use]
     pub fn trust(&self) -> &TrustRecord {
         &self.trust
     }
 
-    /// Where agents find the hubs, in the order of the nodes.
+    /// Returns the addresses at which agents reach the hubs, ordered by node ID.
     #[must_use]
     pub fn hub_addresses(&self) -> Vec<String> {
         self.hubs().flat_map(|(_, record)| record.agents.iter().cloned()).collect()
     }
 
-    /// The newest version of the state's meaning that every hub understands, where it is newer than the current one.
+    /// Returns the highest state version that every hub supports, if it is higher than the current one.
     #[must_use]
     pub fn next_version(&self) -> Option<u32> {
         let least = self.hubs().map(|(_, record)| record.state_version).min();
@@ -89,7 +93,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Answers with node id and cluster id.
+    /// Redeems a hub token and admits the hub. The reply contains the node ID and the ID of the hub cluster.
     pub(in crate::apply) fn admit_hub(
         &mut self,
         hash: &Digest,
@@ -97,7 +101,7 @@ impl Transaction {
         store: [u8; 16],
         announced: &HubAnnouncement,
     ) -> Result<Reply, Rejection> {
-        // One sentence for every reason: a guesser learns nothing.
+        // Every cause gets the same message, so that an attacker who guesses tokens learns nothing.
         let refused = || {
             Rejection::Identity(
                 "the hub token is unknown, expired or used by another node: get a new one with `windlass hub token`"
@@ -137,7 +141,7 @@ impl Transaction {
                 "{address} is the peer address of node {node}: remove that node first (`windlass hub remove {node}`), or advertise another address"
             )));
         }
-        // The first hub is not admitted, it announces itself: its id must not be given away before it has.
+        // The first hub registers itself by its announcement. Until then, its node ID must not be given to another hub.
         let Some(node) = self.state.hubs.iter().next_back().map(|(node, _)| node + 1) else {
             return Err(Rejection::Precondition(
                 "the group's first hub has not announced itself yet: try again in a few seconds".to_owned(),
@@ -148,7 +152,7 @@ impl Transaction {
         Ok(node)
     }
 
-    /// A member says where it is and what it runs; the first member of a group is made known so.
+    /// Updates the addresses and the Windlass version of a hub. This also registers the first hub of a hub cluster.
     pub(in crate::apply) fn announce_hub(
         &mut self,
         node: u64,
@@ -183,7 +187,7 @@ impl Transaction {
         }
         self.put_hub(node, HubRecord { removed: true, ..(*hub).clone() });
         self.state.held_keys.remove_mut(&node);
-        // Its sessions are gone with it.
+        // Agents that were connected to this hub are now disconnected.
         let held: Vec<(String, ClusterRecord)> = self
             .state
             .clusters()
@@ -206,7 +210,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Kept for the newest point only: an older one has been compared, or the node that states it is far behind.
+    /// Records the state hash that a hub computed after `applied` entries. Only hashes for the newest such point are
+    /// kept; older ones have been compared already or come from a lagging hub.
     pub(in crate::apply) fn state_hash(&mut self, node: u64, applied: u64, hash: Digest) {
         let current = self.state.hashes.applied;
         if applied < current || self.state.hub(node).is_none_or(|hub| hub.removed) {
@@ -225,12 +230,14 @@ impl Transaction {
         }
     }
 
-    /// A new group begins with the state of a backup: the epoch is raised, nothing is deleted.
+    /// Starts a new hub cluster from the state of a backup. The epoch is raised, and no Application or resource is
+    /// deleted.
     pub(in crate::apply) fn restored(&mut self, cluster_id: &str, node: u64, hub: &HubRecord) -> Result<(), Rejection> {
         if cluster_id == self.state.meta.cluster_id {
             return Err(Rejection::Precondition(format!("the group {cluster_id} was restored already")));
         }
-        // Agents follow the highest epoch that they have seen: of two restores from one backup, that is the later one.
+        // Agents follow the highest epoch that they have seen, so of two restores from one backup the later must get
+        // the higher epoch.
         let by_time = if self.state.has(Feature::TimedEpochs) { self.wall.0 / 1_000 } else { 0 };
         let meta = &mut self.state.meta;
         cluster_id.clone_into(&mut meta.cluster_id);
@@ -244,7 +251,7 @@ impl Transaction {
         let clusters: Vec<(String, ClusterRecord)> =
             self.state.clusters().map(|(uid, record)| (uid.clone(), (**record).clone())).collect();
         for (uid, record) in clusters {
-            // What agents renewed, acknowledged and sent since the backup is not known here.
+            // The backup lacks the certificate renewals, acknowledgements and reports that came after it.
             if record.key.is_some() {
                 self.state.unproven.insert_mut(uid.clone(), Arc::new(()));
             }

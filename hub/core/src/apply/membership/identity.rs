@@ -19,25 +19,25 @@ use crate::{
     state::{ClusterRecord, ObjectKey, State, TokenRecord},
 };
 
-/// Join tokens that one cluster may have at a time.
+/// The maximum number of unexpired join tokens for one cluster.
 const TOKENS_PER_CLUSTER_MAX: usize = 16;
-/// Why an agent with a valid certificate is not admitted.
+/// The reason why an agent with a valid certificate may not open a session.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAdmitted {
-    /// The Cluster is gone, or the certificate is not its current one.
+    /// The Cluster was deleted, or the certificate is not the cluster's current one.
     #[error("this identity was revoked: enrol again with a new token from `windlass cluster add`")]
     Revoked,
     /// Another process with this identity started later.
     #[error("incarnation {ours} of this agent was superseded by {newest}: another process runs with its identity")]
     Superseded {
-        /// The one that asks.
+        /// The incarnation of the rejected process.
         ours: Incarnation,
         newest: Incarnation,
     },
 }
 
 impl NotAdmitted {
-    /// Neither can be mended by trying again.
+    /// Returns whether the agent should retry. Retrying fixes neither cause.
     #[must_use]
     pub const fn retry(&self) -> Retry {
         Retry::Never
@@ -45,11 +45,14 @@ impl NotAdmitted {
 }
 
 impl State {
-    /// Whether an agent may hold a session: uid, serial and key are current and no newer process of it has been seen. After a
-    /// restore the key alone decides until the agent's first session: its certificate may be newer than the backup.
+    /// Checks that an agent may open a session: its cluster UID, certificate serial and key are current, and no newer
+    /// process of the agent has connected.
+    ///
+    /// After a restore, the serial is not checked until the agent's first session, because its certificate may be newer
+    /// than the backup.
     ///
     /// # Errors
-    /// [`NotAdmitted`] with the sentence for the agent's log.
+    /// Returns [`NotAdmitted`] if the identity was revoked or the process was superseded.
     pub fn admit_key(
         &self,
         cluster: &str,
@@ -63,10 +66,10 @@ impl State {
         self.admit(cluster, serial, incarnation)
     }
 
-    /// [`Self::admit_key`] for a certificate whose key the caller has checked.
+    /// Does the same as [`Self::admit_key`], for a certificate whose key the caller has already checked.
     ///
     /// # Errors
-    /// As [`Self::admit_key`].
+    /// See [`Self::admit_key`].
     pub fn admit(&self, cluster: &str, serial: &[u8; 16], incarnation: Incarnation) -> Result<(), NotAdmitted> {
         let record = self.cluster(cluster).ok_or(NotAdmitted::Revoked)?;
         let known = record.serial.as_ref() == Some(serial) || record.previous_serial.as_ref() == Some(serial);
@@ -114,7 +117,7 @@ impl Transaction {
         key: Digest,
         serial: [u8; 16],
     ) -> Result<Reply, Rejection> {
-        // One sentence for every reason: a guesser learns nothing.
+        // Every cause gets the same message, so that an attacker who guesses tokens learns nothing.
         let refused = || {
             Rejection::Identity(
                 "the join token is unknown, expired or used by another key: get a new one with `windlass cluster add`"
@@ -135,7 +138,7 @@ impl Transaction {
         record.key = Some(key);
         record.serial = Some(serial);
         if !same_key {
-            // A new agent begins anew: what the old one had acknowledged says nothing about it.
+            // This is a different agent, so the counters of the previous one do not apply.
             record.incarnation = Incarnation::ZERO;
             record.acknowledged = windlass_protocol::ids::Generation::ZERO;
             record.receipts = windlass_protocol::ids::ReceiptSeq::ZERO;
@@ -162,7 +165,7 @@ impl Transaction {
             return Err(revoked());
         }
         let mut record = (*record).clone();
-        // The one in use stays good until its successor was used, however many answers get lost.
+        // The certificate in use stays valid until its successor is used, even if several renewal responses are lost.
         if !self.state.has(Feature::LastingCertificates) || record.previous_serial.is_none() {
             record.previous_serial = record.serial;
         }
@@ -231,7 +234,8 @@ impl Transaction {
         self.dirty_clusters.insert(uid.to_owned());
     }
 
-    /// The Cluster object is gone: its agent is cut off, its assignments end without anything being deleted.
+    /// Cleans up after a Cluster object is deleted: disconnects the agent and drops its assignments. No resource on the
+    /// cluster is deleted.
     pub(in crate::apply) fn forget_cluster(&mut self, uid: &str) {
         if self.state.cluster(uid).is_none() {
             return;
@@ -253,7 +257,7 @@ impl Transaction {
             let record = self.state.assignment(&application).filter(|record| record.cluster == uid).cloned();
             if let Some(record) = record {
                 if self.state.has(Feature::LostClusters) {
-                    // Its Rollout does not wait for it any more.
+                    // Rollouts must stop waiting for this Application.
                     self.remove_member(&application, &record);
                 }
                 self.state.remove_assignment(&application);
@@ -262,7 +266,7 @@ impl Transaction {
             }
             self.dirty_applications.insert(application);
         }
-        // Deletions that waited for this cluster need not wait any longer.
+        // Deletions that were waiting for this cluster can now complete.
         let waiting: Vec<_> = self
             .state
             .objects(Kind::Application, None)
@@ -308,7 +312,7 @@ impl Transaction {
         });
     }
 
-    /// Changes the `status` of an object, if it is there.
+    /// Edits the `status` of an object, if the object exists.
     pub(in crate::apply) fn edit_status(&mut self, key: &ObjectKey, edit: impl FnOnce(&mut serde_json::Value)) {
         let Some(record) = self.state.object(key).cloned() else { return };
         let mut value = record.value();

@@ -1,4 +1,5 @@
-//! The operator key of the group is replaced: first for everything new, then, piece by piece, for what is there.
+//! Commands that rotate the operator key. New data is encrypted with the new key at once, and existing Secrets are
+//! re-encrypted in batches.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use crate::{
     state::{GroupKey, HeldKeys, ObjectRecord, TrustRecord},
 };
 
-/// Operator keys that one hub may hold at a time: the newest, the one before, and some that were never taken out.
+/// The maximum number of operator keys that one hub may have. It leaves room for old keys that were never removed from
+/// the key file.
 pub const HELD_KEYS_MAX: usize = 16;
 
 impl Transaction {
@@ -25,7 +27,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// From here on everything is sealed with the new key, so every hub must hold it.
+    /// Switches to a new operator key. Every hub must already have the key, except those that the command lists as
+    /// unreachable.
     pub(in crate::apply) fn change_key(&mut self, change: &KeyChange) -> Result<(), Rejection> {
         let version = self.state.trust.version;
         if change.trust_version != version {
@@ -46,7 +49,7 @@ impl Transaction {
                 without.join(", ")
             )));
         }
-        // A new root that was sealed with the old key just now comes too late.
+        // Raising the version rejects a concurrent root rotation whose key was encrypted with the old operator key.
         let version = version + 1;
         let root_key = change.root_key.clone();
         self.state.trust = Arc::new(TrustRecord { version, sealed_root_key: root_key, ..(*self.state.trust).clone() });
@@ -61,7 +64,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// The content stays, so nobody is told. What was written meanwhile stays as it is.
+    /// Replaces the ciphertext of Secrets that were re-encrypted, skipping those that have been written since. No watch
+    /// event is sent, because the content is the same.
     pub(in crate::apply) fn reseal(&mut self, secrets: &[Resealed]) -> Result<(), Rejection> {
         if secrets.len() > ENVELOPE_OBJECTS_MAX {
             let count = secrets.len();

@@ -1,4 +1,5 @@
-//! Targets that wait for a Rollout, the steps that it makes of them, and those that it leaves to the next one.
+//! Queues Applications whose new target needs a gated Rollout, starts Rollouts for them, and requeues those that a
+//! Rollout did not update.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,18 +22,19 @@ use crate::{
 };
 
 impl Transaction {
-    /// Whose Rollouts release an Application on a cluster, if its changes follow a policy.
+    /// Returns the owner whose gated Rollouts deploy an Application, or `None` if its changes are deployed without
+    /// gates.
     pub(in crate::apply) fn gated_by(&mut self, application: &NamespacedName, cluster: &str) -> Option<Owner> {
         if !self.state.has(Feature::Policies) {
             return None;
         }
         let (governed, key) = (self.governed(), ObjectKey::application(application));
         let own = governed.follows(&key, self.state.object(&key)?, cluster).map(|(owner, _)| owner);
-        // Nothing but its end, or another one, takes it out of a Rollout that has yet to release it.
+        // An Application stays gated while a running Rollout has yet to update it, even if its policy was removed.
         own.or_else(|| self.frozen_by(application).map(|_| key.into()))
     }
 
-    /// Whether the changes of an Application follow a policy, or steps.
+    /// Returns whether an Application follows a RolloutPolicy or the steps of its ApplicationSet.
     pub(in crate::apply) fn is_governed(&mut self, application: &NamespacedName) -> bool {
         self.governed().of_application(&self.state, application).is_some()
     }
@@ -41,14 +43,14 @@ impl Transaction {
         self.governed.get_or_insert_with(|| Arc::new(Governed::of(&self.state))).clone()
     }
 
-    /// A target waits for its Rollout.
+    /// Queues an Application for the next Rollout of `owner`.
     pub(in crate::apply) fn await_rollout(&mut self, application: &NamespacedName, owner: Owner) {
         // Only a commit or a user's decision about a Rollout leads here.
         self.lift_rendering_hold(application);
         self.state.candidates.insert_mut(application.clone(), Arc::new(owner));
     }
 
-    /// Makes a Rollout of everything that an owner may release now.
+    /// Starts a Rollout with all Applications of `owner` that are ready for one.
     pub(in crate::apply) fn begin(
         &mut self,
         owner: &Owner,
@@ -66,7 +68,7 @@ impl Transaction {
         }
         let policy = Governed::of(&self.state).policy_for(&self.state, first);
         let policy = policy.map_err(|why| Rejection::Precondition(why.to_string()))?;
-        // What was not released of them waits again.
+        // The Applications that the replaced Rollouts did not update are queued again.
         startable.replaces.iter().for_each(|older| self.leave(older, Stage::Superseded));
         let applications = self.state.startable(owner).applications;
         let members = self.state.members_of(owner);
@@ -111,7 +113,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Who is not healthy by now.
+    /// Returns the Applications that are currently not Healthy, with their health.
     fn unwell(&self, applications: &[NamespacedName]) -> RedBlackTreeMapSync<NamespacedName, HealthStatus> {
         let health = |name: &NamespacedName| Some(self.state.assignment(name)?.receipt.as_ref()?.health);
         let known = applications.iter().filter_map(|name| Some((name.clone(), health(name)?)));
@@ -189,7 +191,7 @@ impl Transaction {
         (steps, rules, first.map(|target| target.revision.clone()).unwrap_or_default())
     }
 
-    /// A Rollout ends without having released everything: the rest waits for the next one.
+    /// Ends a Rollout early in the given stage, and queues the Applications that it did not update for the next one.
     pub(in crate::apply) fn leave(&mut self, name: &NamespacedName, stage: Stage) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
         if gates.is_over() {
@@ -211,7 +213,8 @@ impl Transaction {
         self.put_gates(name, gates);
     }
 
-    /// An ApplicationSet is gone, and left its Applications behind: its Rollouts end, and each decides for itself what it syncs.
+    /// Handles the deletion of an ApplicationSet. Its Rollouts end, and each remaining Application follows its
+    /// project's rollout policy or its own sync policy.
     pub(in crate::apply) fn disown(&mut self, set: &ObjectKey) {
         if !self.state.has(Feature::Policies) {
             return;
@@ -235,9 +238,9 @@ impl Transaction {
             } else if goes_too || object.is_some_and(|object| planner::syncs_itself(&object.value())) {
                 self.await_rollout(&application, key.into());
             } else if let Some(target) = record.target.clone() {
-                // It is what the next sync by hand deploys; nobody begins that.
+                // The next manual sync deploys this target. No sync is started here.
                 let mut record = (*record).clone();
-                // Steps had what they released healed and pruned.
+                // Self-heal and pruning were enabled only by the ApplicationSet's steps.
                 record.policy.automated = None;
                 self.release_bundle(&application, &mut record, target, None);
                 self.put_assignment(&application, record);
@@ -245,7 +248,7 @@ impl Transaction {
         }
     }
 
-    /// A change that a Rollout did not release waits for the next one, of whoever releases it by now.
+    /// Queues an Application that a Rollout did not update for the next Rollout of its current owner.
     pub(in crate::apply) fn await_again(&mut self, application: &NamespacedName, rollout: &RolloutRecord) {
         let set = ObjectKey { kind: Kind::ApplicationSet, name: rollout.spec.owner.clone() };
         let is_of_set = rollout.spec.owner_kind == set.kind.info().name;
@@ -253,7 +256,8 @@ impl Transaction {
         self.await_rollout(application, owner);
     }
 
-    /// A project, or an Application that waits for a Rollout, was written: somebody else may release it by now.
+    /// Moves a queued Application to another owner if a write to it or to its project has changed which project's
+    /// policy applies.
     pub(in crate::apply) fn reassign(&mut self, application: &NamespacedName) {
         let Some(before) = self.state.candidates.get(application).cloned() else { return };
         let owner = self.owner_of(application);
@@ -264,13 +268,15 @@ impl Transaction {
         }
     }
 
-    /// A project was written: its policy may hold for other changes than before.
+    /// Reevaluates the owner of every queued Application. Called after a project is written, because its policy may
+    /// have changed.
     pub(in crate::apply) fn reassign_all(&mut self) {
         let waiting: Vec<NamespacedName> = self.state.candidates().map(|(name, _)| name.clone()).collect();
         waiting.iter().for_each(|application| self.reassign(application));
     }
 
-    /// Whose Rollouts release an Application; without a policy, its own. A project that is gone releases nothing.
+    /// Returns the owner whose Rollouts deploy an Application. Without a policy, that is the Application itself. If its
+    /// project was deleted, that project is returned, which blocks the change.
     fn owner_of(&mut self, application: &NamespacedName) -> Owner {
         if let Some((owner, _)) = self.governed().of_application(&self.state, application) {
             return owner;
@@ -280,7 +286,7 @@ impl Transaction {
         gone.unwrap_or_else(|| ObjectKey::application(application).into())
     }
 
-    /// The Rollout that has frozen a change for an Application and has not released it yet.
+    /// Returns the running Rollout that includes an Application but has not updated it yet.
     pub(in crate::apply) fn frozen_by(&self, application: &NamespacedName) -> Option<NamespacedName> {
         let mut frozen = self.state.gated().filter(|(name, gates, rollout)| {
             !matches!(gates.stage, Stage::Returning)
@@ -291,7 +297,8 @@ impl Transaction {
     }
 }
 
-/// Whether a member is sick with something that it has never proven, as after an aborted Rollout: it is broken already, and goes first.
+/// Returns whether an Application is Degraded on a bundle that was never verified, as after an aborted Rollout. It is
+/// already broken, so the next Rollout updates it first.
 fn is_sick_unproven(record: &AssignmentRecord) -> bool {
     let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
     let is_unproven = record.last_good.is_some() && digest(&record.last_good) != digest(&record.released);

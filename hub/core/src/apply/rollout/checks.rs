@@ -1,6 +1,7 @@
-//! Checks of a step: agents ask them while it soaks, and what they answer counts here.
+//! Evaluates the check results that agents report while a step soaks.
 //!
-//! Without an answer the soak stands still, and at the deadline a person is asked: silence proves nothing, for or against a change.
+//! A missing result is no evidence for or against a change. It blocks the soak, and at the step's deadline the Rollout
+//! halts for a user's decision.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::{
     state::{Checked, CheckedRecord, GatesRecord, MemberState, Stage, Stall},
 };
 
-/// What an agent says of a check.
+/// The result of one check, as an agent reported it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::apply) struct Said<'a> {
     pub application: &'a NamespacedName,
@@ -29,15 +30,15 @@ pub(in crate::apply) struct Said<'a> {
 }
 
 impl Transaction {
-    /// A member is healthy with what was released to it: its agent is asked for the checks of the step.
+    /// Starts the current step's checks for an Application that has become healthy at the new revision.
     pub(in crate::apply) fn ask_checks(&mut self, name: &NamespacedName, application: &NamespacedName) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
         let Some(rules) = gates.rule(rollout.step).filter(|rules| !rules.checks.is_empty()) else { return };
         let Some(record) = self.state.assignment(application) else { return };
         let key = (name.clone(), application.clone());
-        // What the hub syncs itself are Applications: each of them has checks of its own.
+        // An app-of-apps Application has no agent to run checks. Its child Applications have their own.
         let has_agent = record.cluster != app_of_apps::CLUSTER;
-        // Also while a person is asked: `skip` would take a member without checks for one that has passed them.
+        // Also start them while the Rollout is halted, or `skip` would treat an unchecked Application as having passed.
         let is_in_step = matches!(gates.stage, Stage::Releasing | Stage::Halted | Stage::Unhealthy);
         let is_due = is_in_step && rollout.step_of(application) == Some(rollout.step);
         if is_due && has_agent && !self.state.checked.contains_key(&key) {
@@ -47,26 +48,26 @@ impl Transaction {
         }
     }
 
-    /// Nothing is asked of a member any more.
+    /// Stops the checks of one Application.
     pub(in crate::apply) fn forget_checks_of(&mut self, name: &NamespacedName, application: &NamespacedName) {
         if self.state.checked.remove_mut(&(name.clone(), application.clone())) {
             self.ruled.extend(self.state.assignment(application).map(|record| record.cluster.clone()));
         }
     }
 
-    /// Nothing is asked for a Rollout any more.
+    /// Stops all checks of a Rollout.
     pub(in crate::apply) fn forget_checks(&mut self, name: &NamespacedName) {
         let members: Vec<NamespacedName> = self.state.checked_by(name).map(|(member, _)| member.clone()).collect();
         members.iter().for_each(|application| self.forget_checks_of(name, application));
     }
 
-    /// Whether a member has failed by its checks: that it is healthy does not mend it.
+    /// Returns whether an Application has failed its checks. Being Healthy does not clear that failure.
     pub(in crate::apply) fn fails_checks(&self, name: &NamespacedName, application: &NamespacedName) -> bool {
         let record = self.state.checked.get(&(name.clone(), application.clone()));
         record.is_some_and(|record| record.has_failed())
     }
 
-    /// An agent has asked a check.
+    /// Records a check result, and marks the Application as failed or recovered if the result changes that.
     pub(in crate::apply) fn note_check(&mut self, cluster: &str, said: Said<'_>) {
         let Said { application, uid, ordinal, check, answer } = said;
         let record = self.state.assignment(application);
@@ -101,7 +102,8 @@ impl Transaction {
         }
     }
 
-    /// Notes whether the soak stands still for lack of good answers; that time does not count. Says whether that is news.
+    /// Updates whether the soak is blocked by a check without a passing result, and returns whether that changed.
+    /// Blocked time does not count toward the soak.
     pub(in crate::apply) fn note_stall(
         &self,
         name: &NamespacedName,
@@ -123,7 +125,8 @@ impl Transaction {
         self.state.gates(name).is_none_or(|known| known.stalled != gates.stalled)
     }
 
-    /// Time has passed: who has had no good answer for too long asks for a person, unless it is away.
+    /// Halts the Rollout if a check has had no usable result for longer than the step's deadline. An Application on a
+    /// disconnected cluster is waited for or skipped instead, as the policy specifies.
     pub(in crate::apply) fn lapse_checks(&mut self, name: &NamespacedName) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
         let is_waiting = gates.stage == Stage::Releasing && gates.paused_by.is_empty() && !gates.is_promoted;
@@ -149,7 +152,7 @@ impl Transaction {
         }
     }
 
-    /// A pause uses up no patience.
+    /// Extends the deadlines of a Rollout's checks by the length of a pause.
     pub(in crate::apply) fn postpone_checks(&mut self, name: &NamespacedName, pause: Millis) {
         let known: Vec<_> = self.state.checked_by(name).map(|(name, record)| (name.clone(), record.clone())).collect();
         for (application, mut record) in known {

@@ -1,4 +1,5 @@
-//! What people decide about a Rollout: an annotation that is acted on and taken away, so that `kubectl annotate` is enough.
+//! Carries out users' decisions about a Rollout. A decision is an annotation that the hub acts on and removes, so
+//! `kubectl annotate` is enough to make one.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -15,7 +16,7 @@ use crate::{
 };
 
 impl Transaction {
-    /// Carries out the decision that was written to a Rollout, if any.
+    /// Carries out the decision in a Rollout's annotation, if there is one.
     pub(in crate::apply) fn take_decision(&mut self, key: &ObjectKey) -> Result<(), Rejection> {
         let Some(record) = self.state.object(key).filter(|record| record.body.contains(DECISION_ANNOTATION)).cloned()
         else {
@@ -64,7 +65,7 @@ impl Transaction {
                 gates.resume(self.state.meta.now);
             }
             Decision::Rollback => {
-                // Whoever says so means it, also while it is paused.
+                // An explicit rollback overrides a pause.
                 gates.paused_by.clear();
                 self.fail(name, gates, format!("{by} said so"), Failure::Rollback);
                 return Ok(());
@@ -83,7 +84,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// A pause holds everything, and another destination would take effect without any Rollout.
+    /// Rejects a change to the destination of an Application whose rollouts are paused, because it would deploy without
+    /// a Rollout.
     pub(in crate::apply) fn check_move(&mut self, key: &ObjectKey, old: &Value, new: &Value) -> Result<(), Rejection> {
         let [before, after] = [old, new].map(|value| json::at(value, &["spec", "destination"]));
         if key.kind != Kind::Application || before == after || self.state.paused().next().is_none() {
@@ -99,7 +101,7 @@ impl Transaction {
         )))
     }
 
-    /// Lets the current step go on without its gates, or all that are left.
+    /// Waives the approval, window, soak and checks of the current step, or of all remaining steps for an emergency.
     fn promote(&mut self, name: &NamespacedName, gates: &mut GatesRecord, decision: Decision) {
         if gates.stage != Stage::Releasing {
             self.open_step(gates);
@@ -111,14 +113,14 @@ impl Transaction {
         }
     }
 
-    /// Nothing holds the current step any more.
+    /// Lets the current step start updating its Applications.
     pub(in crate::apply) fn open_step(&self, gates: &mut GatesRecord) {
         gates.stage = Stage::Releasing;
         gates.reason.clear();
         gates.calm_since = self.state.meta.now;
     }
 
-    /// What failed is a candidate again.
+    /// Lifts the quarantine on a failed change and queues its Applications for a new Rollout.
     fn retry(&mut self, name: &NamespacedName) {
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         for member in rollout.spec.steps.iter().flat_map(|step| &step.members) {

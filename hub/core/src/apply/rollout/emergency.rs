@@ -1,4 +1,4 @@
-//! A change that cannot wait: everybody at once, as soon as one member has shown that it runs.
+//! Emergency rollouts, which update all remaining Applications as soon as one is healthy at the new revision.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::{
 };
 
 impl Transaction {
-    /// Makes one step of what is left of a Rollout, with no gate but health. Where nobody has proven the change, one member goes first.
+    /// Merges the remaining steps of a Rollout into one whose only gate is health. If no Application is verified yet,
+    /// one is updated first.
     pub(in crate::apply) fn hurry(&mut self, name: &NamespacedName, gates: &mut GatesRecord) {
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         let known = || rollout.spec.steps.iter().cloned().zip(gates.rules.iter().cloned());
@@ -41,7 +42,7 @@ impl Transaction {
         self.forget_checks(name);
         let spec = RolloutSpec { steps, ..(*rollout.spec).clone() };
         self.put_rollout(name, RolloutRecord { spec: Arc::new(spec), ..(*rollout).clone() });
-        // It is written anew with the status.
+        // Remove the spec, so that `settle_rollout` writes it again with the new steps.
         let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
         if let Some(record) = self.state.object(&key).cloned() {
             let mut value = record.value();
@@ -50,7 +51,7 @@ impl Transaction {
         }
     }
 
-    /// Whether a member can be reached, and is healthy with what it runs.
+    /// Returns whether an Application is suitable as a canary: its cluster is connected, and it is currently Healthy.
     fn can_prove(&self, member: &RolloutMember) -> bool {
         let receipt = self.state.assignment(&member.application).and_then(|record| record.receipt.as_ref());
         !self.state.is_away(&member.application)
@@ -58,10 +59,11 @@ impl Transaction {
     }
 }
 
-/// Name of the step that others are joined into.
+/// The name of the merged step.
 const EVERYBODY: &str = "emergency";
 
-/// Takes every gate but health from steps, and joins them. What only people release, and what a person has to decide first, stays apart.
+/// Removes all gates except health from the steps and merges them. A manual step (`maxUpdate: 0`) stays separate, and a
+/// blocked step is not merged with the next.
 fn join(steps: impl Iterator<Item = (RolloutStep, StepRules)>) -> Vec<(RolloutStep, StepRules)> {
     let mut joined: Vec<(RolloutStep, StepRules)> = Vec::new();
     for (step, rules) in steps {

@@ -1,4 +1,5 @@
-//! Rollouts that follow a policy: a step is released when the one before has proven itself, and everybody goes back when one fails.
+//! Advances gated Rollouts. A step starts once the previous one is verified, and a failed step rolls back all updated
+//! Applications.
 //!
 //! ```text
 //! candidates ─► begin ─► [approval] ─► release ─► all proven ─► soak ─► next step … ─► succeeded: last-good moves
@@ -6,7 +7,8 @@
 //!                                        └─ too many fail ─► go back to last-good ─► rolled back, quarantined
 //! ```
 //!
-//! Planners only ask for the next part; whether it may come is decided here, from receipts and the group's own clock.
+//! The planner only proposes the next batch. This module decides whether it may proceed, based on status reports and
+//! the replicated clock.
 
 use std::sync::Arc;
 
@@ -24,13 +26,13 @@ use crate::{
     state::{AssignmentRecord, GatesRecord, MemberState, ObjectKey, RolloutRecord, Stage},
 };
 
-/// Failed members that are named.
+/// The maximum number of failed Applications that a message names.
 const NAMED_MAX: usize = 5;
-/// Characters of what an agent says that stand in a sentence about the Rollout.
+/// The maximum number of characters of an agent's message that the Rollout's message quotes.
 const WORDS_MAX: usize = 300;
 
 impl Transaction {
-    /// Moves a Rollout on as far as what is known lets it.
+    /// Evaluates a Rollout and moves it to its next stage if the conditions for that are met.
     pub(in crate::apply) fn weigh(&mut self, name: &NamespacedName) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
         if gates.is_over() || !gates.paused_by.is_empty() {
@@ -87,7 +89,7 @@ impl Transaction {
         }
     }
 
-    /// The current step is being released: it may have failed, or be over.
+    /// Evaluates the step that is updating its Applications, and fails or completes it if its outcome is known.
     fn weigh_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord) {
         let Some(rules) = gates.rule(rollout.step).cloned() else { return };
         let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
@@ -111,14 +113,15 @@ impl Transaction {
         self.end_step(name, rollout, gates, &rules);
     }
 
-    /// Whether the healthy members of a step have to stay so for a while. Where nobody has proven anything, time adds nothing to it.
+    /// Returns whether the current step is still soaking. A step without a verified Application has nothing to soak.
     fn soaks(&self, gates: &GatesRecord, rollout: &RolloutRecord, rules: &StepRules) -> bool {
         let mut members = rollout.spec.steps.get(rollout.step).into_iter().flat_map(|step| &step.members);
         let is_over = gates.is_promoted || gates.calm_since.plus(rules.soak) <= self.state.meta.now;
         !is_over && members.any(|member| rollout.done.get(&member.application) == Some(MemberState::Proven))
     }
 
-    /// Whether a step stopped only for want of a proof, and members are back who give one or have yet to.
+    /// Returns whether a halted Rollout can resume automatically: it halted only because too few Applications were
+    /// verified, and some have since become verified or are in progress again.
     fn has_news(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
         let (Some(rules), Some(step)) = (gates.rule(rollout.step), rollout.spec.steps.get(rollout.step)) else {
             return false;
@@ -132,13 +135,14 @@ impl Transaction {
         !has_other_cause && (!gates.open.is_empty() || is_proven())
     }
 
-    /// Whether a failed member still counts.
+    /// Returns whether a Rollout has a failed Application whose failure counts against it.
     fn has_failed(&self, rollout: &RolloutRecord) -> bool {
         let mut failed = rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed);
         failed.any(|(application, _)| self.counts(application, rollout))
     }
 
-    /// Members of earlier steps may fail while the next one waits for a person or its window: nobody has to approve the way back.
+    /// Fails the Rollout if Applications of earlier steps fail while the next step waits for approval or its window. A
+    /// rollback needs no approval.
     fn fail_while_waiting(&mut self, name: &NamespacedName, rollout: &RolloutRecord, gates: GatesRecord) {
         let rules = gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait);
         if let Some(rules) = rules.filter(|rules| gates.failures > rules.max_failures).cloned() {
@@ -146,9 +150,9 @@ impl Transaction {
         }
     }
 
-    /// More members have failed than may.
+    /// Handles a step that has more failed Applications than its policy allows.
     fn fail_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord, rules: &StepRules) {
-        // A member of an earlier step may be the one.
+        // The failed Application may belong to an earlier step.
         let steps = rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed);
         let step = steps.filter_map(|(name, _)| rollout.step_of(name)).max();
         let step = step.and_then(|step| gates.rule(step)).unwrap_or(rules);
@@ -161,7 +165,8 @@ impl Transaction {
         self.fail(name, gates, reason, rules.failure);
     }
 
-    /// All members of the current step are decided: the next one begins, unless this one proves nothing.
+    /// Completes a step whose Applications all have an outcome. The next step starts, unless this one has not verified
+    /// the change.
     fn end_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord, rules: &StepRules) {
         let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
         let soaked = rules.soak > Millis(0) && !gates.is_promoted;
@@ -184,22 +189,23 @@ impl Transaction {
         self.next_step(name, rollout, gates);
     }
 
-    /// Why a step whose members are all decided proves nothing, if that is so.
+    /// Returns a message if a finished step has too few verified Applications to pass.
     fn unproven(&self, rollout: &RolloutRecord, step: &[RolloutMember]) -> Option<String> {
         let is = |state: MemberState| {
             step.iter().filter(|member| rollout.done.get(&member.application) == Some(state)).count()
         };
         let (proven, lost, failed) = (is(MemberState::Proven), is(MemberState::Unreached), is(MemberState::Failed));
-        // Who fails alone, as it never ran anything, is no proof for the others either; nor is who was taken away.
+        // Failed and deleted Applications verify nothing, even when their failure does not count against the Rollout.
         let gone = step.iter().filter(|member| self.state.is_gone(member)).count();
-        // A person who leaves somebody out has decided for the step.
+        // A user who skips an Application accepts the step's result.
         let is_waived = is(MemberState::Skipped) > 0;
         let members = proven + lost + failed + gone;
         let proves_nothing = !is_waived && (proven < lost || proven == 0 && failed + gone > 0);
         proves_nothing.then(|| format!("only {proven} of {members} members have proven it"))
     }
 
-    /// The leader tells when the window of a step is open; whether it is by now, [`Self::weigh`] decides.
+    /// Stores the opening times of a step's window, which the leader has calculated. [`Self::weigh`] decides whether
+    /// the window is open now.
     pub(in crate::apply) fn note_opening(
         &mut self,
         name: &NamespacedName,
@@ -215,14 +221,16 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether nobody has to release a member any more: a person did, or it is gone.
+    /// Returns whether a member no longer needs a manual sync, because it has been synced, has an outcome or was
+    /// deleted.
     fn is_decided(&self, name: &NamespacedName, member: &RolloutMember) -> bool {
         let record = self.state.assignment(&member.application).filter(|record| record.cluster == member.cluster);
         let stands = self.state.rollout(name).and_then(|rollout| rollout.done.get(&member.application));
         stands.is_some() || record.is_none_or(|record| is_released(name, member, record))
     }
 
-    /// Whether the failure of a member is one of the Rollout: who never ran anything fails alone.
+    /// Returns whether an Application's failure counts against the Rollout. The failure of a newly added Application
+    /// does not, unless the whole Rollout is a first install.
     pub(in crate::apply) fn counts(&self, application: &NamespacedName, rollout: &RolloutRecord) -> bool {
         let has_before = self.state.assignment(application).is_some_and(|record| record.last_good.is_some());
         has_before || rollout.is_first_install()
@@ -250,8 +258,8 @@ impl Transaction {
         self.put_rollout(name, RolloutRecord { step, ..rollout.clone() });
     }
 
-    /// Everybody who has the change goes back to it from now on, no further; those who have got it from an earlier Rollout of the same
-    /// commit, too.
+    /// Makes the new bundle the rollback target of every Application that runs it, including those updated by an
+    /// earlier Rollout of the same commit.
     fn move_last_good(&mut self, name: &NamespacedName, rollout: &RolloutRecord) {
         let repository = |name: &NamespacedName| self.state.gates(name).map(|gates| gates.repository.clone());
         let (spec, own) = (&rollout.spec, repository(name));
@@ -268,12 +276,13 @@ impl Transaction {
             let application = &member.application;
             let has_it = match rollout.done.get(application) {
                 Some(MemberState::Proven) => true,
-                // Nobody is to go back to what it was sick with.
+                // A skipped Application qualifies only if it is healthy: a failing bundle must not become the rollback
+                // target.
                 Some(MemberState::Skipped) => self
                     .state
                     .assignment(application)
                     .is_some_and(|record| is_released(name, member, record) && runs_what_it_has(record)),
-                // Left out of the count, and not of the change.
+                // An unreachable Application was not verified, but it may still have been given the change.
                 Some(MemberState::Unreached) => {
                     self.state.assignment(application).is_some_and(|record| is_released(name, member, record))
                 }
@@ -281,11 +290,11 @@ impl Transaction {
             };
             let record = self.state.assignment(application).filter(|record| record.rollout.as_ref() == Some(name));
             if let Some(record) = record.filter(|_| has_it).cloned() {
-                // Its agent learns by its rules that there is no way back any more.
+                // The agent's rules name the bundle to roll back to, which no longer applies.
                 self.tell_rules(application);
                 let last_good = record.released.clone();
                 if let Some(good) = &last_good {
-                    // What it still had of a failed one was not what failed.
+                    // This bundle is verified, so the part of a failed change that it contains was not the cause.
                     self.state.quarantined.remove_mut(&(ObjectKey::application(application), good.digest));
                 }
                 self.state.insert_assignment(application.clone(), AssignmentRecord { last_good, ..(*record).clone() });
@@ -294,7 +303,7 @@ impl Transaction {
         }
     }
 
-    /// Too many have failed, or a person says so.
+    /// Fails a Rollout, after too many failures or on a user's request. It rolls back or halts, as `failure` specifies.
     pub(in crate::apply) fn fail(
         &mut self,
         name: &NamespacedName,
@@ -310,7 +319,7 @@ impl Transaction {
         }
         gates.stage = Stage::Returning;
         (gates.next, gates.failures) = (0, 0);
-        // What follows is judged anew; those that failed go first.
+        // Members that have failed are rolled back first, and are evaluated again at their previous revision.
         gates.open = Default::default();
         let members = rollout.spec.steps.iter().flat_map(|step| &step.members);
         let failed = members.filter(|member| rollout.done.get(&member.application) == Some(MemberState::Failed));
@@ -322,7 +331,7 @@ impl Transaction {
         failed.iter().zip(states).for_each(|(member, state)| self.move_member(name, &member.application, state));
     }
 
-    /// An Application that was released is gone, or something newer took over.
+    /// Stops waiting for an updated Application that was deleted or superseded by a newer change.
     pub(in crate::apply) fn drop_member(&mut self, name: &NamespacedName, application: &NamespacedName) {
         self.forget_checks_of(name, application);
         let Some(gates) = self.state.gates(name).filter(|gates| gates.open.contains_key(application)) else { return };
@@ -331,7 +340,7 @@ impl Transaction {
         self.put_gates(name, gates);
     }
 
-    /// Says where a member stands; `None` for one that is on its way.
+    /// Sets the state of a Rollout member. `None` means that it is in progress.
     pub(in crate::apply) fn move_member(
         &mut self,
         name: &NamespacedName,
@@ -349,7 +358,7 @@ impl Transaction {
         self.put_rollout(name, rollout);
     }
 
-    /// Stores how far a Rollout is; what follows is weighed at the end of the envelope.
+    /// Stores the progress of a gated Rollout, and schedules it for evaluation at the end of the envelope.
     pub(in crate::apply) fn put_gates(&mut self, name: &NamespacedName, gates: GatesRecord) {
         if self.state.gates(name) == Some(&gates) {
             return;
@@ -366,14 +375,14 @@ impl Transaction {
     }
 }
 
-/// Failed members, for people.
+/// Returns the names of the failed Applications and one failure message, for the Rollout's message.
 fn failed(rollout: &RolloutRecord, gates: &GatesRecord) -> String {
     let failed = || rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed).map(|(name, _)| name);
     let names: Vec<String> = failed().take(NAMED_MAX).map(ToString::to_string).collect();
     let more = rollout.done.count(MemberState::Failed).saturating_sub(names.len());
     let names = names.join(", ");
     let names = if more == 0 { names } else { format!("{names} and {more} more") };
-    // The words of one are enough for a sentence; `explain` has those of all.
+    // One message is enough here. `explain` shows all of them.
     match failed().find_map(|name| gates.failed.get(name).filter(|words| !words.is_empty())) {
         Some(words) => format!("{names} ({})", words.chars().take(WORDS_MAX).collect::<String>()),
         None => names,

@@ -1,4 +1,4 @@
-//! Clusters that join while the newest commit is on its way to the others, or held.
+//! Deploys to clusters that are added while the newest commit is still being rolled out or is blocked.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,21 @@ use crate::{
 };
 
 impl Transaction {
-    /// Who has nothing yet gets what the others of its set have completed; for the newest commit it waits as they do.
+    /// Deploys to each new Application the last commit that its ApplicationSet rolled out successfully. It then waits
+    /// for the newest commit like the other Applications.
     pub(in crate::apply) fn join(&mut self, joined: &[Joined]) -> Result<(), Rejection> {
         within_limit(joined.len())?;
         let newcomers = self.state.newcomers(joined.iter().map(|one| &one.application)).into_iter();
         let newcomers: BTreeMap<NamespacedName, Newcomer> =
             newcomers.map(|newcomer| (newcomer.application.clone(), newcomer)).collect();
         for Joined { application, uid, bundle } in joined {
-            // What was rendered for another commit, or another object of this name, is planned anew.
+            // Skip a bundle for another commit or for an earlier Application of this name. The planner will propose it
+            // again.
             let newcomer = newcomers.get(application).filter(|newcomer| newcomer.revision == bundle.revision);
             let record = self.state.assignment(application).filter(|record| record.uid == *uid).cloned();
             let Some((Newcomer { rollout, .. }, record)) = newcomer.zip(record) else { continue };
             if record.target.as_ref().is_some_and(|target| target.digest == bundle.digest) {
-                // The newest commit gives it nothing else.
+                // The newest commit renders the same bundle, so there is nothing left to wait for.
                 self.state.candidates.remove_mut(application);
                 self.state.quarantined.remove_mut(&(ObjectKey::application(application), bundle.digest));
             }

@@ -1,4 +1,5 @@
-//! Rollouts: every change of desired digests goes through one, also when it has one step and no gate.
+//! Creates Rollouts, tracks their members and writes their API objects. Every change of a target has a Rollout, even
+//! one with a single step and no gates.
 
 use std::sync::Arc;
 
@@ -20,9 +21,9 @@ use crate::{
     state::{AssignmentRecord, GatesRecord, MemberState, Members, ObjectKey, RolloutRecord, Stage, is_proven},
 };
 
-/// Finished Rollouts kept per owner.
+/// The number of finished Rollouts that are kept for each owner.
 const FINISHED_PER_OWNER_MAX: usize = 10;
-/// Members listed in the API object; the state has all of them.
+/// The maximum length of each member list in the API object. The state has all members.
 const MEMBERS_LISTED_MAX: usize = 200;
 
 impl Transaction {
@@ -53,7 +54,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Makes a Rollout; nothing is released yet.
+    /// Creates a Rollout without updating any Application yet.
     pub(in crate::apply) fn open_rollout(
         &mut self,
         name: &NamespacedName,
@@ -84,7 +85,7 @@ impl Transaction {
         self.state.rollouts.insert_mut(name.clone(), Arc::new(record));
         self.dirty_rollouts.insert(name.clone());
         let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
-        // Its owner and its phase are written at the end of the envelope: nobody sees it without them.
+        // Delay the watch event until the end of the envelope, when the spec and status have been written.
         self.unfinished.insert(key.clone());
         let mut body = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "Rollout",
@@ -96,8 +97,8 @@ impl Transaction {
         self.write(&Write::Create { key, uid: uid.to_owned(), body: body.to_string(), sealed: None })
     }
 
-    /// From now on its agent may apply this bundle. Nothing else decides that, but for the parts of Applications that the hub syncs
-    /// itself (`app_of_apps`).
+    /// Allows an Application's agent to apply `bundle`. This is the only place that does so, except for the agent's
+    /// share of an app-of-apps Application.
     pub(in crate::apply) fn release_bundle(
         &mut self,
         application: &NamespacedName,
@@ -116,7 +117,7 @@ impl Transaction {
         }
     }
 
-    /// Says where members of a Rollout stand.
+    /// Sets the states of several Rollout members.
     pub(in crate::apply) fn note_members(&mut self, name: &NamespacedName, states: Vec<(NamespacedName, MemberState)>) {
         let Some(rollout) = self.state.rollout(name).cloned().filter(|_| !states.is_empty()) else { return };
         let mut rollout = (*rollout).clone();
@@ -124,7 +125,7 @@ impl Transaction {
         self.put_rollout(name, rollout);
     }
 
-    /// Releases every member of the current step: from now on their agents may apply it.
+    /// Allows the agents of all Applications in the current step to apply their targets.
     fn release_step(&mut self, name: &NamespacedName) {
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         let Some(step) = rollout.spec.steps.get(rollout.step) else { return };
@@ -142,7 +143,7 @@ impl Transaction {
         self.put_rollout(name, rollout);
     }
 
-    /// A receipt has arrived for a member.
+    /// Updates an Application's state in its Rollout after a status report.
     pub(in crate::apply) fn progress_rollout(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
         let (Some(name), Some(receipt)) = (&record.rollout, &record.receipt) else { return };
         if self.state.gates(name).is_some() {
@@ -170,12 +171,13 @@ impl Transaction {
         }
     }
 
-    /// A newer change of an assignment took over from the Rollout that it was in.
+    /// Marks an Application as superseded in its current Rollout, because a newer change replaces that one.
     pub(in crate::apply) fn supersede_member(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
         self.leave_rollout(application, record, MemberState::Superseded);
     }
 
-    /// An assignment is gone, alone or with its cluster: no Rollout on its way waits for it, or counts it.
+    /// Removes an Application whose assignment has ended from all running Rollouts, which then neither wait for it nor
+    /// count it.
     pub(in crate::apply) fn remove_member(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
         if !self.state.has(Feature::LostClusters) {
             return self.supersede_member(application, record);
@@ -189,7 +191,7 @@ impl Transaction {
         running.iter().for_each(|name| self.note_members(name, vec![(application.clone(), MemberState::Gone)]));
     }
 
-    /// An Application is there again before its turn has come: it counts, since it will get the change.
+    /// Adds a recreated or restored Application back to the Rollouts that have not reached it yet.
     pub(in crate::apply) fn return_member(&mut self, application: &NamespacedName) {
         let gone = self.state.gated().filter(|(_, _, it)| it.done.get(application) == Some(MemberState::Gone));
         let awaited = gone.filter(|(_, gates, rollout)| {
@@ -201,7 +203,8 @@ impl Transaction {
         awaited.iter().for_each(|name| self.move_member(name, application, None));
     }
 
-    /// An Application that is taken away may run on for a while: no Rollout waits for it.
+    /// Removes an Application from its Rollouts as soon as its deletion starts, although its resources may keep running
+    /// for a while.
     pub(in crate::apply) fn leave_when_deleted(&mut self, key: &ObjectKey) {
         let assignment = self.state.assignment(&key.name).filter(|_| key.kind == Kind::Application).cloned();
         if let Some(record) = assignment.filter(|_| self.state.has(Feature::LostClusters)) {
@@ -226,7 +229,7 @@ impl Transaction {
         self.dirty_rollouts.insert(name.clone());
     }
 
-    /// Keeps the newest finished Rollouts of an owner.
+    /// Deletes an owner's oldest finished Rollouts beyond the retention limit.
     pub(in crate::apply) fn forget_finished(&mut self, newest: &NamespacedName, owner: &ObjectKey) {
         let kind = owner.kind.info().name;
         let repository = |name: &NamespacedName| self.state.gates(name).map(|gates| gates.repository.as_str());
@@ -296,7 +299,7 @@ impl Transaction {
             json::set(&mut value, &["status", "stepName"], json!(step));
             json::set(&mut value, &["status", "unreached"], json!(count(MemberState::Unreached)));
             if matches!(gates.stage, Stage::Returning | Stage::RolledBack) {
-                // They have proven what ran before.
+                // During a rollback, `Proven` means healthy at the previous revision.
                 json::set(&mut value, &["status", "proven"], json!(0));
                 json::set(&mut value, &["status", "returned"], json!(count(MemberState::Proven)));
             }
@@ -309,7 +312,7 @@ impl Transaction {
         self.put(&key, value, None);
     }
 
-    /// When a Rollout ended: as it was said before, or now.
+    /// Returns the time at which a finished Rollout ended: the time already in its status, or else now.
     fn finished_at(&self, rollout: &RolloutRecord, value: &Value) -> Option<String> {
         if !self.state.has(Feature::FinishTimes) || !rollout.phase.is_final() {
             return None;
@@ -318,8 +321,8 @@ impl Transaction {
         Some(if known.is_empty() { self.wall.rfc3339() } else { known.to_owned() })
     }
 
-    /// What an ApplicationSet with steps shows changes with its Rollouts, although nothing of that is stored in it: who watches it has to
-    /// hear of it.
+    /// Sends a watch event for the ApplicationSet that owns a Rollout, if it has steps. Its status is computed from its
+    /// Rollouts, so it changes without a write.
     fn show_progress(&mut self, spec: &RolloutSpec) {
         let set = ObjectKey { kind: Kind::ApplicationSet, name: spec.owner.clone() };
         if spec.owner_kind != set.kind.info().name {
@@ -334,7 +337,8 @@ impl Transaction {
     }
 }
 
-/// What only a Rollout with gates has to say: the names of its steps, who failed on the way, and what people decided.
+/// Adds the status fields that only a gated Rollout has, such as its step names, failed Applications and user
+/// decisions.
 fn show_gates(value: &mut Value, gates: &GatesRecord, rollout: &RolloutRecord) {
     if !gates.repository.is_empty() {
         json::set(value, &["status", "repository"], json!(gates.repository));
@@ -355,7 +359,7 @@ fn show_gates(value: &mut Value, gates: &GatesRecord, rollout: &RolloutRecord) {
     }
 }
 
-/// Where a Rollout of one step stands.
+/// Returns the phase of a Rollout without gates.
 fn phase(rollout: &RolloutRecord) -> RolloutPhase {
     let members = rollout.spec.steps.iter().map(|step| step.members.len()).sum::<usize>();
     let is = |state: MemberState| rollout.done.count(state);

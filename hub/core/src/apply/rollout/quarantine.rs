@@ -1,4 +1,5 @@
-//! Going back by hand while an Application syncs by itself: what it goes back to is released, and what it came from is not released again.
+//! Handles manual syncs and rollbacks. A manual rollback of an automatically synced Application deploys the older
+//! bundle and quarantines the newer one, so that it is not deployed again.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use crate::{
 };
 
 impl Transaction {
-    /// An operation by hand on a whole Application decides what is released: an earlier bundle takes the target's place, a sync to the
-    /// target gives it back. Self-heal then repairs to what the person chose.
+    /// Updates the bundle that the agent may apply after a manual operation on a whole Application. A rollback selects
+    /// an earlier bundle, and a sync selects the target again. Self-heal then restores the bundle that the user chose.
     pub(in crate::apply) fn decide_release(
         &mut self,
         application: &NamespacedName,
@@ -31,7 +32,7 @@ impl Transaction {
         let is_back = chosen.digest != target.digest;
         let owner = ObjectKey::application(application);
         let gates = record.rollout.as_ref().and_then(|name| self.state.gates(name));
-        // Its step has synced it, and waits for the proof.
+        // A rollout step has updated this Application and is waiting for it to become healthy.
         let leaves_step = gates.is_some_and(|gates| !gates.is_over() && !gates.is_returning())
             && record.released.as_ref().is_some_and(|released| released.digest != chosen.digest);
         if is_back && (record.policy.automated.is_some() || leaves_step) {
@@ -48,15 +49,16 @@ impl Transaction {
             };
             self.state.quarantined.insert_mut((owner.clone(), target.digest), Arc::new(quarantine));
         } else if is_back {
-            // By hand alone, every operation says for itself what it deploys.
+            // Without automated sync, each operation names its own bundle, so nothing needs to be quarantined.
             return;
         }
         let was_held = !is_back && self.state.quarantined.remove_mut(&(owner, target.digest));
         let was_held = (!is_back && self.lift_rendering_hold(application)) || was_held;
-        // Of what waits for its step, a sync by hand is the release.
+        // A manual sync deploys a change that was waiting for its step.
         let frozen_by = self.frozen_by(application);
         let was_waiting = self.state.candidates.remove_mut(application) || frozen_by.is_some();
-        // Nothing else leaves a target unreleased: somebody had asked to go back while it came.
+        // With automated sync, a target is otherwise undeployed only if it arrived while a rollback request was
+        // pending.
         let is_behind = record.policy.automated.is_some();
         if !is_back && !was_held && !was_waiting && !is_behind {
             return;
@@ -74,7 +76,8 @@ impl Transaction {
         }
     }
 
-    /// A dry run, or a sync of some resources, releases nothing: it has to name the target that a whole sync would deploy.
+    /// Sets the bundle of a dry run or partial sync to the target that a full sync would deploy. Such operations do not
+    /// change the bundle that the agent may apply, so they must name it.
     pub(in crate::apply) fn aim(
         &self,
         application: &NamespacedName,
@@ -85,7 +88,7 @@ impl Transaction {
             return;
         }
         let is_behind = record.target.as_ref().map(|it| it.digest) != record.released.as_ref().map(|it| it.digest);
-        // Only a whole sync lifts a quarantine.
+        // Only a full sync lifts a quarantine.
         let means_target = if operation.resources.is_empty() {
             operation.dry_run && is_behind
         } else {
@@ -96,7 +99,7 @@ impl Transaction {
         }
     }
 
-    /// Somebody takes a member back while its Rollout is on its way: that says what a failure says.
+    /// Marks an Application as failed in its running Rollout, because a user has rolled it back manually.
     fn note_way_back(&mut self, name: &NamespacedName, application: &NamespacedName, by: &str) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
         if gates.is_over() || gates.stage == Stage::Returning || !rollout.has(application) {
@@ -109,7 +112,7 @@ impl Transaction {
         self.move_member(name, application, Some(MemberState::Failed));
     }
 
-    /// Releases a target that waited for somebody who went back, and could not.
+    /// Deploys a target that was delayed by a rollback request, after that request was rejected or cancelled.
     pub(in crate::apply) fn release_after_refusal(&mut self, application: &NamespacedName) {
         let Some(record) = self.state.assignment(application).cloned() else { return };
         let Some(target) = record.target.clone().filter(|_| record.policy.automated.is_some()) else { return };
@@ -123,7 +126,8 @@ impl Transaction {
         }
     }
 
-    /// An Application has another target: a failure is compared with it.
+    /// Updates an Application's quarantine for its new target. If a Rollout rolled back the previous target, the new
+    /// one is marked for comparison with the failed change.
     pub(in crate::apply) fn hand_on_quarantine(
         &mut self,
         application: &NamespacedName,
@@ -135,7 +139,7 @@ impl Transaction {
             let held = self.state.objection(&owner, &before.digest)?;
             Some((held.clone(), held.failed(before)?.clone()))
         });
-        // Without a policy, whatever is new is released.
+        // Without a rollout policy, every new target is deployed.
         let is_gated = self.gated_by(application, &record.cluster).is_some();
         self.forget_quarantine(&owner, is_gated);
         let released = record.released.as_ref().map(|bundle| bundle.digest);
@@ -150,7 +154,8 @@ impl Transaction {
         }
     }
 
-    /// Why an operation by hand may not deploy what it would: a pipeline that syncs after each commit must not bring back what failed.
+    /// Returns the reason to reject a manual sync that would deploy a change which a Rollout rolled back. This keeps a
+    /// CI pipeline that syncs after each commit from redeploying the failure.
     pub(in crate::apply) fn objection_to(
         &self,
         application: &NamespacedName,
@@ -176,8 +181,10 @@ impl Transaction {
         ))
     }
 
-    /// The owner has another candidate, or is gone. A failure may come again with a later commit: under a policy it is remembered for as
-    /// long as its Rollout is, which can lift it.
+    /// Removes the quarantine records of an Application that has a new target or was deleted.
+    ///
+    /// With `keeps_failures`, records of failed changes are kept for as long as their Rollout exists, because a later
+    /// commit could bring the same change back.
     pub(in crate::apply) fn forget_quarantine(&mut self, owner: &ObjectKey, keeps_failures: bool) {
         let is_kept = |held: &QuarantineRecord| {
             keeps_failures

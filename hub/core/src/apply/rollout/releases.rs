@@ -1,4 +1,4 @@
-//! The next members of a Rollout with gates get its bundle, or back what they ran before.
+//! Updates the next batch of Applications in a gated Rollout, or rolls it back.
 
 use windlass_protocol::{
     ids::NamespacedName,
@@ -14,11 +14,11 @@ use crate::{
     state::{AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, Stage},
 };
 
-/// Members that one command releases or takes back.
+/// The maximum number of Applications that one command updates or rolls back.
 pub(in crate::apply) const PART: usize = 200;
 
 impl Transaction {
-    /// Releases, or takes back, the next part of a Rollout.
+    /// Updates or rolls back the next batch of a Rollout's Applications.
     pub(in crate::apply) fn advance(
         &mut self,
         name: &NamespacedName,
@@ -51,14 +51,15 @@ impl Transaction {
         let decided = decided.into_iter().filter_map(|(application, state)| Some((application.clone(), state?)));
         let decided: Vec<(NamespacedName, MemberState)> = decided.collect();
         self.note_members(name, decided.clone());
-        // Who has proven it before its step began, as a person was first, answers with the others.
+        // An Application that a user synced before its step began must still pass the step's checks.
         let proven = decided.iter().filter(|(_, state)| *state == MemberState::Proven);
         proven.for_each(|(application, _)| self.ask_checks(name, application));
         on_way.into_iter().for_each(|(application, _)| self.move_member(name, application, None));
         Ok(())
     }
 
-    /// Releases the frozen bundle to a member, whatever its target is by now; says where it stands if that is known already.
+    /// Deploys the Rollout's bundle to a member, even if its target has changed since. Returns the member's state if
+    /// that is already decided.
     fn release_member(
         &mut self,
         (name, rollout): (&NamespacedName, &RolloutRecord),
@@ -72,7 +73,7 @@ impl Transaction {
         }
         let stands = rollout.done.get(application);
         if is_released(name, member, &record) || stands == Some(MemberState::Superseded) {
-            // A person was first, with this or with something newer.
+            // A user has already synced this change or a newer one.
             return stands;
         }
         if self.state.is_gone(member) {
@@ -88,7 +89,7 @@ impl Transaction {
         let frozen = || BundleRef { digest: member.digest, revision: rollout.spec.revision.clone() };
         let bundle = target.unwrap_or_else(frozen);
         if record.policy.automated.is_none() && !self.is_governed(application) {
-            // Steps sync it for a policy, and there is none any more: that is for people.
+            // The policy was removed, so the step no longer starts the sync. A user has to.
             self.release_bundle(application, &mut record, bundle, Some(name));
             self.put_assignment(application, record);
             return Some(MemberState::Manual);
@@ -98,8 +99,8 @@ impl Transaction {
         None
     }
 
-    /// Stores what is released to a member, and has it synced where it does not sync itself: as with Argo CD's RollingSync, the step is
-    /// who does that.
+    /// Stores an assignment with a new bundle, and starts a sync if the Application has no automated sync. As with Argo
+    /// CD's RollingSync, the step triggers the sync.
     pub(in crate::apply) fn put_synced(
         &mut self,
         name: &NamespacedName,
@@ -114,7 +115,7 @@ impl Transaction {
         }
     }
 
-    /// Asks the agent of a member for a sync of what is released to it.
+    /// Starts a sync of an Application on behalf of a Rollout.
     pub(in crate::apply) fn sync_by_step(
         &mut self,
         name: &NamespacedName,
@@ -123,13 +124,13 @@ impl Transaction {
         released: Option<BundleRef>,
     ) {
         let operation = planner::operation(&ApplicationOperation::default(), released);
-        // Nothing is said of retries: the Application decides.
+        // The operation sets no retry strategy, so the Application's own applies.
         let operation = Operation { sync_options: vec![BY_STEP_OPTION.to_owned()], ..operation };
-        // Nothing is in its way: there is an assignment.
+        // This cannot be rejected, because the assignment exists.
         let _ = self.operate(application, uid, &operation, &format!("rollout {name}"));
     }
 
-    /// From now on a member has to prove the bundle of its Rollout.
+    /// Allows a member's agent to apply the Rollout's bundle, and starts waiting for the member to become healthy.
     fn hand_over(
         &mut self,
         name: &NamespacedName,
@@ -146,24 +147,25 @@ impl Transaction {
         gates.open.insert_mut(application.clone(), OpenMember::since(self.state.meta.now));
     }
 
-    /// Whether what a member has is something to go back to, although no Rollout has proven it.
+    /// Returns whether an Application's current bundle is a valid rollback target, even if no Rollout has verified it.
     fn ran_before(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
         let last = record.rollout.as_ref().and_then(|name| self.state.gates(name).zip(self.state.rollout(name)));
         let Some((gates, rollout)) = last else {
-            // No gate has judged it: what is sick with it, was so before this release.
+            // No gated Rollout deployed this bundle, so any failure on it predates this change.
             let released = record.released.as_ref().map(|bundle| bundle.digest);
             let runs = |receipt: &AssignmentReceipt| receipt.applied == released;
             return record.last_good.is_none() || record.receipt.as_ref().is_some_and(runs);
         };
         if record.last_good.is_none() {
-            // What a first install has left sick must not pass for sick before the next one.
+            // A failed first install must not become the baseline for the next Rollout.
             return gates.stage == Stage::Succeeded || rollout.done.get(application) == Some(MemberState::Proven);
         }
-        // Somebody has ended its Rollout, and it is healthy with the change: so it was meant.
+        // A user aborted the Rollout and the Application is healthy with the change, so the change was meant to stay.
         gates.stage == Stage::Aborted && runs_what_it_has(record)
     }
 
-    /// A person syncs a member that waits for its step: that is its release. With something newer it leaves the Rollout.
+    /// Handles a manual sync of an Application that is waiting for its step. Syncing the Rollout's bundle counts as its
+    /// update, and syncing another bundle removes it from the Rollout.
     pub(in crate::apply) fn release_by_hand(
         &mut self,
         name: &NamespacedName,
@@ -185,7 +187,8 @@ impl Transaction {
         self.put_gates(name, gates);
     }
 
-    /// Gives a member back what it ran before, if the Rollout has touched it; what failed is not released again by itself.
+    /// Quarantines the failed change for a member, and rolls the member back if the Rollout has updated it. Returns its
+    /// new state, or `None` while it is in progress.
     pub(in crate::apply) fn take_back(
         &mut self,
         name: &NamespacedName,
@@ -205,21 +208,21 @@ impl Transaction {
         let digest = |bundle: Option<&BundleRef>| bundle.map(|bundle| bundle.digest);
         self.condemn(name, member, &record);
         self.dirty_applications.insert(application.clone());
-        // From this Rollout, or from one of the same commit that began anew.
+        // The change may come from this Rollout or from an earlier attempt with the same commit.
         let revision = self.state.rollout(name).map(|rollout| rollout.spec.revision.clone());
         let is_of_commit = record.released.as_ref().map(|released| &released.revision) == revision.as_ref();
         let is_touched = (record.rollout.as_ref() == Some(name) || is_of_commit)
             && digest(record.released.as_ref()) == Some(member.digest);
-        // It was sent back before, and did not get there.
+        // An earlier rollback of this Application has failed.
         let is_lost = stands == Some(MemberState::Failed)
             && record.rollout.as_ref() == Some(name)
             && digest(record.released.as_ref()) == digest(record.last_good.as_ref());
         if is_lost && runs_what_it_has(&record) {
-            // A person was first.
+            // A user has already completed the rollback manually.
             return Some(MemberState::Proven);
         }
         if is_lost && record.receipt.as_ref().is_none_or(|receipt| receipt.ordinal != record.ordinal) {
-            // A person has just begun with it.
+            // A user has just started the rollback manually.
             gates.open.insert_mut(application.clone(), OpenMember::since(self.state.meta.now));
             return None;
         }
@@ -229,7 +232,7 @@ impl Transaction {
         let (uid, automated) = (record.uid.clone(), record.policy.automated.is_some());
         self.put_synced(name, application, record);
         if is_lost && automated {
-            // By itself an agent does not try again what has failed.
+            // An agent does not retry a failed sync of the same bundle automatically.
             self.sync_by_step(name, application, &uid, Some(good));
         }
         gates.open.insert_mut(application.clone(), OpenMember::since(self.state.meta.now));
@@ -237,7 +240,7 @@ impl Transaction {
     }
 }
 
-/// Whether an agent has said that it runs what is released to it, healthy.
+/// Returns whether the agent has reported that the Application is Healthy on the bundle that it should run.
 pub(in crate::apply) fn runs_what_it_has(record: &AssignmentRecord) -> bool {
     let released = record.released.as_ref().map(|bundle| bundle.digest);
     record.receipt.as_ref().is_some_and(|receipt| {
@@ -246,7 +249,7 @@ pub(in crate::apply) fn runs_what_it_has(record: &AssignmentRecord) -> bool {
     })
 }
 
-/// Whether a member has got the bundle from this Rollout.
+/// Returns whether this Rollout has deployed its bundle to a member.
 pub(in crate::apply) fn is_released(name: &NamespacedName, member: &RolloutMember, record: &AssignmentRecord) -> bool {
     let released = record.released.as_ref().map(|bundle| bundle.digest);
     record.rollout.as_ref() == Some(name) && released == Some(member.digest)

@@ -1,4 +1,4 @@
-//! The way back of members whose sync fails: what denies it may be over in a minute, as an admission webhook that is down.
+//! Retries rollbacks whose sync has failed. The cause is often temporary, such as an admission webhook that is down.
 
 use windlass_protocol::{ids::NamespacedName, time::Millis};
 
@@ -7,11 +7,12 @@ use crate::{
     state::{AssignmentRecord, OpenMember, Stage, has_sync_failed},
 };
 
-/// Between two attempts. Each of them is as many as the Application allows.
+/// The interval between rollback attempts. Each attempt also uses the Application's own retry strategy.
 const AGAIN: Millis = Millis::from_secs(60);
 
 impl Transaction {
-    /// So much time has passed: who could not go back tries it again, until its deadline.
+    /// Starts another sync for each Application whose rollback has failed and is due for a retry. Retries stop at the
+    /// step's deadline.
     pub(in crate::apply) fn return_again(&mut self, name: &NamespacedName, elapsed: Millis) {
         let Some(gates) = self.state.gates(name) else { return };
         if gates.stage != Stage::Returning || !gates.paused_by.is_empty() {

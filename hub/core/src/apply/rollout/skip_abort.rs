@@ -1,4 +1,5 @@
-//! How a person lets a Rollout go on without some of its members, or ends it where it stands.
+//! The `skip` and `abort` decisions, which continue a Rollout without its stuck Applications or end it without a
+//! rollback.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::{
 };
 
 impl Transaction {
-    /// Leaves out who does not move.
+    /// Marks the stuck Applications as skipped, so that the Rollout can continue.
     pub(in crate::apply) fn skip(&mut self, name: &NamespacedName, gates: &mut GatesRecord) {
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
@@ -29,7 +30,7 @@ impl Transaction {
         if let Some(rules) = gates.rules.get_mut(rollout.step) {
             rules.blocked_by.clear();
         }
-        // Where nobody has proven anything, there is nothing to soak.
+        // Without a verified Application, there is nothing to soak.
         let has_proof = step.iter().any(|member| rollout.done.get(&member.application) == Some(MemberState::Proven));
         gates.is_promoted |= !has_proof && gates.next >= step.len();
         skipped.iter().for_each(|application| self.forget_checks_of(name, application));
@@ -37,7 +38,7 @@ impl Transaction {
         self.note_members(name, skipped.into_iter().map(|application| (application, MemberState::Skipped)).collect());
     }
 
-    /// Who was left out waits for the next Rollout, if it has not got the change.
+    /// Queues the skipped Applications that did not get the change for the next Rollout.
     pub(in crate::apply) fn await_skipped(&mut self, rollout: &RolloutRecord) {
         let skipped = rollout.done.iter().filter(|(_, state)| *state == MemberState::Skipped);
         for (application, _) in skipped {
@@ -48,7 +49,8 @@ impl Transaction {
         }
     }
 
-    /// Nothing more is released: who has the change keeps it, and the others do not get it by another Rollout either.
+    /// Ends a Rollout without a rollback. Updated Applications keep the change, and it is quarantined for the remaining
+    /// ones.
     pub(in crate::apply) fn abort(&mut self, name: &NamespacedName, mut gates: GatesRecord, by: &str) {
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         for member in rollout.spec.steps.iter().flat_map(|step| &step.members) {

@@ -1,4 +1,4 @@
-//! Commits that come while a Rollout is on its way: one takes it back, another still has what fails.
+//! Handles commits that arrive during a Rollout and either revert its change or still contain a change that failed.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::{
 };
 
 impl Transaction {
-    /// The commit that gives all members again what they ran before. The steps of an ApplicationSet alone know no way back.
+    /// Returns the commit that reverts the change for all members, if there is one. This does not apply to plain
+    /// RollingSync steps, which never roll back.
     pub(in crate::apply) fn reverted_by(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> Option<String> {
         gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait && !gates.is_returning())?;
         let changed = rollout.members().filter(|member| member.previous.is_some_and(|it| it != member.digest));
@@ -29,7 +30,8 @@ impl Transaction {
         revision.cloned()
     }
 
-    /// A member has a new target: where that is an old one, its Rollout is weighed before it releases any more.
+    /// Schedules an Application's Rollouts for evaluation if its new target is a bundle that it ran before, so that a
+    /// revert is detected before the next batch.
     pub(in crate::apply) fn note_successor(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
         if [digest(&record.last_good), digest(&record.released)].contains(&digest(&record.target)) {
             let running = self.state.gated().filter(|(_, _, rollout)| rollout.has(application));
@@ -37,7 +39,8 @@ impl Transaction {
         }
     }
 
-    /// A Rollout goes back: its change is held, and a newer one that waits is suspect until it is compared with it.
+    /// Quarantines the change that a Rollout is rolling back for one member. If the member already has a newer target,
+    /// that target is marked for comparison with the failed change.
     pub(in crate::apply) fn condemn(
         &mut self,
         name: &NamespacedName,
@@ -65,7 +68,8 @@ impl Transaction {
         self.state.quarantined.insert_mut((owner, target.digest), Arc::new(quarantine));
     }
 
-    /// The leader tells what it has found in bundles; what nobody asks any more is dropped.
+    /// Stores the leader's comparisons of new targets with failed changes. Results that are no longer needed are
+    /// ignored.
     pub(in crate::apply) fn note_compared(&mut self, compared: &[Compared]) -> Result<(), Rejection> {
         within_limit(compared.len())?;
         for Compared { application, candidate, repetition } in compared {
@@ -79,7 +83,7 @@ impl Transaction {
         let Some(held) = self.state.objection(&owner, &candidate).filter(|it| it.is_uncompared).cloned() else {
             return;
         };
-        // Without a policy, whatever is new is released.
+        // Without a rollout policy, every new target is deployed.
         if repetition == Repetition::Nothing || !self.is_governed(application) {
             self.state.quarantined.remove_mut(&(owner, candidate));
         } else {
@@ -90,7 +94,8 @@ impl Transaction {
     }
 }
 
-/// Whether Git has again what a member would go back to, or has never left.
+/// Returns whether a member's target in Git is again the bundle that it would roll back to, or the bundle that it never
+/// stopped running.
 fn is_reverted(member: &RolloutMember, record: &AssignmentRecord) -> bool {
     let target = digest(&record.target);
     let stays = target == member.previous && target == digest(&record.released);

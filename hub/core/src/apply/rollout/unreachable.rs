@@ -1,4 +1,5 @@
-//! Members that fall silent while a step soaks: what they said last is no word on how they are.
+//! Handles clusters that disconnect and reconnect during a Rollout. The last report from a disconnected cluster does
+//! not show its current health.
 
 use windlass_protocol::{ids::NamespacedName, resource::RolloutMember, time::Millis};
 
@@ -7,17 +8,18 @@ use crate::{
     state::{AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, Stage},
 };
 
-/// Who is back has so long to say how it is before a soak can end.
+/// The time that a reconnected agent gets to report its status before a soak can end.
 const WORD: Millis = Millis::from_secs(10);
-/// For so long a new leader does not know who can be reached.
+/// The time that agents get to reconnect to a new leader before a deadline can expire.
 const UNKNOWN: Millis = Millis::from_secs(60);
 
-/// Of the members that have proven a change, fewer can be heard than not.
+/// The counts for a step in which most of the verified Applications are on disconnected clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::apply) struct SilenceAmong {
     silent: usize,
     members: usize,
-    /// For how long nobody has heard of the one that was heard of last; nothing before it counts as silent.
+    /// The time for which the most recently lost cluster has been disconnected. Zero until its heartbeat timeout
+    /// expires.
     lasts: Millis,
 }
 
@@ -53,13 +55,14 @@ impl Transaction {
         (silent > members - silent).then_some(SilenceAmong { silent, members, lasts })
     }
 
-    /// Another hub leads, or the group stood still: no deadline ends before the agents have found it.
+    /// Extends a Rollout's deadlines after a leader change or an outage, so that agents have time to reconnect.
     pub(in crate::apply) fn await_everybody(&mut self, name: &NamespacedName) {
         let open = self.state.gates(name).into_iter().flat_map(|gates| gates.open.keys().cloned());
         self.have_patience(name, &open.collect::<Vec<_>>(), |_| UNKNOWN);
     }
 
-    /// Leaves members that are on their way at least this much time, by the deadline of their step.
+    /// Ensures that the given in-progress members have a minimum time left. `least` calculates that time from the
+    /// step's deadline.
     fn have_patience(&mut self, name: &NamespacedName, members: &[NamespacedName], least: impl Fn(Millis) -> Millis) {
         let Some((gates, rollout)) = self.state.gates(name).zip(self.state.rollout(name)) else { return };
         let Some(deadline) = gates.rule(rollout.step).map(|rules| rules.deadline) else { return };
@@ -73,14 +76,15 @@ impl Transaction {
         self.put_gates(name, gates);
     }
 
-    /// An agent is back: a soak that is about to end waits for its word, and the deadline for a release of which it has not heard begins.
+    /// Updates Rollouts when a cluster's agent reconnects. A soak that is about to end waits for the agent's report,
+    /// and the deadline restarts for each update that the agent has not reported on.
     pub(in crate::apply) fn hear_again(&mut self, cluster: &str) {
         let now = self.state.meta.now;
         let left = |gates: &GatesRecord, soak: Millis| gates.calm_since.plus(soak).since(now);
         let mut waiting = Vec::new();
         for (name, gates, rollout) in self.state.gated().filter(|(_, gates, _)| gates.stage == Stage::Releasing) {
             let soak = gates.rule(rollout.step).map(|rules| rules.soak).unwrap_or_default();
-            // Thousands may come back at the same time.
+            // Extend only when half of the grace period is used up, because thousands of agents may reconnect at once.
             let ends_soon = soak > Millis(0) && left(gates, soak).0 < WORD.0 / 2;
             let is_member = || {
                 let mut own = self.state.assignments_of(cluster).map(|(application, _)| application);
@@ -101,7 +105,7 @@ impl Transaction {
         for (name, application) in new.collect::<Vec<_>>() {
             self.have_patience(&name, &[application], |deadline| deadline);
         }
-        // Who was left out while it was away counts again, with what it said last.
+        // Applications that were skipped as unreachable count again, based on their last report.
         let is_left_out = |application: &NamespacedName, record: &AssignmentRecord| {
             let rollout = record.rollout.as_ref().and_then(|name| self.state.rollout(name));
             rollout.is_some_and(|rollout| rollout.done.get(application) == Some(MemberState::Unreached))

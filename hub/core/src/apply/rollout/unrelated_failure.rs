@@ -1,4 +1,5 @@
-//! Is it the change? Where members that have not got it fail in the same way, going back would mend nothing.
+//! Detects failures that the change did not cause. If Applications without the change fail in the same way, a rollback
+//! would fix nothing.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::{
     state::{GatesRecord, MemberState, RolloutRecord, complaint},
 };
 
-/// Members, and how many of them fail in one way.
+/// The fraction of a group of Applications that fail in one particular way.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     failing: usize,
@@ -18,15 +19,17 @@ struct Share {
 }
 
 impl Share {
-    /// Whether this share is as large as another.
+    /// Returns whether this fraction is above zero and at least as large as `other`.
     const fn reaches(self, other: Self) -> bool {
         self.failing > 0 && self.failing.saturating_mul(other.of) >= other.failing.saturating_mul(self.of)
     }
 }
 
 impl Transaction {
-    /// Why the failures of a Rollout are not held against its change, if others fail newly with the same object and for the same reason,
-    /// in as large a share, and what is left is within the budget.
+    /// Returns a message if the Rollout's failures are probably unrelated to its change.
+    ///
+    /// That requires an equal or larger fraction of the Applications without the change to have started failing on the
+    /// same resource for the same reason. The remaining failures must be within `budget`.
     pub(in crate::apply) fn fails_elsewhere(
         &self,
         name: &NamespacedName,
@@ -66,7 +69,7 @@ impl Transaction {
         })
     }
 
-    /// What the agent of a member says that was healthy when the Rollout began, and is not any more.
+    /// Returns the failure message of a member that was healthy when the Rollout began and no longer is.
     fn newly_says(&self, member: &RolloutMember, gates: &GatesRecord) -> Option<String> {
         let record = self.state.assignment(&member.application)?;
         let receipt = record.receipt.as_ref().filter(|_| !gates.unwell.contains_key(&member.application))?;
@@ -75,8 +78,9 @@ impl Transaction {
     }
 }
 
-/// What is the same of two complaints about one object, such as "Degraded: Deployment shop/web: crashed, 3 restarts": numbers and the
-/// names of pods differ from cluster to cluster. `None` where no object is named.
+/// Returns the resource and the reason of a message such as "Degraded: Deployment shop/web: crashed, 3 restarts", or
+/// `None` if it names no resource. Words with digits are dropped from the reason, because counts and pod names differ
+/// between clusters.
 fn signature(words: &str) -> Option<String> {
     let (_, about) = words.split_once(": ")?;
     let (object, reason) = about.split_once(": ")?;
@@ -90,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn complaints_are_the_same_but_for_numbers() {
+    fn signatures_ignore_numbers_in_the_reason() {
         let of = |object: &str, restarts: u8| {
             signature(&format!("Degraded: Pod shop/{object}: crashed, {restarts} restarts"))
         };
@@ -101,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_compared_with_a_share() {
+    fn failures_are_compared_as_fractions() {
         let share = |failing: usize, of: usize| Share { failing, of };
         assert!(share(99, 99).reaches(share(1, 1)) && share(5, 90).reaches(share(1, 20)));
         assert!(!share(60, 99).reaches(share(1, 1)) && !share(0, 99).reaches(share(0, 1)));

@@ -1,4 +1,4 @@
-//! What members of a Rollout prove: by the receipts of their agents, and by the time that they take.
+//! Decides whether the members of a gated Rollout are verified or have failed, based on status reports and deadlines.
 
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
@@ -20,7 +20,7 @@ use crate::{
 };
 
 impl Transaction {
-    /// Keeps what a member says of its health but for what was sick before, while its Rollout lasts.
+    /// Stores a member's health excluding pre-existing failures, while its Rollout is running.
     pub(in crate::apply) fn note_release_health(
         &mut self,
         application: &NamespacedName,
@@ -40,7 +40,7 @@ impl Transaction {
         self.put_gates(name, GatesRecord { excused, ..gates.clone() });
     }
 
-    /// A receipt has arrived for a member that was released.
+    /// Updates the state of a member of a gated Rollout after a status report.
     pub(in crate::apply) fn progress_gated(
         &mut self,
         name: &NamespacedName,
@@ -59,7 +59,7 @@ impl Transaction {
         let has_left =
             matches!(before, Some(MemberState::Failed | MemberState::Superseded | MemberState::Gone)) && !is_returning;
         if has_left && released.is_none_or(|released| !gates.frozen.contains(&released)) {
-            // It runs something else: that proves nothing of the change.
+            // The Application runs another bundle, so its health is no evidence about this change.
             return;
         }
         let receipt = &*gates.charged(application, receipt);
@@ -81,10 +81,10 @@ impl Transaction {
             gates.note_failure(application, complaint(receipt, released));
             Some(MemberState::Failed)
         } else if matches!(before, Some(MemberState::Failed | MemberState::Skipped | MemberState::Manual)) {
-            // Nobody waits for what a person has left out, or has yet to sync.
+            // The Rollout does not wait for Applications that have failed, were skipped or need a manual sync.
             return;
         } else {
-            // What it still runs was so before: that says nothing of what it gets.
+            // If the bundle being replaced was already Degraded, that is no evidence about the new one.
             let was_degraded = is_returning || gates.unwell.get(application) == Some(&HealthStatus::Degraded);
             let is_old = was_degraded && receipt.applied != released;
             let is_degraded = gates.is_newly_degraded(application, receipt) && !is_old;
@@ -96,15 +96,16 @@ impl Transaction {
         self.put_gates(name, gates);
         self.move_member(name, application, state);
         match state {
-            // Whom a person has left out is not asked either.
+            // Checks are already running for a verified Application, and are not run for a skipped one.
             Some(MemberState::Proven) if matches!(before, Some(MemberState::Proven | MemberState::Skipped)) => {}
             Some(MemberState::Proven) => self.ask_checks(name, application),
-            // Another time of health is soaked anew.
+            // The checks restart when the Application becomes healthy again.
             _ => self.forget_checks_of(name, application),
         }
     }
 
-    /// Time has passed: members may have been unhealthy for too long, and soaks may be over. A leader's first tick tells no time.
+    /// Processes deadlines, rollback retries and soaks of all gated Rollouts on a tick. `elapsed` is zero on a new
+    /// leader's first tick.
     pub(in crate::apply) fn pass_gates(&mut self, elapsed: Millis) {
         let running: Vec<NamespacedName> = self.state.gated().map(|(name, ..)| name.clone()).collect();
         for name in running {
@@ -118,7 +119,7 @@ impl Transaction {
         }
     }
 
-    /// The leader tells until when projects let nobody sync some members.
+    /// Stores the times until which sync windows block some members, as the leader has calculated them.
     pub(in crate::apply) fn note_closures(
         &mut self,
         name: &NamespacedName,
@@ -143,13 +144,13 @@ impl Transaction {
         let is_late = |(application, open): &(&NamespacedName, &OpenMember)| {
             let cluster = self.state.assignment(application).map(|record| record.cluster.as_str());
             if cluster.is_some_and(|it| self.state.silent(it).is_some() && self.state.is_unheard(it)) {
-                // Who cannot be reached is waited for, or left out at once, as the policy says.
+                // The policy specifies whether an unreachable Application is waited for or skipped at once.
                 return rules.skips_unreachable;
             }
             if !rules.skips_unreachable && self.state.is_away(application) {
                 return false;
             }
-            // What ran before may need a while to recover.
+            // During a rollback only the deadline applies, because the previous revision may need time to recover.
             !gates.is_returning() && open.fails_at().is_some_and(|at| at <= now)
                 || open.patience_ends(rules.deadline, &self.state.meta) <= now
         };
@@ -164,7 +165,7 @@ impl Transaction {
             let is_in_time =
                 gates.open.get(&application).is_some_and(|it| it.patience_ends(deadline, &self.state.meta) > now);
             if let Some(open) = gates.open.get(&application).filter(|_| self.awaits_others(&application)).copied() {
-                // They may take hours: that counts for no deadline.
+                // This can take hours, and does not count toward the deadline.
                 let closed_until = Some(self.state.meta.wall);
                 gates.open.insert_mut(application, OpenMember { closed_until, ..open });
                 continue;
@@ -188,7 +189,7 @@ impl Transaction {
         proven.iter().for_each(|application| self.ask_checks(name, application));
     }
 
-    /// Whether anybody is healthy with the change.
+    /// Returns whether at least one member is Healthy with the change.
     fn has_witness(&self, rollout: &RolloutRecord) -> bool {
         rollout.members().any(|member| {
             self.state.assignment(&member.application).is_some_and(|record| {
@@ -197,20 +198,23 @@ impl Transaction {
         })
     }
 
-    /// Whether a member runs the change and is no worse for it: a broken cluster proves nothing, and must not undo every release.
+    /// Returns whether a member runs the change and has only failures that it had before. One broken cluster must not
+    /// roll back every change.
     fn is_sick_as_before(&self, gates: &GatesRecord, application: &NamespacedName) -> bool {
         let Some(record) = self.state.assignment(application) else { return false };
         let released = record.released.as_ref().map(|bundle| bundle.digest);
         gates.is_as_before(application) && record.receipt.as_ref().is_some_and(|now| runs(now, released))
     }
 
-    /// Whether a member waits for a person, or for other Rollouts.
+    /// Returns whether a member is waiting for a user to confirm pruning, or for the Rollouts of its child
+    /// Applications.
     fn awaits_others(&self, application: &NamespacedName) -> bool {
         self.state.assignment(application).is_some_and(|record| awaits_consent(record))
             || self.awaits_children(application)
     }
 
-    /// Whether an Application that the hub syncs cannot be healthy yet, since what it makes waits for Rollouts.
+    /// Returns whether an app-of-apps Application cannot be healthy yet, because its children are waiting for their
+    /// Rollouts.
     fn awaits_children(&self, application: &NamespacedName) -> bool {
         let record = self.state.assignment(application).filter(|record| record.cluster == app_of_apps::CLUSTER);
         let is_degraded = |receipt: &AssignmentReceipt| receipt.health == HealthStatus::Degraded;
@@ -218,11 +222,11 @@ impl Transaction {
             && app_of_apps::awaits_children(&self.state, application)
     }
 
-    /// What to hold of a member that is still not healthy.
+    /// Returns the state to assign to a member whose deadline has expired.
     fn judge_late(&self, gates: &GatesRecord, application: &NamespacedName) -> MemberState {
         let Some(record) = self.state.assignment(application) else { return MemberState::Gone };
         if self.state.is_away(application) {
-            // It proves nothing, for or against the change.
+            // An unreachable Application is no evidence for or against the change.
             return MemberState::Unreached;
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
@@ -235,12 +239,12 @@ impl Transaction {
     }
 }
 
-/// Whether a member runs what was released to it, and is healthy with it.
+/// Returns whether a report shows the bundle `released` as applied and Healthy.
 fn is_fine(receipt: &AssignmentReceipt, released: Option<Digest>) -> bool {
     runs(receipt, released) && receipt.health == HealthStatus::Healthy
 }
 
 fn runs(receipt: &AssignmentReceipt, released: Option<Digest>) -> bool {
-    // It may well be OutOfSync: beside a newer target, or where a commit removes something and nothing is pruned.
+    // OutOfSync is acceptable: there may be a newer target, or resources that were removed from Git but not pruned.
     released.is_some() && receipt.applied == released && receipt.sync != SyncStatus::Unknown
 }

@@ -1,4 +1,4 @@
-//! Work that needs a feature is withheld from an agent without it, and arrives after the upgrade.
+//! Tests that work which needs an agent feature is not sent to an agent without it, and is sent after the upgrade.
 
 use std::collections::BTreeMap;
 

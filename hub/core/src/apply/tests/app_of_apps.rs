@@ -1,4 +1,5 @@
-//! Applications that the hub syncs itself: their assignment is the hub's, the agent of `in-cluster` has a part, and both end.
+//! Tests of app-of-apps Applications, which are assigned to the hub while the `in-cluster` agent deploys a share of
+//! their resources.
 
 use super::*;
 use crate::app_of_apps;
@@ -42,7 +43,7 @@ fn the_agent_gets_its_part_and_nothing_else() {
     let named: Vec<Digest> = hub.state.bundles().collect();
     assert!(named.contains(&bundle("part").digest) && named.contains(&bundle("whole").digest));
 
-    // What the agent says goes to its part: the whole speaks for itself.
+    // The agent's report applies to its share only, not to the Application's own assignment.
     hub.receipt(1, "all", "part", HealthStatus::Degraded).unwrap();
     let own = hub.state.parent(&NamespacedName::new("argocd", "all")).unwrap();
     assert_eq!(own.part.as_ref().unwrap().receipt.as_ref().unwrap().health, HealthStatus::Degraded);
@@ -59,7 +60,7 @@ fn the_agent_gets_its_part_and_nothing_else() {
 }
 
 #[test]
-fn an_earlier_leader_is_void() {
+fn commands_from_a_former_leader_are_rejected() {
     let mut hub = assigned();
     lead(&mut hub, 2, 1, Vec::new()).unwrap();
     assert!(matches!(assign_part(&mut hub, 1, "late"), Err(Rejection::Precondition(_))));
@@ -76,15 +77,15 @@ fn an_earlier_leader_is_void() {
 }
 
 #[test]
-fn the_end_waits_for_the_hub_and_for_the_agent() {
+fn deletion_waits_for_the_hub_and_for_the_agent() {
     let mut hub = assigned();
     assign_part(&mut hub, 1, "part").unwrap();
     hub.delete("all");
     let ended = || Receipt::Ended { application: NamespacedName::new("argocd", "all"), uid: "u".to_owned() };
     lead(&mut hub, 1, 2, vec![ended()]).unwrap();
-    assert!(hub.object("all").is_some(), "the agent still deletes");
+    assert!(hub.object("all").is_some(), "the agent has not finished deleting");
     assert!(hub.state.parent(&NamespacedName::new("argocd", "all")).is_none());
-    // A cluster that never had it has nothing to say.
+    // A failure report from an unrelated cluster is ignored.
     let other = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "west"}});
     hub.create(Kind::Cluster, "", "west", "west-uid", other).unwrap();
     let failed = |cluster: &str, up_to: u64| Command::Receipts {
@@ -106,9 +107,9 @@ fn the_end_waits_for_the_hub_and_for_the_agent() {
 }
 
 #[test]
-fn what_the_agent_runs_stays_when_the_hub_takes_over() {
+fn the_agent_keeps_its_resources_when_the_hub_takes_over() {
     let mut hub = Hub::new();
-    // The Cluster of these tests stands for `in-cluster` by its URL.
+    // This URL makes the test Cluster the `in-cluster` destination.
     let key = ObjectKey::new(Kind::Cluster, "", "east");
     let mut cluster = hub.state.object(&key).unwrap().value();
     cluster["spec"] = json!({"servers": ["https://kubernetes.default.svc"]});

@@ -1,4 +1,4 @@
-//! ApplicationSets that take Applications away: the budget, approvals, holds, and the way back.
+//! Tests of the deletion safeguard of ApplicationSets: the budget, approvals, the undelete period and restoring.
 
 use std::collections::BTreeMap;
 
@@ -37,14 +37,14 @@ fn names(count: usize) -> Vec<String> {
     (0..count).map(|index| format!("app-{index:02}")).collect()
 }
 
-/// A hub with a set, and a planner that generates what it is told.
+/// A hub with one ApplicationSet, and a planner whose generator output the test controls.
 struct Fleet {
     hub: Hub,
     uids: u32,
 }
 
 impl Fleet {
-    /// With Applications that run.
+    /// Creates the ApplicationSet with `count` deployed Applications.
     fn new(count: usize, annotations: Value) -> Self {
         let mut fleet = Self { hub: Hub::new(), uids: 0 };
         let body = json!({
@@ -52,7 +52,7 @@ impl Fleet {
             "metadata": {"name": "fleet", "annotations": annotations}, "spec": {"generators": [], "template": {}},
         });
         fleet.hub.create(Kind::ApplicationSet, "argocd", "fleet", SET, body).unwrap();
-        // Somebody else's, so that neither the cluster nor the project is ever left alone.
+        // An unrelated Application, so that neither the cluster nor the project ever becomes empty.
         fleet.hub.application("other", "other", &[]);
         fleet.hub.target("other", "other", "v1", true).unwrap();
         fleet.generate(&names(count));
@@ -96,7 +96,7 @@ impl Fleet {
         self.carry_out(plan);
     }
 
-    /// Gives every Application something to run.
+    /// Deploys a bundle to every generated Application.
     fn run_all(&mut self) {
         let owned = self.hub.state.objects(Kind::Application, None).filter(|(_, record)| !record.owners.is_empty());
         let owned: Vec<_> = owned.map(|(key, record)| (key.name.name.clone(), record.uid.clone())).collect();
@@ -111,7 +111,7 @@ impl Fleet {
         }
     }
 
-    /// Those that live.
+    /// Returns the generated Applications that are not being deleted.
     fn living(&self) -> Vec<String> {
         let apps = self.hub.state.objects(Kind::Application, None);
         let apps = apps.filter(|(_, record)| !record.deleting && record.owners == [SET]);
@@ -161,7 +161,7 @@ fn a_run_beyond_the_budget_changes_nothing_until_it_is_approved() {
     assert_eq!(at(&set, "/status/conditions/0/status"), "True");
 
     let approval = fleet.annotation(WITHHELD_ANNOTATION);
-    // A larger loss is another thing than the one that was approved.
+    // The approval does not cover a different, larger deletion.
     fleet.annotate(APPROVED_ANNOTATION, &approval);
     fleet.generate(&all[..10]);
     assert_eq!(fleet.living().len(), 20);
@@ -169,7 +169,7 @@ fn a_run_beyond_the_budget_changes_nothing_until_it_is_approved() {
     assert_eq!(fleet.living().len(), 17);
     fleet.generate(&all[..17]);
     assert_eq!((fleet.annotation(WITHHELD_ANNOTATION), fleet.annotation(APPROVED_ANNOTATION)), Default::default());
-    // What was approved is not counted.
+    // Approved deletions do not use the budget.
     assert_eq!(fleet.hub.state.withdrawn_by(SET), 0);
 }
 
@@ -192,7 +192,7 @@ fn the_budget_is_for_a_day_and_can_be_larger() {
 }
 
 #[test]
-fn a_budget_that_cannot_be_read_lets_nothing_go() {
+fn an_invalid_budget_blocks_all_deletions() {
     let left = |version: u32, setting: &str| {
         let mut fleet = Fleet::new(20, json!({}));
         fleet.hub.state.meta.version = version;
@@ -231,7 +231,7 @@ fn the_last_of_a_set_of_a_cluster_and_of_a_project_need_an_approval() {
 }
 
 #[test]
-fn another_destination_counts_as_a_loss() {
+fn changing_the_destination_uses_the_budget() {
     let mut fleet = Fleet::new(4, json!({}));
     let to = |moved: usize| -> Vec<Generated> {
         let place = |index: usize| if index < moved { "elsewhere" } else { "shop" };
@@ -273,7 +273,7 @@ fn a_generator_that_turned_empty_changes_nothing() {
 }
 
 #[test]
-fn what_is_taken_away_runs_on_for_a_while() {
+fn a_deleted_application_keeps_running_for_the_undelete_period() {
     let mut fleet = Fleet::new(10, json!({}));
     let all = names(10);
     fleet.generate(&all[..9]);
@@ -286,14 +286,14 @@ fn what_is_taken_away_runs_on_for_a_while() {
     fleet.pass(Millis::from_secs(10));
     assert_eq!(fleet.tombstones(), 1);
 
-    // Without a hold, as Argo CD.
+    // Without an undelete period, resources are deleted at once, as in Argo CD.
     let mut fleet = Fleet::new(10, json!({"windlass.io/undelete-hold": "0"}));
     fleet.generate(&all[..9]);
     assert_eq!(fleet.tombstones(), 1);
 }
 
 #[test]
-fn a_held_application_comes_back_as_it_was() {
+fn undelete_restores_the_same_application_during_the_undelete_period() {
     let mut fleet = Fleet::new(10, json!({}));
     let all = names(10);
     let before = fleet.hub.object("app-09").unwrap();
@@ -304,13 +304,13 @@ fn a_held_application_comes_back_as_it_was() {
     assert_eq!(back["metadata"]["finalizers"], before["metadata"]["finalizers"]);
     assert!(back["metadata"]["deletionTimestamp"].is_null() && back["status"]["conditions"].is_null());
     assert_eq!((fleet.hub.generation(), fleet.hub.state.withdrawn_by(SET)), (generation, 0));
-    // The set leaves it alone until it makes it again.
+    // The ApplicationSet does not touch a restored Application until it generates that Application again.
     fleet.generate(&all[..9]);
     assert_eq!(fleet.living().len(), 10);
     fleet.generate(&all);
     assert!(fleet.hub.object("app-09").unwrap()["metadata"]["annotations"][UNDELETED_ANNOTATION].is_null());
 
-    // A commit that is taken back does the same by itself.
+    // Reverting the commit restores the Application automatically.
     fleet.generate(&all[..9]);
     assert_eq!(fleet.living().len(), 9);
     fleet.generate(&all);
@@ -329,7 +329,7 @@ fn an_application_moves_from_one_set_to_another_as_it_is() {
         fleet.hub.create(Kind::ApplicationSet, "argocd", "other", "other-set", body).unwrap();
         let mut wanted = made("app-09", namespace);
         wanted.labels.insert("tier".to_owned(), "new".to_owned());
-        // Somebody has it as long as the first set makes it.
+        // The name is taken for as long as the first ApplicationSet generates it.
         let plan = fleet.plan_for(&other, std::slice::from_ref(&wanted), &[]);
         assert_eq!((plan.first.len(), plan.taken.len()), (0, 1));
         fleet.generate(&names(9));
@@ -346,18 +346,18 @@ fn an_application_moves_from_one_set_to_another_as_it_is() {
     assert_eq!(value["metadata"]["ownerReferences"][0]["uid"], "other-set");
     assert_eq!((value["metadata"]["labels"]["tier"].as_str(), ended), (Some("new"), 0));
     assert!(value["metadata"]["deletionTimestamp"].is_null());
-    // In another place it would leave behind what it runs.
+    // With a different destination, the old resources must be deleted.
     assert_eq!(moved("elsewhere").1, 1);
 }
 
 #[test]
-fn later_it_is_made_again_from_what_it_ran() {
+fn undelete_recreates_a_deleted_application_from_its_last_bundle() {
     let mut fleet = Fleet::new(10, json!({}));
     fleet.generate(&names(9));
     fleet.pass(Millis::from_secs(310));
     let uid = fleet.hub.state.withdrawn(&NamespacedName::new("argocd", "app-09")).unwrap().uid.clone();
     let still = fleet.undelete("app-09", "new");
-    assert!(!still["metadata"]["deletionTimestamp"].is_null(), "its end has begun");
+    assert!(!still["metadata"]["deletionTimestamp"].is_null(), "the resources are already being deleted");
     let ended = Receipt::Ended { application: NamespacedName::new("argocd", "app-09"), uid };
     fleet.hub.receipts(1, ended).unwrap();
     assert!(fleet.hub.object("app-09").is_none());
@@ -373,7 +373,7 @@ fn later_it_is_made_again_from_what_it_ran() {
 }
 
 #[test]
-fn a_person_is_not_braked_and_the_hub_is() {
+fn the_safeguard_applies_to_the_hub_but_not_to_users() {
     let mut fleet = Fleet::new(10, json!({}));
     let key = |name: &str| ObjectKey::new(Kind::Application, "argocd", name);
     let delete = |name: &str| Command::Write { writes: vec![Write::Delete { key: key(name) }] };
@@ -386,7 +386,7 @@ fn a_person_is_not_braked_and_the_hub_is() {
         fleet.hub.apply(delete(&name)).unwrap();
     }
     assert_eq!((fleet.living().len(), fleet.tombstones()), (5, 5));
-    // Nor is it held for a person what a person deletes.
+    // A user's deletion also ends the undelete period.
     fleet.generate(&names(9)[5..]);
     assert_eq!(fleet.tombstones(), 5);
     fleet.hub.apply(delete("app-09")).unwrap();
@@ -397,7 +397,7 @@ fn a_person_is_not_braked_and_the_hub_is() {
 }
 
 #[test]
-fn what_waits_survives_a_snapshot() {
+fn a_pending_deletion_survives_a_snapshot() {
     let mut fleet = Fleet::new(10, json!({}));
     fleet.generate(&names(9));
     let mut records = Vec::new();
@@ -415,9 +415,9 @@ fn what_waits_survives_a_snapshot() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Whatever generators give, no day sees more deletions than the budget.
+    /// For any generator output, the deletions in 24 hours never exceed the budget.
     #[test]
-    fn no_history_takes_more_away_than_the_budget(
+    fn deletions_never_exceed_the_budget(
         size in 1_usize..30,
         steps in prop::collection::vec((prop::collection::btree_set(0_usize..30, 0..4), 0_u64..30_000), 1..20),
     ) {

@@ -1,4 +1,4 @@
-//! Rollouts that follow a policy: step by step, and back.
+//! Tests and fixtures for gated Rollouts: steps, soaks, decisions and rollbacks.
 
 mod added;
 mod audit;
@@ -38,7 +38,7 @@ use crate::{
 };
 
 const SET: &str = "set-uid";
-/// A canary with a minute of soak, then everybody.
+/// A policy with one canary that soaks for a minute, followed by all other Applications.
 const CANARY: &str = r#"{"steps": [{"name": "canary", "take": 1, "soak": "60s"}, {"name": "fleet"}]}"#;
 
 fn app(name: &str) -> NamespacedName {
@@ -58,12 +58,12 @@ impl Hub {
         self.policy(spec);
     }
 
-    /// Every Application gets another target; planners go as far as they can.
+    /// Gives every Application a new target and runs the planner until it has nothing more to propose.
     fn commit(&mut self, content: &str) {
         self.commit_to_sync(content, true);
     }
 
-    /// The same for Applications that sync themselves, or do not.
+    /// Does the same as `commit`, with or without automated sync.
     fn commit_to_sync(&mut self, content: &str, automated: bool) {
         let mut plans = Plans::new(&self.state, RolloutCause::Commit, PlanLimits::default());
         for (key, record) in self.state.objects(Kind::Application, None) {
@@ -77,7 +77,7 @@ impl Hub {
         self.proceed();
     }
 
-    /// Only one of them gets another target.
+    /// Gives only one Application a new target.
     fn commit_one(&mut self, name: &str, content: &str) {
         let (key, uid) = (ObjectKey { kind: Kind::Application, name: app(name) }, format!("one-{}", self.requests));
         let record = self.state.object(&key).unwrap().clone();
@@ -88,7 +88,7 @@ impl Hub {
         self.proceed();
     }
 
-    /// A planner finds nothing for an Application, and says so.
+    /// Reports that the planner could not render an Application.
     fn cannot_read(&mut self, name: &str, words: &str, found: &Found) {
         let record = self.state.object(&ObjectKey::application(&app(name))).unwrap().clone();
         let conditions = vec![Condition::new("ComparisonError", words)];
@@ -115,12 +115,12 @@ impl Hub {
                 return;
             };
             self.apply(command).unwrap();
-            self.nobody_sees_half_a_rollout();
-            assert!(round < 99, "planners and the state disagree");
+            self.assert_rollout_events_are_complete();
+            assert!(round < 99, "the planner keeps proposing commands");
         }
     }
 
-    fn nobody_sees_half_a_rollout(&self) {
+    fn assert_rollout_events_are_complete(&self) {
         let changes = self.effects.iter().filter_map(|effect| match effect {
             Effect::Object(change) if change.kind() == Kind::Rollout => Some(change.object.value()),
             _ => None,
@@ -131,7 +131,7 @@ impl Hub {
         }
     }
 
-    /// What an agent says that runs what is released to it.
+    /// Sends a status report that an Application runs its current bundle with this health.
     fn says(&mut self, name: &str, health: HealthStatus) {
         self.says_of_release(name, health, None);
     }
@@ -158,7 +158,7 @@ impl Hub {
         self.proceed();
     }
 
-    /// Deploys v1 everywhere, and lets it prove itself.
+    /// Deploys v1 to all Applications and completes the rollout.
     fn install(&mut self) {
         self.commit("v1");
         for _ in 0..8 {
@@ -187,7 +187,7 @@ impl Hub {
         }
     }
 
-    /// What each Application may run, in order.
+    /// Returns the bundle that each of the four Applications may run, separated by spaces.
     fn runs(&self) -> String {
         let content = |name: &str| {
             let record = self.state.assignment(&app(name))?;
@@ -197,7 +197,7 @@ impl Hub {
         ["a", "b", "c", "d"].map(|name| content(name).unwrap_or_else(|| "-".to_owned())).join(" ")
     }
 
-    /// The newest Rollout: its name, where it stands, and what it says.
+    /// Returns the name, stage and stored message of the newest Rollout.
     fn newest(&self) -> (NamespacedName, Stage, String) {
         let newest = self.state.rollouts().filter(|(name, _)| self.state.gates(name).is_some());
         let (name, _) = newest.max_by_key(|(name, _)| name.name[1..].parse::<u64>().unwrap()).unwrap();
@@ -219,7 +219,7 @@ impl Hub {
         self.apply(Command::Write { writes: vec![Write::Replace { key, part: Part::Main, body, sealed: None }] })
     }
 
-    /// Somebody syncs an Application.
+    /// Requests a manual sync of an Application.
     fn sync_one(&mut self, name: &str) -> Result<Reply, Rejection> {
         self.sync_as(name, &json!({}))
     }
@@ -230,7 +230,7 @@ impl Hub {
         self.apply(Command::Operate { application: app(name), uid, operation: planner::operation(&asked, None) })
     }
 
-    /// The set of all Applications names a policy, or none.
+    /// Sets or removes the RolloutPolicy annotation of the ApplicationSet.
     fn set_follows(&mut self, policy: Option<&str>) {
         let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
         let mut value = self.state.object(&key).unwrap().value();
@@ -262,7 +262,7 @@ impl Hub {
     }
 }
 
-/// Four Applications of a set that follows a policy, on v1 and healthy.
+/// Returns a hub whose ApplicationSet follows `policy`, with four Applications that are healthy on v1.
 fn fleet(policy: &str) -> Hub {
     let mut hub = made_by(&json!({}), true);
     hub.policy(policy);
@@ -270,7 +270,7 @@ fn fleet(policy: &str) -> Hub {
     hub
 }
 
-/// Four Applications of a set with this strategy, and nothing deployed yet.
+/// Returns a hub whose ApplicationSet has this strategy and four Applications, with nothing deployed yet.
 fn made_by(strategy: &Value, has_policy: bool) -> Hub {
     let mut hub = Hub::new();
     let annotations = if has_policy { json!({"windlass.io/rollout-policy": "careful"}) } else { json!({}) };
@@ -301,7 +301,7 @@ fn a_step_begins_when_the_one_before_was_healthy_for_long_enough() {
     hub.commit("v2");
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.wait(100);
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "never without a proof");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "the canary has not reported yet");
     hub.says("a", HealthStatus::Healthy);
     hub.wait(50);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
@@ -312,7 +312,7 @@ fn a_step_begins_when_the_one_before_was_healthy_for_long_enough() {
         "{}",
         hub.newest().2
     );
-    // A moment of trouble, and it begins anew.
+    // A brief failure restarts the soak.
     hub.says("a", HealthStatus::Degraded);
     hub.says("a", HealthStatus::Healthy);
     hub.wait(50);
@@ -320,19 +320,19 @@ fn a_step_begins_when_the_one_before_was_healthy_for_long_enough() {
     hub.wait(10);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
     let good = |hub: &Hub| hub.state.assignment(&app("a")).unwrap().last_good.clone();
-    assert_eq!(good(&hub), Some(bundle("v1")), "while the Rollout runs, everybody can go back");
+    assert_eq!(good(&hub), Some(bundle("v1")), "the rollback target stays while the Rollout runs");
     assert_eq!(snapshot::hash(&plans::reread(&hub)), snapshot::hash(&hub.state));
     hub.all_report(HealthStatus::Healthy);
     assert_eq!((hub.newest().1, good(&hub)), (Stage::Succeeded, Some(bundle("v2"))));
 }
 
 #[test]
-fn a_bad_commit_reaches_one_and_goes_back() {
+fn a_bad_commit_reaches_only_the_canary_and_is_rolled_back() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(20);
-    assert_eq!(hub.runs(), "bad v1 v1 v1", "it may be a moment");
+    assert_eq!(hub.runs(), "bad v1 v1 v1", "the failure may be temporary");
     hub.wait(10);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));
     hub.says("a", HealthStatus::Healthy);
@@ -341,20 +341,20 @@ fn a_bad_commit_reaches_one_and_goes_back() {
         "went back to what ran before: step canary failed on argocd/a (Degraded): windlass rollout retry argocd/r";
     assert!(hub.newest().2.starts_with(said), "{}", hub.newest().2);
     assert!(hub.condition("a", "Quarantined").unwrap().contains("went back from commit commit-of-bad"));
-    assert!(hub.condition("d", "Quarantined").is_some(), "nor does anybody else get it");
+    assert!(hub.condition("d", "Quarantined").is_some(), "the commit is quarantined for all Applications");
     hub.wait(600);
     hub.commit("bad");
-    assert_eq!(hub.runs(), "v1 v1 v1 v1", "the same again changes nothing");
+    assert_eq!(hub.runs(), "v1 v1 v1 v1", "the same bundle is not deployed again");
     hub.commit("good");
     assert_eq!(hub.runs(), "good v1 v1 v1");
 }
 
-/// A canary that is chosen, not drawn.
+/// A policy that selects its canary by label.
 const CHOSEN: &str =
     r#"{"steps": [{"name": "canary", "applications": {"matchLabels": {"ring": "canary"}}}, {"name": "fleet"}]}"#;
 
 #[test]
-fn nobody_gets_anything_before_a_failed_canary_has_proven_itself() {
+fn a_failed_canary_blocks_all_other_applications_until_it_is_healthy() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "onFailure": "pause"}"#));
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -366,12 +366,12 @@ fn nobody_gets_anything_before_a_failed_canary_has_proven_itself() {
         hub.wait(40);
         assert_eq!((hub.runs().as_str(), hub.newest().1), ("bad v1 v1 v1", Stage::Halted), "retry {round}");
     }
-    // A commit for somebody else changes nothing of that.
+    // A commit for another Application is blocked too.
     hub.commit_one("c", "other");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(700);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("bad v1 v1 v1", Stage::Halted));
-    // The next mistake is not excused by this one.
+    // The next bad commit is not treated as a pre-existing failure.
     hub.commit("worse");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(700);
@@ -382,18 +382,18 @@ fn nobody_gets_anything_before_a_failed_canary_has_proven_itself() {
 }
 
 #[test]
-fn what_a_canary_went_back_from_reaches_nobody_else() {
+fn a_commit_rolled_back_on_the_canary_reaches_no_other_application() {
     let mut hub = fleet(CHOSEN);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.says("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
-    // The canary does not get this commit, and proves nothing of it.
+    // This commit does not change the canary, so the canary cannot verify it.
     hub.commit_one("c", "other");
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Halted));
     assert!(hub.newest().2.contains("step canary: argocd/a went back from commit commit-of-bad"), "{}", hub.newest().2);
-    // A cluster that joins gets none of it either.
+    // A newly added Application does not get the bad commit either.
     let body = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
         "metadata": {"name": "e", "ownerReferences": [{"kind": "ApplicationSet", "name": "fleet", "uid": SET}]},
@@ -402,27 +402,27 @@ fn what_a_canary_went_back_from_reaches_nobody_else() {
     hub.create(Kind::Application, "argocd", "e", "e", body).unwrap();
     hub.commit_one("e", "bad");
     assert_eq!(hub.state.assignment(&app("e")).unwrap().released, None);
-    assert!(hub.condition("e", "RolloutPending").unwrap().contains("others went back from commit commit-of-bad"));
+    assert!(hub.condition("e", "RolloutPending").unwrap().contains("rolled back from commit commit-of-bad"));
     hub.commit("good");
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "good good good good");
 }
 
 #[test]
-fn a_canary_that_is_away_holds_the_fleet() {
+fn a_disconnected_canary_blocks_the_fleet() {
     let mut hub = fleet(CHOSEN);
     let silent = vec![Silence::Begins { cluster: CLUSTER.to_owned(), since: Millis(1) }];
     hub.commit("v2");
     hub.disconnect(1);
     hub.apply(Command::Silence { changes: silent }).unwrap();
     hub.wait(700);
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "without a word there is no proof");
-    assert!(hub.explained().members[0].wait.why.ends_with("nobody knows whether it has arrived"));
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "a disconnected canary verifies nothing");
+    assert!(hub.explained().members[0].wait.why.contains("unknown whether the agent received the change"));
     assert_eq!(hub.newest().1, Stage::Halted);
 }
 
 #[test]
-fn a_crash_after_the_gate_takes_everybody_back() {
+fn a_crash_after_the_soak_rolls_back_all_applications() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
@@ -460,7 +460,7 @@ fn a_sync_that_failed_is_not_waited_for() {
 }
 
 #[test]
-fn an_approval_is_waited_for_but_never_holds_a_mend() {
+fn a_step_waits_for_approval_but_a_newer_commit_supersedes_it() {
     let policy = r#"{"steps": [{"name": "canary", "take": 1}, {"name": "production", "approval": true}]}"#;
     let mut hub = fleet(policy);
     hub.commit("v2");
@@ -473,7 +473,7 @@ fn an_approval_is_waited_for_but_never_holds_a_mend() {
     assert!(hub.condition("b", "RolloutPending").unwrap().contains("waits for its step in rollout"));
 
     hub.commit("v3");
-    assert_eq!(hub.runs(), "v3 v1 v1 v1", "the newest begins anew");
+    assert_eq!(hub.runs(), "v3 v1 v1 v1", "the newer commit starts at the first step");
     assert_eq!(hub.state.gates(&name).unwrap().stage, Stage::Superseded);
     hub.says("a", HealthStatus::Healthy);
     hub.decide("approve").unwrap();
@@ -484,7 +484,7 @@ fn an_approval_is_waited_for_but_never_holds_a_mend() {
 }
 
 #[test]
-fn who_joins_while_an_approval_is_waited_for_gets_no_rollout_of_its_own() {
+fn an_application_added_during_an_approval_does_not_bypass_it() {
     let mut hub = fleet(r#"{"steps": [{"name": "canary", "take": 1}, {"name": "production", "approval": true}]}"#);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
@@ -497,13 +497,13 @@ fn who_joins_while_an_approval_is_waited_for_gets_no_rollout_of_its_own() {
     });
     hub.create(Kind::Application, "argocd", "e", "e", body).unwrap();
     hub.commit_one("e", "v2");
-    assert_eq!(hub.newest(), waiting, "who approves means the whole step");
+    assert_eq!(hub.newest(), waiting, "no second Rollout has started");
     hub.decide("approve").unwrap();
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
 }
 
 #[test]
-fn a_newer_commit_waits_for_what_is_on_its_way() {
+fn a_newer_commit_waits_for_the_running_rollout() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.commit("v3");
@@ -515,15 +515,15 @@ fn a_newer_commit_waits_for_what_is_on_its_way() {
     assert_eq!(hub.runs(), "v3 v2 v2 v2");
 }
 
-/// One commit changes the canary alone; the next one changes everybody while that soaks.
+/// The first commit changes only the canary. The second changes all Applications while the canary soaks.
 #[test]
-fn who_is_free_waits_for_the_steps_ahead() {
+fn later_steps_wait_while_the_canary_is_in_another_rollout() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "soak": "60s"}"#));
     hub.commit_one("a", "v2");
     hub.says("a", HealthStatus::Healthy);
     hub.commit("bad");
     assert_eq!(hub.runs(), "v2 v1 v1 v1", "the canary is still busy");
-    assert!(hub.condition("b", "RolloutPending").unwrap().contains("others that wait for the same commit"));
+    assert!(hub.condition("b", "RolloutPending").unwrap().contains("also need this commit"));
     hub.wait(61);
     assert_eq!(hub.runs(), "bad v1 v1 v1");
     hub.says("a", HealthStatus::Degraded);
@@ -532,19 +532,19 @@ fn who_is_free_waits_for_the_steps_ahead() {
 }
 
 #[test]
-fn a_pause_holds_everything_until_it_ends() {
+fn a_pause_blocks_updates_and_rollbacks_until_it_is_resumed() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.decide("pause").unwrap();
     hub.says("a", HealthStatus::Degraded);
     hub.wait(600);
-    assert_eq!(hub.runs(), "bad v1 v1 v1", "the way back, too");
+    assert_eq!(hub.runs(), "bad v1 v1 v1", "the rollback is paused too");
     assert!(hub.newest().2.starts_with("paused by test: windlass rollout resume argocd/r"), "{}", hub.newest().2);
     hub.commit("v3");
     assert_eq!(hub.runs(), "bad v1 v1 v1");
     hub.decide("resume").unwrap();
     hub.wait(10);
-    assert_eq!(hub.runs(), "v1 v3 v1 v1", "it goes back, and what is newer has its turn");
+    assert_eq!(hub.runs(), "v1 v3 v1 v1", "the rollback happens, and then the newer commit starts");
 }
 
 #[test]
@@ -556,18 +556,18 @@ fn a_pause_uses_up_no_deadline_and_no_soak() {
     hub.wait(3_600);
     hub.decide("resume").unwrap();
     hub.wait(290);
-    assert_eq!(hub.newest().1, Stage::Releasing, "a member has ten minutes");
+    assert_eq!(hub.newest().1, Stage::Releasing, "the default deadline is ten minutes");
     hub.says("a", HealthStatus::Healthy);
     hub.decide("pause").unwrap();
     hub.wait(600);
     hub.decide("resume").unwrap();
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "the soak of a minute goes on");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "the one-minute soak continues");
     hub.wait(60);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
 }
 
 #[test]
-fn people_promote_go_back_and_try_again() {
+fn a_user_can_promote_roll_back_and_retry() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.decide("promote").unwrap();
@@ -583,11 +583,11 @@ fn people_promote_go_back_and_try_again() {
 }
 
 #[test]
-fn what_was_not_healthy_before_fails_nothing() {
+fn a_preexisting_failure_does_not_fail_the_rollout() {
     let mut hub = fleet(CANARY);
     hub.says("a", HealthStatus::Progressing);
     hub.commit("v2");
-    assert_eq!(hub.runs(), "v1 v2 v1 v1", "a canary that can prove something");
+    assert_eq!(hub.runs(), "v1 v2 v1 v1", "a healthy Application is chosen as the canary");
     hub.says("b", HealthStatus::Healthy);
     hub.wait(60);
     ["c", "d"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
@@ -596,7 +596,7 @@ fn what_was_not_healthy_before_fails_nothing() {
 }
 
 #[test]
-fn a_policy_that_nobody_can_follow_holds_changes_and_says_why() {
+fn a_missing_policy_blocks_changes_and_reports_the_reason() {
     let mut hub = fleet(CANARY);
     let key = ObjectKey::new(Kind::RolloutPolicy, "argocd", "careful");
     hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
@@ -610,7 +610,7 @@ fn a_policy_that_nobody_can_follow_holds_changes_and_says_why() {
 }
 
 #[test]
-fn a_sync_by_hand_is_the_release_of_a_member_that_waits() {
+fn a_manual_sync_updates_a_waiting_member() {
     let mut hub = fleet(r#"{"steps": [{"name": "none", "maxUpdate": 0}]}"#.replace("0}", "1}").as_str());
     hub.commit("v2");
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
@@ -619,28 +619,28 @@ fn a_sync_by_hand_is_the_release_of_a_member_that_waits() {
     hub.apply(Command::Operate { application: app("c"), uid: "c".to_owned(), operation }).unwrap();
     assert_eq!(hub.runs(), "v2 v1 v2 v1");
     hub.says("a", HealthStatus::Healthy);
-    assert_eq!(hub.runs(), "v2 v1 v2 v1", "it takes a place until it is healthy");
+    assert_eq!(hub.runs(), "v2 v1 v2 v1", "the manually synced Application counts toward maxUpdate");
     hub.says("c", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v1", "one after the other");
 }
 
 #[test]
-fn who_loses_its_proof_takes_a_place_again() {
+fn a_member_that_stops_being_healthy_counts_toward_max_update_again() {
     let mut hub = fleet(r#"{"steps": [{"name": "all", "maxUpdate": 1}]}"#);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v1 v1");
-    // An agent that has just started knows nothing yet.
+    // An agent that has just restarted reports Unknown.
     hub.says("a", HealthStatus::Unknown);
     hub.says("b", HealthStatus::Healthy);
     hub.wait(30);
-    assert_eq!(hub.runs(), "v2 v2 v1 v1", "nobody is released beside it");
+    assert_eq!(hub.runs(), "v2 v2 v1 v1", "no further Application is updated meanwhile");
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v1");
 }
 
 #[test]
-fn who_cannot_be_read_holds_no_newcomer() {
+fn an_unrenderable_application_does_not_block_the_first_install() {
     for (words, found) in [
         ("path web: no such directory", Found::Commit("commit-of-v1".to_owned())),
         ("git.example.com does not answer; the hub goes on trying", Found::Unread),
@@ -648,14 +648,14 @@ fn who_cannot_be_read_holds_no_newcomer() {
         let mut hub = made_by(&json!({}), true);
         hub.policy(CANARY);
         ["b", "c", "d"].iter().for_each(|name| hub.commit_one(name, "v1"));
-        assert_eq!(hub.runs(), "- - - -", "nobody knows yet what the first wants");
+        assert_eq!(hub.runs(), "- - - -", "the first Application has not been rendered yet");
         hub.cannot_read("a", words, &found);
         assert_eq!(hub.runs(), "- v1 - -", "{words}");
     }
 }
 
 #[test]
-fn a_cluster_that_nobody_hears_of_catches_up_later() {
+fn a_disconnected_cluster_is_updated_after_it_reconnects() {
     let mut hub = fleet(CANARY);
     let silent = |cluster: &str, since| Command::Silence {
         changes: vec![Silence::Begins { cluster: cluster.to_owned(), since }],
@@ -673,7 +673,7 @@ fn a_cluster_that_nobody_hears_of_catches_up_later() {
 }
 
 #[test]
-fn what_was_never_proven_goes_back_too_and_who_never_ran_anything_proves_nothing() {
+fn an_unverified_bundle_is_a_rollback_target_and_a_failed_new_application_halts() {
     for (is_new, expected, stage) in [(false, "v1 v1 v1 v1", Stage::Returning), (true, "bad v1 v1 v1", Stage::Halted)] {
         let mut hub = fleet(CANARY);
         let mut record = (**hub.state.assignment(&app("a")).unwrap()).clone();

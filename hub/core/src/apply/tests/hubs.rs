@@ -1,4 +1,4 @@
-//! Members of the group: every rule that `apply` enforces whatever a leader believes.
+//! Tests of the rules that `apply` enforces for the membership of hubs.
 
 use windlass_protocol::{
     ids::{Digest, Incarnation},
@@ -53,7 +53,7 @@ fn a_token_admits_one_node_once_and_ids_are_never_given_again() {
     let reply = hub.apply(admit(b"a", 2, 2)).unwrap();
     assert_eq!(reply.cluster, Some(("2".to_owned(), "c".to_owned())));
     assert_eq!(hub.effects, [Effect::Hubs]);
-    assert_eq!(hub.apply(admit(b"a", 2, 2)).unwrap().cluster, reply.cluster, "the same key may ask again");
+    assert_eq!(hub.apply(admit(b"a", 2, 2)).unwrap().cluster, reply.cluster, "the same key may retry");
     assert!(matches!(hub.apply(admit(b"a", 3, 3)), Err(Rejection::Identity(_))), "another key");
     assert!(matches!(hub.apply(admit(b"unknown", 3, 3)), Err(Rejection::Identity(_))));
     assert!(matches!(hub.apply(admit(b"b", 3, 2)), Err(Rejection::Precondition(_))), "the address of node 2");
@@ -63,7 +63,7 @@ fn a_token_admits_one_node_once_and_ids_are_never_given_again() {
 
     hub.apply(Command::RemoveHub { node: 2 }).unwrap();
     assert!(hub.apply(Command::RemoveHub { node: 2 }).is_err(), "gone");
-    assert!(hub.apply(announce(2, 2)).is_err(), "removed for ever");
+    assert!(hub.apply(announce(2, 2)).is_err(), "a removed hub is rejected permanently");
     assert!(hub.apply(admit(b"a", 2, 2)).is_err(), "its token, too");
     assert!(matches!(hub.apply(Command::RemoveHub { node: 1 }), Err(Rejection::Forbidden(_))), "the last one");
     hub.apply(admit(b"b", 3, 2)).unwrap();
@@ -71,10 +71,10 @@ fn a_token_admits_one_node_once_and_ids_are_never_given_again() {
 }
 
 #[test]
-fn nobody_takes_the_first_hubs_id() {
+fn the_first_hubs_id_is_not_given_to_another_hub() {
     let mut hub = Hub::new();
     hub.apply(Command::AddHubToken { hash: Digest::of(b"a"), expires_at: Millis::from_secs(2_000) }).unwrap();
-    assert!(hub.apply(admit(b"a", 2, 2)).is_err(), "before it is known");
+    assert!(hub.apply(admit(b"a", 2, 2)).is_err(), "the first hub has not announced itself yet");
     hub.apply(announce(1, 1)).unwrap();
     assert_eq!(hub.apply(admit(b"a", 2, 2)).unwrap().cluster, Some(("2".to_owned(), "c".to_owned())));
 }
@@ -83,7 +83,7 @@ fn nobody_takes_the_first_hubs_id() {
 fn a_disk_that_is_not_the_admitted_one_is_no_member() {
     let mut hub = group();
     hub.apply(announce(1, 1)).unwrap();
-    assert!(hub.effects.is_empty(), "nothing new was said");
+    assert!(hub.effects.is_empty(), "the announcement is unchanged");
     assert!(matches!(hub.apply(announce(1, 9)), Err(Rejection::Identity(_))), "another store");
     assert!(matches!(hub.apply(announce(7, 7)), Err(Rejection::Identity(_))), "never admitted");
 }
@@ -98,8 +98,8 @@ fn the_version_rises_when_every_member_understands_it() {
     hub.state.meta.version = STATE_VERSION;
     let old = HubAnnouncement { state_version: 1, ..announcement(2) };
     let join = Command::AdmitHub { hash: Digest::of(b"a"), key: Digest([2; 32]), store: [2; 16], hub: old };
-    assert!(hub.apply(join).is_err(), "an older release does not join");
-    assert!(hub.apply(Command::RaiseVersion { version: STATE_VERSION + 1 }).is_err(), "nobody understands it");
+    assert!(hub.apply(join).is_err(), "an older Windlass version cannot join");
+    assert!(hub.apply(Command::RaiseVersion { version: STATE_VERSION + 1 }).is_err(), "no hub supports this version");
 }
 
 #[test]
@@ -110,9 +110,13 @@ fn a_hub_issues_certificates_for_itself_alone() {
     let may = |state: &State| {
         [(1, 1), (2, 2), (2, 1), (2, 9), (7, 9), (7, 2)].map(|(by, node)| state.may_issue(key(by), node))
     };
-    assert_eq!(may(&hub.state), [true, true, false, false, true, false], "7 joins right now as 9, or poses as 2");
+    assert_eq!(
+        may(&hub.state),
+        [true, true, false, false, true, false],
+        "key 7 may join as the new node 9, but may not pose as node 2"
+    );
     hub.apply(Command::RemoveHub { node: 2 }).unwrap();
-    assert!(!hub.state.may_issue(key(2), 9), "a hub that was removed comes back as a new one");
+    assert!(!hub.state.may_issue(key(2), 9), "a removed hub must not pose as a new one");
 }
 
 #[test]
@@ -126,7 +130,7 @@ fn trust_moves_one_version_at_a_time() {
 }
 
 #[test]
-fn replicas_state_their_hashes_and_the_majority_is_right() {
+fn the_majority_of_state_hashes_counts_only_known_hubs() {
     let mut hub = group();
     for (token, key) in [(b"a", 2), (b"b", 3)] {
         hub.apply(admit(token, key, u16::from(key))).unwrap();
@@ -136,11 +140,11 @@ fn replicas_state_their_hashes_and_the_majority_is_right() {
         hub.state.hashes.majority(&[1, 2, 3])
     };
     assert_eq!(state(1, 1), None);
-    assert_eq!(state(9, 1), None, "a stranger has no voice");
+    assert_eq!(state(9, 1), None, "the hash of an unknown node is ignored");
     assert_eq!(state(3, 2), None);
     assert_eq!(state(2, 1), Some(Digest([1; 32])));
     hub.apply(Command::StateHash { node: 1, applied: 9, hash: Digest([5; 32]) }).unwrap();
-    assert!(hub.effects.is_empty(), "an older point is over");
+    assert!(hub.effects.is_empty(), "a hash for an older position is ignored");
 }
 
 #[test]
@@ -158,7 +162,7 @@ fn a_restore_raises_the_epoch_deletes_nothing_and_trusts_keys() {
     let copy = snapshot_of(&hub.state);
     assert_eq!(snapshot::hash(&copy), snapshot::hash(&hub.state), "all of it is in snapshots");
 
-    // The agent renewed after the backup was made: its key proves it, once.
+    // The agent renewed its certificate after the backup, so its key alone admits it once.
     let (newer, key) = ([0x55; 16], Digest([9; 32]));
     assert!(hub.state.admit_key(CLUSTER, &newer, &Digest([8; 32]), Incarnation(4)).is_err(), "another key");
     hub.state.admit_key(CLUSTER, &newer, &key, Incarnation(4)).unwrap();
@@ -166,7 +170,10 @@ fn a_restore_raises_the_epoch_deletes_nothing_and_trusts_keys() {
         SessionChange::Connected { cluster: CLUSTER.to_owned(), incarnation: Incarnation(4), serial: newer };
     hub.apply(Command::Batch { hub: 1, sessions: vec![connected], receipts: Vec::new() }).unwrap();
     hub.state.admit_key(CLUSTER, &newer, &key, Incarnation(4)).unwrap();
-    assert!(hub.state.admit_key(CLUSTER, &[9; 16], &key, Incarnation(4)).is_err(), "the one from before is over");
+    assert!(
+        hub.state.admit_key(CLUSTER, &[9; 16], &key, Incarnation(4)).is_err(),
+        "the certificate from the backup is no longer valid"
+    );
 }
 
 #[test]
@@ -181,7 +188,7 @@ fn one_clock_a_year_ahead_moves_nothing() {
         let envelope = Envelope { proposed_at: clock, ..hub.envelope(Command::Clock { node }, Vec::new()) };
         hub.state.apply(&envelope).result.unwrap();
     };
-    // Before anybody else has told, its word counts; and is taken back.
+    // The wrong clock is used while it is the only one, and is corrected afterwards.
     tell(&mut hub, 3, now.plus(YEAR));
     assert_eq!(hub.state.meta().wall, now.plus(YEAR));
     tell(&mut hub, 1, now);

@@ -1,4 +1,4 @@
-//! The operator key of the group: who must hold it, and what is sealed with it.
+//! Tests of operator key rotation and of re-encrypting Secrets.
 
 use serde_json::json;
 use windlass_protocol::{ids::Digest, resource::Kind, time::Millis};
@@ -14,7 +14,7 @@ use crate::{
 const OLD: KeyId = KeyId([1; 8]);
 const NEW: KeyId = KeyId([2; 8]);
 
-/// Three hubs under one operator key.
+/// Returns a hub cluster of three hubs with one operator key.
 fn group() -> Hub {
     let mut hub = Hub::new();
     let announced = |node: u8| HubAnnouncement {
@@ -46,7 +46,7 @@ fn change(trust_version: u64, away: &[u64]) -> Command {
 }
 
 #[test]
-fn a_key_counts_only_when_every_hub_holds_it() {
+fn a_key_rotation_needs_the_key_on_every_hub() {
     let mut hub = group();
     hub.apply(hold(1, &[OLD, NEW])).unwrap();
     hub.apply(hold(2, &[OLD])).unwrap();
@@ -54,7 +54,7 @@ fn a_key_counts_only_when_every_hub_holds_it() {
     assert!(refused.contains("node 2 (hub-2), node 3 (hub-3)") && refused.contains(&NEW.to_string()), "{refused}");
     assert!(hub.state.group_key().is_none() && hub.state.trust().sealed_root_key == b"old");
     hub.apply(hold(2, &[OLD, NEW])).unwrap();
-    assert!(hub.apply(change(1, &[])).is_err(), "nothing was heard of node 3");
+    assert!(hub.apply(change(1, &[])).is_err(), "node 3 has not reported its keys");
     hub.apply(change(1, &[3])).unwrap();
     assert_eq!(hub.state.group_key().map(|key| key.id), Some(NEW));
     assert_eq!(hub.state.trust().sealed_root_key, b"new");
@@ -62,7 +62,7 @@ fn a_key_counts_only_when_every_hub_holds_it() {
 }
 
 #[test]
-fn join_tokens_end_only_after_a_theft() {
+fn a_rotation_revokes_join_tokens_only_on_request() {
     for ends_tokens in [false, true] {
         let (mut hub, hash) = (group(), Digest([9; 32]));
         hub.apply(Command::AddHubToken { hash, expires_at: Millis::from_secs(2_000) }).unwrap();
@@ -74,7 +74,7 @@ fn join_tokens_end_only_after_a_theft() {
 }
 
 #[test]
-fn a_root_that_was_sealed_with_the_old_key_comes_too_late() {
+fn a_root_encrypted_with_the_old_key_is_rejected() {
     let mut hub = group();
     for node in 1..=3 {
         hub.apply(hold(node, &[OLD, NEW])).unwrap();
@@ -105,12 +105,12 @@ fn a_secret_that_was_written_meanwhile_is_not_resealed() {
     assert_eq!(record(&hub.state), before);
     let revision = hub.state.meta().revision;
     hub.apply(resealed(before.revision, "u")).unwrap();
-    assert!(hub.effects.is_empty() && hub.state.meta().revision == revision, "nobody sees anything new");
+    assert!(hub.effects.is_empty() && hub.state.meta().revision == revision, "re-encryption is invisible to clients");
     assert_eq!(record(&hub.state).sealed.as_deref(), Some(&b"new"[..]));
 }
 
 #[test]
-fn keys_are_in_a_snapshot_and_go_with_their_hub() {
+fn keys_survive_a_snapshot_and_are_removed_with_their_hub() {
     let mut hub = group();
     for node in 1..=3 {
         hub.apply(hold(node, &[OLD, NEW])).unwrap();
@@ -128,5 +128,5 @@ fn keys_are_in_a_snapshot_and_go_with_their_hub() {
     assert_eq!(snapshot::hash(&read), snapshot::hash(&hub.state));
     hub.apply(Command::RemoveHub { node: 2 }).unwrap();
     assert!(hub.state.held_keys(2).is_none());
-    assert!(hub.apply(hold(2, &[NEW])).is_err(), "a hub that was removed has no voice");
+    assert!(hub.apply(hold(2, &[NEW])).is_err(), "a removed hub cannot report keys");
 }

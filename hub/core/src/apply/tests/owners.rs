@@ -1,4 +1,4 @@
-//! Owner references, foreground and orphan deletions, and Namespaces, carried out from the state alone.
+//! Tests of garbage collection by owner references, of foreground and orphan deletion, and of deleting Namespaces.
 
 use serde_json::{Value, json};
 use windlass_protocol::resource::{Kind, RESOURCES_FINALIZER};
@@ -16,7 +16,7 @@ fn key(name: &str) -> ObjectKey {
     ObjectKey::new(MAP, "default", name)
 }
 
-/// `owners`: apiVersion, kind and uid of each, and whether it blocks.
+/// Creates a ConfigMap. Each of `owners` is an apiVersion, a kind, a UID and `blockOwnerDeletion`.
 fn map(hub: &mut Hub, namespace: &str, name: &str, finalizers: &[&str], owners: &[(&str, &str, &str, bool)]) {
     let owners: Vec<Value> = owners
         .iter()
@@ -33,7 +33,7 @@ fn delete(hub: &mut Hub, key: ObjectKey) -> Result<(), Rejection> {
     hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).map(drop)
 }
 
-/// Carries out what is found until nothing is; the bound shows that it comes to an end.
+/// Runs garbage collection until it finds no more work, and panics if it does not terminate.
 fn settle(hub: &mut Hub) {
     for _ in 0..20 {
         let steps = owners::collect(&hub.state);
@@ -42,7 +42,7 @@ fn settle(hub: &mut Hub) {
         }
         for step in steps {
             let envelope = hub.envelope(Command::Write { writes: step.writes }, step.preconditions);
-            // A step may be overtaken by another of the same pass.
+            // Another step of the same pass may have made this one obsolete.
             let _ = hub.state.apply(&envelope);
         }
     }
@@ -54,7 +54,7 @@ fn names(hub: &Hub, namespace: &str) -> Vec<String> {
 }
 
 #[test]
-fn dependents_go_when_all_known_owners_are_gone() {
+fn dependents_are_deleted_when_all_known_owners_are_gone() {
     let mut hub = Hub::new();
     map(&mut hub, "default", "owner", &[], &[]);
     map(&mut hub, "default", "lost", &[], &[("v1", "ConfigMap", "uid-none", false)]);
@@ -69,9 +69,9 @@ fn dependents_go_when_all_known_owners_are_gone() {
     map(&mut hub, "argocd", "elsewhere", &[], &[("v1", "ConfigMap", "uid-owner", false)]);
     settle(&mut hub);
     assert_eq!(names(&hub, "default"), ["foreign", "kept", "owner"]);
-    assert_eq!(names(&hub, "argocd"), Vec::<String>::new(), "an owner lives beside its dependents");
+    assert_eq!(names(&hub, "argocd"), Vec::<String>::new(), "an owner must be in the namespace of its dependents");
     let kept = hub.state.object(&key("kept")).unwrap();
-    assert_eq!(kept.owners, ["uid-owner"], "what is absent is no owner");
+    assert_eq!(kept.owners, ["uid-owner"], "the reference to a missing owner is removed");
     delete(&mut hub, key("owner")).unwrap();
     settle(&mut hub);
     assert_eq!(names(&hub, "default"), ["foreign"]);
@@ -88,7 +88,7 @@ fn an_interrupted_deletion_is_finished_from_the_state_alone() {
         delete(&mut hub, key(owner)).unwrap();
         settle(&mut hub);
         let (owner, record) = (hub.state.object(&key(owner)), hub.state.object(&key(&dependent)).unwrap());
-        // A finalizer of the dependent holds its owner in the foreground, and matters nothing to an orphan.
+        // A dependent's finalizer blocks a foreground deletion of its owner, but not an orphan deletion.
         assert_eq!((owner.is_some(), record.deleting, record.owners.is_empty()), (!left, !left, left));
     }
     let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "front-dependent"}}).to_string();
@@ -99,7 +99,7 @@ fn an_interrupted_deletion_is_finished_from_the_state_alone() {
 }
 
 #[test]
-fn a_namespace_ends_with_what_is_in_it() {
+fn deleting_a_namespace_deletes_its_content() {
     let mut hub = Hub::new();
     let namespace = ObjectKey::new(Kind::Namespace, "", "team");
     hub.create(
@@ -123,7 +123,7 @@ fn a_namespace_ends_with_what_is_in_it() {
 }
 
 #[test]
-fn a_set_that_deletes_nothing_lets_its_applications_go() {
+fn a_set_whose_policy_forbids_deletion_orphans_its_applications() {
     for (policy, left) in [("create-update", vec!["made"]), ("create-delete", Vec::new())] {
         let mut hub = Hub::new();
         let set = ObjectKey::new(Kind::ApplicationSet, "default", "set");
@@ -140,7 +140,7 @@ fn a_set_that_deletes_nothing_lets_its_applications_go() {
 }
 
 #[test]
-fn the_last_step_of_a_set_goes_first() {
+fn reverse_deletion_starts_with_the_last_step() {
     for finalizer in [None, Some(FOREGROUND_FINALIZER)] {
         let mut hub = Hub::new();
         let step = |ring: &str| json!({"matchExpressions": [{"key": "ring", "operator": "In", "values": [ring]}]});

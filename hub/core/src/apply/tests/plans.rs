@@ -1,4 +1,4 @@
-//! Plans in parts: nothing of them shows before they are activated, and what they were not made for stays.
+//! Tests of plans in several parts: they are invisible until activation, and skip Applications that have changed since.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ fn app(name: &str) -> NamespacedName {
     NamespacedName::new("argocd", name)
 }
 
-/// A set with Applications `a` to `g`.
+/// Returns a hub with an ApplicationSet and its Applications `a` to `g`.
 fn fleet() -> Hub {
     let mut hub = Hub::new();
     let body = json!({
@@ -33,7 +33,7 @@ fn fleet() -> Hub {
     hub
 }
 
-/// Gives the commands that stage a change of all, and those that make it take effect.
+/// Plans a change to all Applications, and returns the commands that stage it and those that activate it.
 fn plan(hub: &Hub, content: &str, limits: PlanLimits) -> (Vec<Command>, Vec<Command>) {
     let mut plans = Plans::new(&hub.state, RolloutCause::Commit, limits);
     let (mut staged, mut names) = (Vec::new(), 0);
@@ -77,16 +77,19 @@ fn a_plan_in_parts_is_one_rollout() {
     for command in staged {
         hub.apply(command).unwrap();
     }
-    assert_eq!((hub.state.rollouts().count(), hub.state.assignments().count()), (0, 0), "nothing shows");
-    assert!(hub.state.bundles().any(|digest| digest == bundle("v1").digest), "what is staged is not garbage");
+    assert_eq!((hub.state.rollouts().count(), hub.state.assignments().count()), (0, 0), "a staged plan is invisible");
+    assert!(
+        hub.state.bundles().any(|digest| digest == bundle("v1").digest),
+        "staged bundles are not garbage-collected"
+    );
     for command in activated {
         hub.apply(command).unwrap();
     }
     let (name, rollout) = hub.state.rollouts().next().map(|(name, rollout)| (name.clone(), rollout.clone())).unwrap();
     assert_eq!(rollout.spec.steps[0].members.len(), 7, "all members are known");
-    assert_eq!(released(&hub, "v1"), 1, "that of no part");
+    assert_eq!(released(&hub, "v1"), 1, "only the change in the Activate command is deployed");
 
-    // Another hub goes on from a snapshot.
+    // Another hub continues from a snapshot.
     hub.state = reread(&hub);
     let mut proceeded = 0;
     while let Some(command) = planner::proceed(&hub.state, &Hours) {
@@ -108,11 +111,11 @@ fn name_of(hub: &Hub, application: &str) -> NamespacedName {
 }
 
 #[test]
-fn what_changed_since_it_was_planned_stays_and_holds_nobody_up() {
+fn applications_that_changed_since_planning_are_skipped() {
     let mut hub = fleet();
     let (staged, activated) = plan(&hub, "v1", twos());
     staged.into_iter().chain(activated).for_each(|command| drop(hub.apply(command).unwrap()));
-    // While parts wait: one gets another spec, one goes.
+    // While parts are pending, one Application gets a new spec and another is deleted.
     let mut value = hub.object("c").unwrap();
     value["spec"]["syncPolicy"] = json!({"automated": {}});
     let key = ObjectKey::new(Kind::Application, "argocd", "c");
@@ -130,7 +133,7 @@ fn what_changed_since_it_was_planned_stays_and_holds_nobody_up() {
 }
 
 #[test]
-fn a_planner_at_an_older_commit_takes_nothing_back() {
+fn a_plan_for_an_older_commit_does_not_undo_a_newer_one() {
     let mut hub = fleet();
     let (_, older) = plan(&hub, "old", PlanLimits::default());
     let (_, newer) = plan(&hub, "new", PlanLimits::default());
@@ -185,7 +188,7 @@ fn plans_that_lost_their_planner_make_room_for_others() {
     while let Some(command) = planner::proceed(&hub.state, &Hours) {
         hub.apply(command).unwrap();
     }
-    assert_eq!(released(&hub, "v1"), 7, "what has begun is carried out");
+    assert_eq!(released(&hub, "v1"), 7, "an activated plan is never discarded");
 }
 
 #[test]

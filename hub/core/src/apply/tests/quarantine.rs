@@ -1,10 +1,10 @@
-//! Back to what ran before, while the Application syncs and heals by itself.
+//! Tests of manual rollbacks of an Application with automated sync and self-heal.
 
 use super::*;
 use crate::planner;
 
 impl Hub {
-    /// `app rollback`, or a sync to another revision, of a whole Application or a part of it.
+    /// Syncs all or some resources of the Application to another revision, as `windlass app rollback` does.
     fn go_back(&mut self, content: &str, resources: Value) {
         let asked = json!({"sync": {"resources": resources}, "initiatedBy": {"username": "ann"}});
         let asked = windlass_protocol::resource::parse("operation", &asked).unwrap().value;
@@ -23,7 +23,7 @@ impl Hub {
     }
 }
 
-/// Runs v2, which is bad.
+/// Returns a hub whose Application is Degraded on v2.
 fn after_a_bad_commit(automated: bool) -> Hub {
     let mut hub = Hub::running(automated);
     hub.target("web", "u1", "v2", automated).unwrap();
@@ -32,13 +32,13 @@ fn after_a_bad_commit(automated: bool) -> Hub {
 }
 
 #[test]
-fn what_a_person_went_back_to_is_what_agents_heal_to() {
+fn self_heal_restores_the_bundle_that_a_user_rolled_back_to() {
     let mut hub = after_a_bad_commit(true);
     hub.go_back("v1", json!([]));
     assert_eq!(hub.released(), (Ordinal(3), Some(bundle("v1"))));
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("OutOfSync"), json!("commit-of-v2")));
     assert!(hub.quarantined().unwrap().starts_with("ann went back from commit commit-of-v2:"));
-    // The same candidate from a later commit, and after a restart.
+    // The same bundle from a later commit stays quarantined.
     hub.target("web", "u1", "v2", true).unwrap();
     hub.go_back("v1", json!([]));
     assert_eq!(hub.released(), (Ordinal(3), Some(bundle("v1"))));
@@ -47,11 +47,15 @@ fn what_a_person_went_back_to_is_what_agents_heal_to() {
     assert_eq!(hub.released(), (Ordinal(4), Some(bundle("v3"))), "the next commit is deployed");
     assert_eq!(hub.quarantined(), None);
     hub.target("web", "u1", "v2", true).unwrap();
-    assert_eq!(hub.released(), (Ordinal(5), Some(bundle("v2"))), "whoever commits it again after another one means it");
+    assert_eq!(
+        hub.released(),
+        (Ordinal(5), Some(bundle("v2"))),
+        "a bundle that is committed again after another one is deployed"
+    );
 }
 
 #[test]
-fn a_sync_by_hand_lifts_the_quarantine() {
+fn a_manual_sync_lifts_the_quarantine() {
     for content in [None, Some("v2")] {
         let mut hub = after_a_bad_commit(true);
         hub.go_back("v1", json!([]));
@@ -65,7 +69,7 @@ fn a_sync_by_hand_lifts_the_quarantine() {
 }
 
 #[test]
-fn parts_and_applications_that_sync_by_hand_change_nothing_that_is_released() {
+fn a_partial_rollback_or_one_without_automated_sync_quarantines_nothing() {
     let mut hub = after_a_bad_commit(true);
     hub.go_back("v1", json!([{"kind": "ConfigMap", "name": "a"}]));
     assert_eq!(hub.released(), (Ordinal(2), Some(bundle("v2"))));
@@ -75,7 +79,7 @@ fn parts_and_applications_that_sync_by_hand_change_nothing_that_is_released() {
 }
 
 #[test]
-fn a_commit_that_nobody_has_seen_does_not_run_on_the_way_back() {
+fn a_commit_that_arrives_during_a_rollback_request_is_not_deployed() {
     let asking = |revision: &str| {
         let mut hub = Hub::running(true);
         let key = ObjectKey::new(Kind::Application, "argocd", "web");
@@ -95,7 +99,7 @@ fn a_commit_that_nobody_has_seen_does_not_run_on_the_way_back() {
     assert_eq!(hub.released(), (Ordinal(2), Some(bundle("v0"))));
     assert!(hub.quarantined().unwrap().starts_with("ann went back from commit commit-of-v2:"));
 
-    // Where it cannot be gone back to, everything goes on as without the question.
+    // If the rollback is rejected, the new commit is deployed as usual.
     let mut hub = asking("gone");
     let (application, uid) = (NamespacedName::new("argocd", "web"), "u1".to_owned());
     hub.apply(Command::RefuseOperation { application, uid, message: "no such commit".to_owned() }).unwrap();

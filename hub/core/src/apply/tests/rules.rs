@@ -1,4 +1,4 @@
-//! What agents are told beyond their assignments, from a state that was made by commands.
+//! Tests of the rules that agents receive in addition to their assignments.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::{
     windows::{Calendar, Moment},
 };
 
-/// Every schedule opens at the full hour.
+/// A calendar in which every schedule opens on the hour.
 struct Hourly;
 
 impl Calendar for Hourly {
@@ -45,7 +45,7 @@ fn annotate(hub: &mut Hub, name: &str, annotation: &str, value: &str) {
     hub.apply(Command::Write { writes: vec![write] }).unwrap();
 }
 
-/// Who is told after the last command.
+/// Returns the clusters whose rules are affected by the last command.
 fn told(hub: &Hub) -> BTreeSet<String> {
     let changes = hub.effects.iter().filter_map(|effect| match effect {
         Effect::Object(change) => Some(concerned(&hub.state, change)),
@@ -96,7 +96,7 @@ fn only_special_applications_are_named() {
     );
     let said: Vec<Value> =
         read["status"]["conditions"].as_array().unwrap().iter().map(|it| it["type"].clone()).collect();
-    assert_eq!(said, ["ReconcileSkipped"], "who reads it is told");
+    assert_eq!(said, ["ReconcileSkipped"], "the condition is added on read");
     annotate(&mut hub, "thawed", SKIP_RECONCILE_ANNOTATION, "false");
     annotate(&mut hub, "approved", DELETION_APPROVED_ANNOTATION, "1970-01-01T01:00:00+01:00");
     let frozen = ApplicationRules { uid: "frozen".to_owned(), skip_reconcile: true, ..ApplicationRules::default() };
@@ -110,7 +110,7 @@ fn only_special_applications_are_named() {
 }
 
 #[test]
-fn who_reads_the_repository_of_a_broken_application_hears_of_it() {
+fn applications_that_share_a_repository_with_a_broken_one_are_marked() {
     let mut hub = Hub::new();
     for (name, url) in [("broken", "https://git/one.git"), ("near", "https://git/one"), ("far", "https://git/two")] {
         let spec = json!({"destination": {"name": "east"}, "source": {"repoURL": url}});
@@ -132,23 +132,23 @@ fn who_reads_the_repository_of_a_broken_application_hears_of_it() {
 }
 
 #[test]
-fn consent_to_a_deletion_is_given_after_it_was_asked_for() {
+fn a_deletion_approval_must_follow_the_deletion_request() {
     let mut hub = Hub::new();
     hub.application("shop", "u", &[RESOURCES_FINALIZER]);
     hub.target("shop", "u", "v1", true).unwrap();
     let approved = |hub: &Hub| rules(hub).applications.get("argocd/shop").and_then(|rules| rules.deletion_approved);
     annotate(&mut hub, "shop", DELETION_APPROVED_ANNOTATION, &Millis::from_secs(1_000).rfc3339());
     assert_eq!(approved(&hub), Some(Millis::from_secs(1_000)));
-    // The hub's time is 1,000 s. The Application has no assignment from now on, but its agent has its tombstone.
+    // The hub's time is 1,000 s. After the deletion, the agent has a tombstone in place of the assignment.
     hub.delete("shop");
-    assert_eq!(approved(&hub), None, "that was consent to something else, in the same second");
+    assert_eq!(approved(&hub), None, "an earlier approval from the same second does not apply");
     annotate(&mut hub, "shop", DELETION_APPROVED_ANNOTATION, &Millis::from_secs(1_000).rfc3339());
     assert_eq!(told(&hub), BTreeSet::from([CLUSTER.to_owned()]));
     assert_eq!(approved(&hub), Some(Millis::from_secs(1_000)));
 }
 
 #[test]
-fn sync_windows_are_told_days_ahead() {
+fn sync_windows_are_sent_days_in_advance() {
     let mut hub = Hub::new();
     let window = |applications: &[&str]| json!({"kind": "deny", "schedule": "0 * * * *", "duration": "30m", "applications": applications});
     let spec = json!({"sourceRepos": ["*"], "destinations": [{"server": "*", "namespace": "*"}],
@@ -174,7 +174,7 @@ fn sync_windows_are_told_days_ahead() {
 }
 
 #[test]
-fn newcomers_are_named_until_their_agent_has_them() {
+fn new_applications_are_listed_until_their_agent_has_them() {
     let mut hub = Hub::new();
     hub.application("old", "o", &[RESOURCES_FINALIZER]);
     hub.target("old", "o", "v1", true).unwrap();
@@ -185,7 +185,7 @@ fn newcomers_are_named_until_their_agent_has_them() {
     hub.delete("old");
     assert_eq!(newcomers(&hub), ["argocd/renamed"]);
     hub.target("renamed", "n", "v1", true).unwrap();
-    assert_eq!(newcomers(&hub), ["argocd/renamed"], "its assignment is on the way");
+    assert_eq!(newcomers(&hub), ["argocd/renamed"], "the agent has not reported the assignment yet");
     hub.receipt(2, "renamed", "v1", HealthStatus::Healthy).unwrap();
     assert_eq!(newcomers(&hub), [""; 0]);
     // A folder was renamed together with a broken file.
@@ -198,7 +198,7 @@ fn newcomers_are_named_until_their_agent_has_them() {
     };
     let _ =
         hub.activate(NamespacedName::new("argocd", "r"), ObjectKey::new(Kind::Application, "argocd", "broken"), unread);
-    assert_eq!(newcomers(&hub), ["argocd/broken"], "nobody knows what it wants");
+    assert_eq!(newcomers(&hub), ["argocd/broken"], "the Application's resources are unknown");
     hub.delete("broken");
     assert_eq!((newcomers(&hub), told(&hub)), (Vec::new(), BTreeSet::from([CLUSTER.to_owned()])));
 }

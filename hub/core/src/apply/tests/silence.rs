@@ -1,4 +1,4 @@
-//! Clusters that nothing is heard of: nobody takes what they said last for how things are.
+//! Tests of the heartbeat timeout: the last report of a disconnected cluster is not shown as its current status.
 
 use super::*;
 use crate::{planner::Listener, status};
@@ -18,7 +18,7 @@ impl Hub {
         self.apply(Command::Batch { hub: 1, sessions: vec![gone], receipts: Vec::new() }).unwrap();
     }
 
-    /// Lets the leader look once a second; gives the second at which something changed.
+    /// Runs the leader's heartbeat check once a second, and returns the second at which it first changed something.
     fn listen(&mut self, listener: &mut Listener, seconds: std::ops::Range<u64>) -> Option<u64> {
         for second in seconds {
             let commands = listener.look(&self.state, Millis::from_secs(second));
@@ -33,13 +33,13 @@ impl Hub {
 }
 
 #[test]
-fn applications_of_a_silent_cluster_are_unknown_until_it_speaks() {
+fn applications_of_a_disconnected_cluster_are_unknown_until_it_reconnects() {
     let mut hub = Hub::running(true);
     hub.connect(1);
     let mut listener = Listener::new(LIMIT);
-    assert_eq!(hub.listen(&mut listener, 0..1_000), None, "an agent need not say anything new");
+    assert_eq!(hub.listen(&mut listener, 0..1_000), None, "a connected agent need not send reports");
     hub.disconnect(1);
-    // The end of a session is noticed 16 s after the last word.
+    // A lost session is detected 16 s after the last contact.
     assert_eq!(hub.listen(&mut listener, 1_000..2_000), Some(1_074));
     let changes = hub.effects.iter().filter(|effect| matches!(effect, Effect::Object(_))).count();
     assert_eq!(changes, 2, "the Application and its cluster, in one entry");
@@ -54,13 +54,13 @@ fn applications_of_a_silent_cluster_are_unknown_until_it_speaks() {
     let cluster = hub.state.object(&ObjectKey::new(Kind::Cluster, "", "east")).unwrap().value();
     assert_eq!(cluster["status"]["silentSince"], "1970-01-01T00:16:40Z");
 
-    // A set says of its Applications what they stand at.
+    // An ApplicationSet's status shows the same health for its Applications.
     assert_eq!(hub.state.standing(&name, "u1").health(), HealthStatus::Unknown);
     hub.operate(json!({"sync": {}}));
     assert_eq!(hub.status("/operationState/message"), format!("waiting for the agent of cluster east: {since}"));
 
     hub.connect(1);
-    assert_eq!(hub.status("/sync/status"), "Unknown", "what it had to tell is on its way");
+    assert_eq!(hub.status("/sync/status"), "Unknown", "the agent's reports have not arrived yet");
     hub.receipt(2, "web", "v1", HealthStatus::Degraded).unwrap();
     assert_eq!(hub.status("/health/status"), "Unknown");
     assert_eq!(hub.listen(&mut listener, 2_000..2_100), Some(2_001));
@@ -69,7 +69,7 @@ fn applications_of_a_silent_cluster_are_unknown_until_it_speaks() {
 }
 
 #[test]
-fn another_process_of_the_agent_has_to_say_how_things_are() {
+fn a_new_agent_process_must_report_every_application_again() {
     let mut hub = Hub::running(true);
     hub.application("shop", "u2", &[]);
     hub.target("shop", "u2", "v1", true).unwrap();
@@ -90,7 +90,7 @@ fn another_process_of_the_agent_has_to_say_how_things_are() {
 }
 
 #[test]
-fn what_is_being_deleted_on_a_silent_cluster_is_unknown_too() {
+fn a_deleting_application_on_a_disconnected_cluster_is_unknown() {
     let mut hub = Hub::running(true);
     hub.application("old", "o", &[RESOURCES_FINALIZER]);
     hub.target("old", "o", "v1", true).unwrap();
@@ -109,17 +109,17 @@ fn what_is_being_deleted_on_a_silent_cluster_is_unknown_too() {
 }
 
 #[test]
-fn a_leader_counts_from_its_own_first_look() {
+fn a_new_leader_starts_the_heartbeat_timeout_at_its_first_check() {
     let mut hub = Hub::running(true);
     let mut first = Listener::new(LIMIT);
     assert_eq!(hub.listen(&mut first, 0..70), None);
     assert_eq!(hub.listen(&mut Listener::new(LIMIT), 70..144), None);
-    // Who was back in between has begun anew, too.
+    // A reconnection also restarts the timeout.
     hub.connect(1);
     hub.listen(&mut first, 70..71);
     hub.disconnect(1);
     assert_eq!(hub.listen(&mut first, 71..200), Some(145));
-    // One that never joined has nothing to be silent about.
+    // A cluster that was never enrolled has no heartbeat timeout.
     let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "new"}});
     hub.create(Kind::Cluster, "", "new", "new-uid", cluster).unwrap();
     assert_eq!(hub.listen(&mut first, 200..1_000), None);

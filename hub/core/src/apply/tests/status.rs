@@ -1,4 +1,4 @@
-//! What the status of an Application says of commits and operations, from the moment that somebody asks.
+//! Tests of the commits and operations that an Application's status shows.
 
 use windlass_protocol::{
     ids::OperationId,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Hub {
-    /// An Application whose first bundle runs.
+    /// Returns a hub with one Application that is healthy on v1.
     pub(super) fn running(automated: bool) -> Self {
         let mut hub = Self::new();
         hub.application("web", "u1", &[]);
@@ -59,7 +59,7 @@ impl Hub {
         self.apply(Command::RefuseOperation { application, uid, message }).unwrap();
     }
 
-    /// The agent speaks of an operation; `applied` is what it has deployed as a whole by then.
+    /// Sends an operation report. `applied` is the bundle that the agent has fully deployed at that point.
     pub(super) fn report(&mut self, seq: u64, applied: &str, report: OperationReport) {
         let name = NamespacedName::new("argocd", "web");
         let known = self.state.assignment(&name).unwrap().receipt.clone().unwrap();
@@ -93,7 +93,7 @@ fn failing() -> TargetChange {
 }
 
 #[test]
-fn an_operation_that_is_taken_back_has_ended() {
+fn a_removed_operation_request_is_shown_as_terminated() {
     let mut hub = Hub::running(true);
     hub.patch_operation(json!({"sync": {"prune": true}}));
     let mut value = hub.object("web").unwrap();
@@ -107,25 +107,29 @@ fn an_operation_that_is_taken_back_has_ended() {
 }
 
 #[test]
-fn a_commit_that_gives_nothing_makes_sync_unknown_and_leaves_health() {
+fn an_unrenderable_commit_makes_sync_unknown_and_keeps_health() {
     let mut hub = Hub::running(true);
     let rollout = NamespacedName::new("argocd", "failed");
     hub.activate(rollout, ObjectKey::new(Kind::Application, "argocd", "web"), failing()).unwrap();
-    assert_eq!(hub.status("/sync/status"), "Synced", "older hubs would say so too");
+    assert_eq!(hub.status("/sync/status"), "Synced", "older hubs must store the same status");
     hub.try_commit(&failing(), &Found::Commit("broken".to_owned()));
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("Unknown"), json!("broken")));
     assert_eq!(
         (hub.status("/health/status"), hub.status("/conditions/0/type")),
         (json!("Healthy"), json!("ComparisonError"))
     );
-    assert_eq!(planner::tried(&hub.state, &failing(), &Found::Commit("broken".to_owned())), None, "no news");
+    assert_eq!(
+        planner::tried(&hub.state, &failing(), &Found::Commit("broken".to_owned())),
+        None,
+        "the commit is already recorded"
+    );
     let released = hub.state.assignment(&NamespacedName::new("argocd", "web")).unwrap().released.clone();
-    assert_eq!(released, Some(bundle("v1")), "what runs stays");
+    assert_eq!(released, Some(bundle("v1")), "the deployed bundle is kept");
 
-    // The mend gives what ran before: its commit is the one that was compared.
+    // The fix renders the same bundle as before, and the status shows the fix's commit.
     hub.try_commit(&change("web", "u1", "v1", true), &Found::Commit("mended".to_owned()));
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("Synced"), json!("mended")));
-    // Something else tells by itself.
+    // A new target replaces the record of the failed commit.
     hub.try_commit(&failing(), &Found::Nothing);
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("Unknown"), Value::Null));
     hub.target("web", "u1", "v2", true).unwrap();
@@ -134,7 +138,7 @@ fn a_commit_that_gives_nothing_makes_sync_unknown_and_leaves_health() {
 }
 
 #[test]
-fn a_source_that_cannot_be_read_says_nothing_of_its_own_target() {
+fn an_unreachable_source_does_not_invalidate_its_own_target() {
     let hub = Hub::running(true);
     assert_eq!(planner::tried(&hub.state, &failing(), &Found::Unread), None);
     let mut other = failing();
@@ -145,7 +149,7 @@ fn a_source_that_cannot_be_read_says_nothing_of_its_own_target() {
 }
 
 #[test]
-fn who_looks_sees_the_commit_that_was_looked_at() {
+fn a_refresh_shows_the_commit_that_it_compared() {
     let mut hub = Hub::running(true);
     let name = NamespacedName::new("argocd", "web");
     assert_eq!(planner::looked_at(&hub.state, &name, "u1", "commit-of-v1"), None);
@@ -160,7 +164,7 @@ fn who_looks_sees_the_commit_that_was_looked_at() {
 }
 
 #[test]
-fn an_operation_shows_from_the_moment_that_it_is_asked_for() {
+fn an_operation_is_shown_as_soon_as_it_is_requested() {
     let mut hub = Hub::running(false);
     hub.operate(json!({"sync": {"prune": true}, "info": [{"name": "ticket", "value": "7"}]}));
     let state = hub.status("/operationState");
@@ -168,20 +172,20 @@ fn an_operation_shows_from_the_moment_that_it_is_asked_for() {
     assert_eq!(state["message"], "waiting for the agent of cluster east: it is not connected");
     assert_eq!(state["operation"]["info"][1]["value"], "7");
     assert_eq!(state["operation"]["initiatedBy"]["username"], "user:test");
-    // One change of the object: nobody sees it without its operation and with what was before.
+    // The request moves to the status in one write, so no watch event shows the previous operation.
     let objects = hub.effects.iter().filter_map(|effect| match effect {
         Effect::Object(change) if change.kind() == Kind::Application => Some(change.object.value()),
         _ => None,
     });
     assert!(objects.into_iter().all(|value| value["status"]["operationState"]["phase"] == "Running"));
 
-    // What the agent did before it heard of it, does not end it.
+    // An operation that the agent ran before it received the request does not complete the request.
     hub.report(2, "v1", report(0, "v1", OperationPhase::Succeeded, 1_010));
     assert_eq!(hub.status("/operationState/phase"), "Running");
     hub.report(3, "v1", report(1, "v1", OperationPhase::Succeeded, 900));
-    assert_eq!(hub.status("/operationState/phase"), "Succeeded", "whatever the agent's clock says");
+    assert_eq!(hub.status("/operationState/phase"), "Succeeded", "the agent's clock is irrelevant");
     assert_eq!(hub.status("/operationState/operation/info/1/value"), "7");
-    // An agent that began something by itself much later had heard of it.
+    // An automated sync that starts much later replaces the requested operation.
     hub.operate(json!({"sync": {}}));
     hub.report(4, "v1", report(0, "v1", OperationPhase::Running, 1_100));
     assert_eq!(hub.status("/operationState/operation/initiatedBy/automated"), true);
@@ -196,7 +200,7 @@ fn a_refusal_stays_until_something_new_happens() {
     assert_eq!((&refused["phase"], &refused["message"]), (&json!("Error"), &json!("kustomization.yaml: no such file")));
     assert_eq!(refused["operation"]["sync"]["prune"], true);
     hub.report(3, "v1", report(0, "v1", OperationPhase::Succeeded, 1_000));
-    // That is what was known before the refusal.
+    // The repeated report predates the rejection, so it does not replace it.
     assert_eq!(hub.status("/operationState/message"), refused["message"]);
     let number = |hub: &Hub| crate::status::operation::number(&hub.status("")).unwrap();
     let first = number(&hub);
@@ -219,19 +223,19 @@ fn after_a_restore_no_operation_has_the_number_of_an_older_one() {
 }
 
 #[test]
-fn an_operation_that_nobody_has_begun_ends_at_once() {
+fn an_operation_that_has_not_started_is_terminated_at_once() {
     let mut hub = Hub::running(false);
     for is_shown in [false, true] {
         hub.operate(json!({"sync": {}}));
         if is_shown {
-            // As `app terminate-op` and Argo CD's own server ask for it.
+            // This is how `app terminate-op` and Argo CD's server request a termination.
             hub.end_operation();
         }
         hub.begin(planner::termination());
         let state = hub.status("/operationState");
         assert_eq!((&state["phase"], &state["message"]), (&json!("Failed"), &json!("Operation terminated")));
     }
-    // One that runs ends when its agent says so.
+    // A running operation ends only when its agent reports that.
     hub.operate(json!({"sync": {}}));
     hub.report(2, "v1", report(5, "v1", OperationPhase::Running, 1_000));
     hub.begin(planner::termination());
@@ -239,7 +243,7 @@ fn an_operation_that_nobody_has_begun_ends_at_once() {
 }
 
 #[test]
-fn one_that_makes_way_asks_for_no_end() {
+fn an_automated_sync_that_is_being_replaced_stays_running() {
     let mut hub = Hub::running(true);
     hub.report(2, "v1", report(0, "v1", OperationPhase::Running, 1_000));
     hub.report(3, "v1", report(0, "v1", OperationPhase::Terminating, 1_000));
@@ -247,7 +251,7 @@ fn one_that_makes_way_asks_for_no_end() {
 }
 
 #[test]
-fn two_syncs_of_one_second_are_two() {
+fn two_syncs_in_the_same_second_have_separate_history_entries() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[]);
     hub.target("web", "u1", "v1", true).unwrap();
@@ -259,12 +263,12 @@ fn two_syncs_of_one_second_are_two() {
 }
 
 #[test]
-fn history_names_what_was_deployed_and_its_commit() {
+fn history_lists_each_deployment_with_its_commit() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[]);
     hub.target("web", "u1", "v1", true).unwrap();
     hub.receipt(1, "web", "v0", HealthStatus::Missing).unwrap();
-    // By itself, while two newer commits came.
+    // An automated sync of v1 finishes after two newer commits have arrived.
     hub.target("web", "u1", "v2", true).unwrap();
     hub.target("web", "u1", "v3", true).unwrap();
     hub.report(2, "v1", report(0, "v1", OperationPhase::Succeeded, 1_000));
@@ -274,11 +278,11 @@ fn history_names_what_was_deployed_and_its_commit() {
         let list = hub.status("/history").as_array().cloned().unwrap_or_default();
         list.iter().map(|entry| at(entry, "/revision").to_owned()).collect()
     };
-    assert_eq!(revisions(&hub), ["commit-of-v1"], "the second began when it was deployed already: a repair");
+    assert_eq!(revisions(&hub), ["commit-of-v1"], "a sync of an already deployed bundle is a self-heal");
     hub.report(5, "v1", report(0, "v3", OperationPhase::Running, 1_020));
     hub.report(6, "v3", report(0, "v3", OperationPhase::Succeeded, 1_020));
     assert_eq!(revisions(&hub), ["commit-of-v1", "commit-of-v3"]);
-    // A part of it, and a trial.
+    // A partial sync and a dry run add no history.
     for sync in [json!({"resources": [{"kind": "ConfigMap", "name": "a"}]}), json!({"dryRun": true})] {
         hub.operate(json!({"sync": sync}));
         let id = crate::status::operation::number(&hub.status("")).unwrap();
@@ -288,7 +292,7 @@ fn history_names_what_was_deployed_and_its_commit() {
 }
 
 #[test]
-fn a_set_that_writes_late_takes_back_nothing_that_was_asked_for() {
+fn a_late_write_by_an_application_set_keeps_user_requests() {
     let mut hub = Hub::running(true);
     let key = ObjectKey::application(&NamespacedName::new("argocd", "web"));
     let read_before = hub.state.object(&key).unwrap().value();

@@ -1,4 +1,4 @@
-//! Policies that are named below another one, or by the template of a set.
+//! Tests of policies that add to a project's policy, or that an ApplicationSet's template names.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn names(hub: &mut Hub, kind: Kind, name: &str, policy: &str) {
 }
 
 #[test]
-fn below_a_project_gates_are_added_and_none_is_taken_away() {
+fn a_second_policy_adds_gates_to_the_projects_policy_and_removes_none() {
     for (kind, name) in [(Kind::Application, "c"), (Kind::ApplicationSet, "fleet")] {
         let mut hub = fleet(CANARY);
         hub.project(&json!([]));
@@ -27,7 +27,7 @@ fn below_a_project_gates_are_added_and_none_is_taken_away() {
         hub.create(Kind::RolloutPolicy, "argocd", "own", "own", body).unwrap();
         hub.proceed();
         hub.says("a", HealthStatus::Healthy);
-        assert_eq!(hub.newest().1, Stage::Releasing, "the project's soak holds");
+        assert_eq!(hub.newest().1, Stage::Releasing, "the project's soak still applies");
         hub.wait(100);
         assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Approval));
     }

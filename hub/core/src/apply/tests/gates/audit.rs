@@ -1,4 +1,4 @@
-//! What is written down of decisions.
+//! Tests of the audit records of Rollouts.
 
 use windlass_protocol::audit::Verifier;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::{apply::Transaction, audit::retention};
 
 impl Hub {
-    /// What was decided, by whom.
+    /// Returns the verdict and the actor of each audit record about a Rollout.
     fn decisions(&self) -> Vec<String> {
         let mut verifier = Verifier::default();
         let links = self.state.decisions_after(0).inspect(|link| verifier.check(link).unwrap());
@@ -18,7 +18,7 @@ impl Hub {
 }
 
 #[test]
-fn every_turn_is_a_record_with_its_reason() {
+fn every_stage_change_is_recorded_with_its_reason() {
     let mut hub = fleet(r#"{"steps": [{"name": "canary", "take": 1}, {"name": "fleet", "approval": true}]}"#);
     hub.install();
     let installed = ["Started hub", "StepDone hub", "Waiting hub", "approve test", "Succeeded hub"];
@@ -33,7 +33,7 @@ fn every_turn_is_a_record_with_its_reason() {
     let input = |name: &str| back.inputs.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
     assert_eq!(["step", "members", "failed"].map(input), [Some("canary"), Some("4"), Some("1")]);
     hub.decide("approve").unwrap_err();
-    assert_eq!(hub.decisions().len(), 8, "what was refused is no decision");
+    assert_eq!(hub.decisions().len(), 8, "a rejected decision is not recorded");
 }
 
 #[test]

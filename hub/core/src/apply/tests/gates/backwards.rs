@@ -1,11 +1,11 @@
-//! Members that people take back, that are taken away, and that were left out: what the others get, and what all of them go back to.
+//! Tests of members that are rolled back manually, deleted or skipped, and of the rollback targets that result.
 
 use windlass_protocol::resource::HELD_FINALIZER;
 
 use super::*;
 
 impl Hub {
-    /// `app rollback` of a member.
+    /// Rolls a member back manually, as `windlass app rollback` does.
     fn takes_back(&mut self, name: &str, content: &str) {
         let asked = json!({"sync": {}, "initiatedBy": {"username": "ann"}});
         let asked = windlass_protocol::resource::parse("operation", &asked).unwrap().value;
@@ -22,7 +22,7 @@ impl Hub {
 const SOAKED: &str = r#"{"soak": "1m", "steps": [{"name": "canary", "take": 1}, {"name": "fleet"}]}"#;
 
 #[test]
-fn who_is_taken_back_proves_nothing() {
+fn a_manual_rollback_of_a_member_fails_the_rollout() {
     for is_proven in [false, true] {
         let mut hub = fleet(SOAKED);
         hub.commit("bad");
@@ -37,7 +37,7 @@ fn who_is_taken_back_proves_nothing() {
 }
 
 #[test]
-fn nobody_has_to_approve_the_way_back() {
+fn a_rollback_needs_no_approval() {
     let mut hub = fleet(r#"{"steps": [{"name": "canary", "take": 1}, {"name": "fleet", "approval": true}]}"#);
     hub.commit("bad");
     hub.says("a", HealthStatus::Healthy);
@@ -49,7 +49,7 @@ fn nobody_has_to_approve_the_way_back() {
 }
 
 #[test]
-fn nobody_waits_for_what_is_taken_away() {
+fn a_rollout_does_not_wait_for_a_deleted_application() {
     let mut hub = fleet(r#"{"deadline": "3m", "steps": [{"name": "canary", "take": 1}, {"name": "fleet"}]}"#);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
@@ -59,7 +59,7 @@ fn nobody_waits_for_what_is_taken_away() {
     let write = Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None };
     hub.apply(Command::Write { writes: vec![write] }).unwrap();
     hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
-    assert_eq!(hub.runs(), "v2 v2 v2 v2", "it was released before");
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "the Application was updated before its deletion");
     for name in ["a", "c", "d"] {
         hub.says(name, HealthStatus::Healthy);
     }
@@ -68,14 +68,14 @@ fn nobody_waits_for_what_is_taken_away() {
 }
 
 #[test]
-fn all_who_have_a_commit_go_back_to_it() {
+fn a_completed_commit_becomes_the_rollback_target_of_every_member() {
     let mut hub = fleet(SOAKED);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
     hub.decide("abort").unwrap();
     hub.decide("retry").unwrap();
     hub.wait(30);
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "it soaks anew");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "the soak restarts");
     for _ in 0..3 {
         hub.all_report(HealthStatus::Healthy);
         hub.wait(70);
@@ -84,7 +84,7 @@ fn all_who_have_a_commit_go_back_to_it() {
     for name in ["a", "b", "c", "d"] {
         assert_eq!(hub.goes_back_to(name), Some(bundle("v2")), "{name}");
     }
-    // One that a person has left out goes back to the commit once it was healthy with it.
+    // For a skipped Application, the commit becomes the rollback target once the Application is healthy on it.
     hub.commit("v3");
     hub.says("a", HealthStatus::Progressing);
     hub.decide("skip").unwrap();
@@ -100,7 +100,7 @@ fn all_who_have_a_commit_go_back_to_it() {
 }
 
 #[test]
-fn a_retry_takes_back_all_who_have_the_commit() {
+fn a_failed_retry_rolls_back_members_updated_by_the_first_attempt() {
     let mut hub = fleet(
         r#"{"soak": "1m", "steps": [{"name": "one", "take": 1}, {"name": "two", "take": 1}, {"name": "fleet"}]}"#,
     );
@@ -117,7 +117,7 @@ fn a_retry_takes_back_all_who_have_the_commit() {
 }
 
 #[test]
-fn what_a_person_has_ended_and_kept_is_what_ran_before() {
+fn a_change_kept_by_an_abort_becomes_the_rollback_target() {
     let mut hub = fleet(r#"{"steps": [{"name": "canary", "take": 1}, {"name": "fleet", "soak": "1m"}]}"#);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
@@ -130,7 +130,7 @@ fn what_a_person_has_ended_and_kept_is_what_ran_before() {
 }
 
 #[test]
-fn nobody_approves_a_step_past_a_sick_member() {
+fn an_approved_step_does_not_start_while_an_earlier_member_is_unhealthy() {
     let mut hub = fleet(r#"{"steps": [{"name": "canary", "take": 1}, {"name": "fleet", "approval": true}]}"#);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
@@ -146,7 +146,7 @@ fn nobody_approves_a_step_past_a_sick_member() {
 }
 
 #[test]
-fn who_was_left_sick_by_an_ended_rollout_comes_first() {
+fn a_member_left_unhealthy_by_an_abort_is_updated_first() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);

@@ -1,4 +1,4 @@
-//! What people do to members while a rollout is on its way.
+//! Tests of manual operations on members during a Rollout.
 
 use super::*;
 use crate::command::Withdrawal;
@@ -11,7 +11,7 @@ fn asks(hub: &mut Hub, name: &str, sync: &Value, bundle: Option<BundleRef>) {
 }
 
 #[test]
-fn a_preview_and_a_part_are_of_what_a_sync_would_deploy() {
+fn a_dry_run_or_partial_sync_uses_the_waiting_target() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     for sync in [json!({"dryRun": true}), json!({"resources": [{"kind": "ConfigMap", "name": "new"}]})] {
@@ -22,7 +22,7 @@ fn a_preview_and_a_part_are_of_what_a_sync_would_deploy() {
 }
 
 #[test]
-fn who_takes_back_what_a_step_has_synced_fails_it() {
+fn a_manual_rollback_of_a_sync_by_a_step_fails_the_step() {
     let mut hub = fleet(CANARY);
     hub.commit_to_sync("v2", false);
     hub.says("a", HealthStatus::Healthy);
@@ -32,7 +32,7 @@ fn who_takes_back_what_a_step_has_synced_fails_it() {
 }
 
 #[test]
-fn who_keeps_a_superseded_commit_is_named() {
+fn a_member_that_keeps_a_superseded_commit_is_reported() {
     let mut hub = fleet(r#"{"steps": [{"take": 1}, {"approval": true}]}"#);
     hub.commit("v2");
     hub.sync_one("c").unwrap();
@@ -45,7 +45,7 @@ fn who_keeps_a_superseded_commit_is_named() {
 }
 
 #[test]
-fn a_pause_holds_a_move() {
+fn a_pause_blocks_a_destination_change() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.decide("pause").unwrap();

@@ -1,4 +1,4 @@
-//! Windows: when a step may start, and when a project lets nobody sync.
+//! Tests of step windows and of projects' sync windows.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn a_step_starts_when_its_window_is_open() {
             "step fleet waits for its window, which opens at 1970-01-02T09:00:00Z: windlass rollout promote {name} starts it now"
         )
     );
-    // A mend need not wait for the window of what it mends, and the way back has none.
+    // A fix does not wait for the window of the change that it replaces, and a rollback needs no window.
     hub.commit("bad");
     assert_eq!(hub.runs(), "bad v1 v1 v1");
     hub.says("a", HealthStatus::Degraded);
@@ -49,7 +49,7 @@ fn a_window_that_was_missed_opens_again() {
     hub.clock = Millis::from_secs(2 * 3_600);
     hub.commit("v2");
     hub.decide("pause").unwrap();
-    // The day after, the window has closed before anybody goes on.
+    // On the next day, the window has closed again before the Rollout is resumed.
     hub.clock = Millis::from_secs(26 * 3_600);
     hub.decide("resume").unwrap();
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Window));
@@ -60,14 +60,14 @@ fn a_window_that_was_missed_opens_again() {
 
 #[test]
 fn a_closed_sync_window_uses_up_no_deadline() {
-    // The project lets nobody sync between 0 and 2 o'clock.
+    // The project denies syncs between 00:00 and 02:00.
     let windows = json!([{"kind": "deny", "schedule": "0", "duration": "2h", "applications": ["*"]}]);
     let mut hub = made_by(&json!({}), true);
     hub.policy(CANARY);
     hub.clock = Millis::from_secs(10 * 3_600);
     hub.install();
     hub.project(&windows);
-    // Ten minutes before it opens, a commit arrives that nobody may sync yet.
+    // A commit arrives ten minutes before syncs are allowed again.
     hub.clock = Millis::from_secs(25 * 3_600 + 50 * 60);
     hub.commit("v2");
     let pass = |hub: &mut Hub, seconds: u64| {
@@ -81,7 +81,7 @@ fn a_closed_sync_window_uses_up_no_deadline() {
     assert_eq!(
         (hub.runs().as_str(), hub.newest().1),
         ("v2 v1 v1 v1", Stage::Releasing),
-        "it counts from the opening on"
+        "the deadline starts when syncs are allowed"
     );
     pass(&mut hub, 30);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));

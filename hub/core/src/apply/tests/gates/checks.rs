@@ -1,4 +1,4 @@
-//! Checks that agents ask while a step soaks.
+//! Tests of the checks that agents run while a step soaks.
 
 use windlass_protocol::checks::CheckAnswer;
 
@@ -23,7 +23,7 @@ fn no_answer() -> CheckAnswer {
 }
 
 impl Hub {
-    /// The agent of an Application answers what it was asked.
+    /// Reports a check result for an Application.
     fn answers(&mut self, name: &str, answer: CheckAnswer) {
         let record = self.state.assignment(&app(name)).unwrap().clone();
         let (uid, ordinal, check) = (record.uid.clone(), record.ordinal, "errors".to_owned());
@@ -32,7 +32,7 @@ impl Hub {
         self.proceed();
     }
 
-    /// The same answer every ten seconds.
+    /// Reports the same check result every ten seconds.
     fn goes_on_answering(&mut self, name: &str, seconds: u64, answer: &CheckAnswer) {
         for _ in 0..seconds / 10 {
             self.answers(name, answer.clone());
@@ -40,7 +40,7 @@ impl Hub {
         }
     }
 
-    /// v1 runs everywhere; the first step runs v2, and `a` is healthy with it.
+    /// Returns a hub on v1 whose first step has been updated to v2, with `a` healthy.
     fn soaking(policy: &str) -> Self {
         let mut hub = fleet(r#"{"steps": []}"#);
         hub.install();
@@ -57,7 +57,7 @@ impl Hub {
     }
 }
 
-/// The names of what the agent of the cluster has to ask.
+/// Returns the checks that the cluster's agent must run.
 fn asked(state: &State) -> Vec<String> {
     let moment = Moment { calendar: &Hours, now: state.meta().wall };
     let rules = CommonRules::new(state).document(state, CLUSTER, moment).unwrap().rules().unwrap();
@@ -74,7 +74,7 @@ fn a_soak_counts_only_while_every_check_is_within_its_limits() {
     assert_eq!(asked(&hub.state), ["argocd/a errors"]);
     hub.wait(120);
     let (_, stage, message) = hub.newest();
-    assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Releasing), "nobody has answered");
+    assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Releasing), "no result has arrived");
     assert!(message.contains("stands still: argocd/a: check errors has no answer yet"), "{message}");
     hub.goes_on_answering("a", 30, &value("0.001"));
     let report = &hub.explained().checks[0];
@@ -84,18 +84,18 @@ fn a_soak_counts_only_while_every_check_is_within_its_limits() {
     );
     assert_eq!(hub.explained().steps[0].gates, "soak 1m, checks errors");
     hub.goes_on_answering("a", 100, &no_answer());
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "half of the soak is over");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "only half of the soak has passed");
     let message = hub.newest().2;
     assert!(message.contains("check errors has no answer: connection refused"), "{message}");
     hub.goes_on_answering("a", 20, &value("0.01"));
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.goes_on_answering("a", 20, &value("0"));
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
-    assert_eq!(asked(&hub.state), [""; 0], "the step is over");
+    assert_eq!(asked(&hub.state), [""; 0], "the step has completed");
 }
 
 #[test]
-fn three_answers_outside_in_a_row_take_everybody_back() {
+fn three_consecutive_results_outside_the_limits_cause_a_rollback() {
     let mut hub = Hub::soaking(ERRORS);
     hub.answers("a", value("0.5"));
     hub.answers("a", value("0.5"));
@@ -112,11 +112,11 @@ fn three_answers_outside_in_a_row_take_everybody_back() {
 }
 
 #[test]
-fn what_is_outside_goes_back_also_where_patience_is_short() {
+fn failing_results_cause_a_rollback_even_with_a_short_deadline() {
     let mut hub = Hub::soaking(&ERRORS.replace(r#""soak": "60s""#, r#""soak": "60s", "deadline": "15s""#));
     hub.goes_on_answering("a", 30, &value("0.5"));
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));
-    // Without an answer nobody knows.
+    // Without further results, the Rollout halts instead.
     let mut hub = Hub::soaking(&ERRORS.replace(r#""soak": "60s""#, r#""soak": "60s", "deadline": "15s""#));
     hub.answers("a", value("0.5"));
     hub.wait(70);
@@ -124,7 +124,7 @@ fn what_is_outside_goes_back_also_where_patience_is_short() {
 }
 
 #[test]
-fn silence_asks_for_a_person_and_never_goes_back() {
+fn missing_results_halt_the_rollout_without_a_rollback() {
     let mut hub = Hub::soaking(ERRORS);
     hub.goes_on_answering("a", 700, &no_answer());
     let (_, stage, message) = hub.newest();
@@ -132,14 +132,14 @@ fn silence_asks_for_a_person_and_never_goes_back() {
     assert!(message.contains("step canary has stood still for 10m: argocd/a: check errors has no answer"), "{message}");
     hub.says("a", HealthStatus::Progressing);
     hub.says("a", HealthStatus::Healthy);
-    assert_eq!(asked(&hub.state).len(), 1, "a restart is no answer");
+    assert_eq!(asked(&hub.state).len(), 1, "the check runs again after a restart");
     hub.decide("skip").unwrap();
     hub.proceed();
-    assert_eq!(hub.runs(), "v2 v2 v2 v2", "a person has decided");
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "the user has skipped the Application");
 }
 
 #[test]
-fn a_pause_uses_up_no_patience_with_checks() {
+fn a_pause_does_not_use_up_the_deadline_of_checks() {
     let mut hub = Hub::soaking(ERRORS);
     hub.decide("pause").unwrap();
     hub.wait(900);
@@ -161,13 +161,13 @@ fn within_the_budget_a_member_fails_alone_until_its_checks_are_good() {
     (0..3).for_each(|_| hub.answers("a", value("1")));
     let stands = |hub: &Hub| hub.state.rollout(&name).unwrap().done.get(&app("a"));
     hub.says("a", HealthStatus::Healthy);
-    assert_eq!(stands(&hub), Some(MemberState::Failed), "that it is healthy does not mend it");
+    assert_eq!(stands(&hub), Some(MemberState::Failed), "being Healthy does not clear a failed check");
     hub.answers("a", value("0"));
     assert_eq!(stands(&hub), Some(MemberState::Proven));
 }
 
 #[test]
-fn answers_about_another_release_count_for_nothing() {
+fn results_for_another_application_ordinal_or_check_are_ignored() {
     let mut hub = Hub::soaking(ERRORS);
     let record = hub.state.assignment(&app("a")).unwrap().clone();
     for (uid, ordinal, check) in [
@@ -183,14 +183,14 @@ fn answers_about_another_release_count_for_nothing() {
 }
 
 #[test]
-fn who_is_no_worse_than_before_has_to_answer_too() {
+fn a_member_with_only_preexisting_failures_must_pass_its_checks() {
     let mut hub = fleet(CANARY);
     hub.all_report(HealthStatus::Progressing);
     hub.policy_becomes(ERRORS);
     hub.commit("v2");
     hub.is_sick("a", HealthStatus::Healthy, HealthStatus::Healthy);
     hub.wait(100);
-    assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Releasing), "nobody has answered");
+    assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Releasing), "no result has arrived");
     assert_eq!(asked(&hub.state), ["argocd/a errors"]);
     hub.goes_on_answering("a", 80, &value("0"));
     assert_eq!(hub.runs(), "v2 v2 v2 v2");

@@ -1,11 +1,11 @@
-//! Failures that members without the change have, too.
+//! Tests of failures that also occur on Applications without the change.
 
 use super::*;
 
 const CRASHED: &str = "Deployment shop/web: container main: CrashLoopBackOff, 3 restarts";
 
 impl Hub {
-    /// The canary runs v2; these Applications fail, then the canary does.
+    /// Updates the canary to v2, fails the `others` with `message`, and then fails the canary.
     fn canary_fails_after(&mut self, others: &[&str], message: &str) -> Stage {
         self.commit("v2");
         others.iter().for_each(|name| self.says_why(name, message));
@@ -16,12 +16,12 @@ impl Hub {
 }
 
 #[test]
-fn what_everybody_has_is_not_the_change() {
+fn a_failure_that_all_applications_share_halts_without_a_rollback() {
     let mut hub = fleet(CANARY);
     hub.install();
     let same = "Deployment shop/web: container main: CrashLoopBackOff, 9 restarts";
     assert_eq!(hub.canary_fails_after(&["b", "c", "d"], same), Stage::Halted);
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "going back would mend nothing");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "a rollback would fix nothing");
     let said = hub.newest().2;
     assert!(said.contains("3 of 3 members without the change fail newly in the same way"), "{said}");
     hub.decide("rollback").unwrap();
@@ -30,7 +30,7 @@ fn what_everybody_has_is_not_the_change() {
 }
 
 #[test]
-fn another_reason_or_fewer_members_excuse_nothing() {
+fn a_different_or_less_common_failure_does_not_prevent_a_rollback() {
     for (others, message) in [
         (["b", "c", "d"].as_slice(), "Deployment shop/db: container main: CrashLoopBackOff, 3 restarts"),
         (&["b", "c", "d"], "Deployment shop/web: no memory"),
@@ -45,7 +45,7 @@ fn another_reason_or_fewer_members_excuse_nothing() {
 }
 
 #[test]
-fn what_was_so_before_excuses_nothing() {
+fn a_preexisting_failure_of_other_applications_does_not_prevent_a_rollback() {
     let mut hub = fleet(CANARY);
     hub.install();
     ["b", "c", "d"].iter().for_each(|name| hub.says_why(name, CRASHED));

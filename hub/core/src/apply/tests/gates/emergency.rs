@@ -1,4 +1,4 @@
-//! Changes that cannot wait.
+//! Tests of the `emergency` decision.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn an_emergency_still_has_one_canary() {
     hub.commit("bad");
     assert_eq!(hub.newest().1, Stage::Approval);
     hub.decide("emergency").unwrap();
-    assert_eq!(hub.runs(), "v1 bad v1 v1", "one that can prove something");
+    assert_eq!(hub.runs(), "v1 bad v1 v1", "a healthy Application is updated first");
     hub.says("b", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.runs(), "v1 v1 v1 v1");
@@ -23,7 +23,7 @@ fn an_emergency_still_has_one_canary() {
     assert_eq!(hub.runs(), "v1 good v1 v1", "health is never skipped");
     assert_eq!(snapshot::hash(&plans::reread(&hub)), snapshot::hash(&hub.state));
     hub.says("b", HealthStatus::Healthy);
-    assert_eq!(hub.runs(), "good good good good", "and that is all that it waits for");
+    assert_eq!(hub.runs(), "good good good good", "the canary's health is the only gate");
     let key = ObjectKey { kind: Kind::Rollout, name: hub.newest().0 };
     let object = hub.state.object(&key).unwrap().value();
     assert_eq!(object["status"]["stepNames"], json!(["staging", "emergency"]));
@@ -34,7 +34,7 @@ fn an_emergency_still_has_one_canary() {
 }
 
 #[test]
-fn an_emergency_after_a_proof_needs_no_other_and_leaves_to_people_what_is_theirs() {
+fn an_emergency_after_a_verified_step_needs_no_canary_and_keeps_manual_steps() {
     let policy = r#"{"steps": [{"name": "canary", "take": 1}, {"name": "two", "take": 2, "approval": true}, {"name": "people", "maxUpdate": 0}]}"#;
     let mut hub = fleet(CANARY);
     hub.policy_becomes(policy);

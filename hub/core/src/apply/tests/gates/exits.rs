@@ -1,27 +1,31 @@
-//! Going on without some members, and ending a rollout where it stands.
+//! Tests of skipping members, and of aborting and pausing Rollouts.
 
 use super::*;
 
 #[test]
-fn a_person_goes_on_without_those_that_do_not_move() {
+fn skip_continues_without_the_stuck_members() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
-    // The canary says nothing at all: whoever goes on has decided that for it.
+    // The canary never reports, and the user skips it.
     hub.decide("skip").unwrap();
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(60);
-    assert_eq!(hub.newest().1, Stage::Releasing, "it counts no more");
+    assert_eq!(hub.newest().1, Stage::Releasing, "a skipped Application cannot fail the Rollout");
     hub.says("b", HealthStatus::Healthy);
     hub.says("c", HealthStatus::Healthy);
     hub.says("d", HealthStatus::Degraded);
     hub.wait(40);
-    assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning), "the others still do");
+    assert_eq!(
+        (hub.runs().as_str(), hub.newest().1),
+        ("v1 v1 v1 v1", Stage::Returning),
+        "the other Applications can still fail it"
+    );
     assert!(hub.decide("skip").unwrap_err().to_string().ends_with("skip: no step of it is being released"));
 }
 
 #[test]
-fn a_pause_between_two_rollouts_holds_the_next() {
+fn a_pause_on_a_finished_rollout_blocks_the_next() {
     let mut hub = fleet(CANARY);
     let mut finished = Vec::new();
     for commit in ["v2", "v3"] {
@@ -46,7 +50,7 @@ fn a_pause_between_two_rollouts_holds_the_next() {
 }
 
 #[test]
-fn a_step_that_stands_still_is_left_behind() {
+fn skip_continues_a_halted_step() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "onFailure": "pause"}"#));
     hub.commit("v2");
     hub.says("a", HealthStatus::Degraded);
@@ -59,7 +63,7 @@ fn a_step_that_stands_still_is_left_behind() {
 }
 
 #[test]
-fn who_is_left_out_without_the_change_waits_for_the_next_rollout() {
+fn a_skipped_member_without_the_change_waits_for_the_next_rollout() {
     let mut hub = fleet(CANARY);
     let key = ObjectKey::new(Kind::RolloutPolicy, "argocd", "careful");
     hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
@@ -75,14 +79,14 @@ fn who_is_left_out_without_the_change_waits_for_the_next_rollout() {
         )
     );
     let said = hub.condition("b", "RolloutPending").unwrap();
-    assert!(said.ends_with("which releases nobody by itself: `windlass app sync argocd/b`"), "{said}");
+    assert!(said.ends_with("(maxUpdate: 0): run `windlass app sync argocd/b`"), "{said}");
     hub.decide("skip").unwrap();
     assert_eq!(hub.state.gates(&name).unwrap().stage, Stage::Succeeded);
     assert_eq!(hub.runs(), "v2 v2 v1 v1", "a new rollout, whose first step takes one of them");
 }
 
 #[test]
-fn a_person_ends_a_rollout_where_it_stands() {
+fn abort_ends_a_rollout_without_a_rollback() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.decide("abort").unwrap();
@@ -104,17 +108,21 @@ fn a_person_ends_a_rollout_where_it_stands() {
 
     hub.decide("retry").unwrap();
     hub.wait(10);
-    assert_eq!((hub.runs().as_str(), hub.condition("b", "Quarantined")), ("v2 v1 v1 v1", None), "it begins anew");
+    assert_eq!(
+        (hub.runs().as_str(), hub.condition("b", "Quarantined")),
+        ("v2 v1 v1 v1", None),
+        "the retry starts at the first step"
+    );
     hub.says("a", HealthStatus::Healthy);
     hub.wait(70);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
     hub.decide("abort").unwrap();
     hub.commit("v3");
-    assert_ne!(hub.runs(), "v2 v2 v2 v2", "another commit is another matter");
+    assert_ne!(hub.runs(), "v2 v2 v2 v2", "another commit is not blocked");
 }
 
 #[test]
-fn the_release_before_knows_no_decisions() {
+fn an_earlier_state_version_stores_the_decision_annotation() {
     let mut hub = Hub::new();
     hub.state.meta.version = 5;
     let key = ObjectKey::new(Kind::Rollout, "argocd", "r1");
@@ -132,11 +140,14 @@ fn the_release_before_knows_no_decisions() {
     .unwrap();
     let write = Write::Replace { key: key.clone(), part: Part::Main, body: body.to_string(), sealed: None };
     hub.apply(Command::Write { writes: vec![write] }).unwrap();
-    assert!(hub.state.object(&key).unwrap().body.contains(DECISION_ANNOTATION), "hubs of both must store the same");
+    assert!(
+        hub.state.object(&key).unwrap().body.contains(DECISION_ANNOTATION),
+        "hubs of both versions must store the same bytes"
+    );
 }
 
 #[test]
-fn a_pause_refuses_another_destination_and_names_who_still_applies() {
+fn a_pause_rejects_a_destination_change_and_names_updates_in_progress() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.decide("pause").unwrap();
@@ -152,7 +163,7 @@ fn a_pause_refuses_another_destination_and_names_who_still_applies() {
 }
 
 #[test]
-fn a_member_that_is_made_again_before_its_step_counts() {
+fn a_member_recreated_before_its_step_is_counted_again() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     let mut body = hub.object("b").unwrap();
@@ -165,7 +176,7 @@ fn a_member_that_is_made_again_before_its_step_counts() {
     assert_eq!(hub.state.rollout(&name).unwrap().members_left(), 4);
 }
 
-/// The canary was away for so long that its step has stopped; its agent is connected again.
+/// Returns a hub whose Rollout halted because the canary was disconnected, and whose agent has just reconnected.
 fn with_canary_back() -> (Hub, Command) {
     let mut hub = fleet(CHOSEN);
     let cluster = CLUSTER.to_owned();
@@ -181,7 +192,7 @@ fn with_canary_back() -> (Hub, Command) {
 }
 
 #[test]
-fn a_step_without_a_proof_goes_on_when_its_member_is_back() {
+fn a_halted_step_continues_when_its_member_reconnects_healthy() {
     let (mut hub, end) = with_canary_back();
     hub.apply(end).unwrap();
     hub.says("a", HealthStatus::Healthy);
@@ -189,9 +200,9 @@ fn a_step_without_a_proof_goes_on_when_its_member_is_back() {
 }
 
 #[test]
-fn who_is_back_and_not_healthy_fails_at_the_deadline() {
+fn a_member_that_reconnects_unhealthy_fails_at_the_deadline() {
     let (mut hub, end) = with_canary_back();
-    // Its word may come before the leader has seen the silence end.
+    // The report may arrive before the leader has marked the cluster as reconnected.
     hub.says("a", HealthStatus::Progressing);
     hub.wait(10);
     hub.apply(end).unwrap();

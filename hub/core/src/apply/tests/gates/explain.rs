@@ -1,4 +1,4 @@
-//! Why members do not move, and what ends that.
+//! Tests of the explanation of a Rollout.
 
 use super::*;
 use crate::{
@@ -12,10 +12,10 @@ impl Hub {
         explain(&self.state, &self.newest().0, Moment { calendar: &Hours, now: self.clock }).unwrap()
     }
 
-    /// What is said of one member, with its commands.
+    /// Returns the state of one member, and its message with the suggested commands.
     pub(super) fn why(&self, name: &str) -> (Place, String) {
         let member = self.explained().members.into_iter().find(|member| member.application == format!("argocd/{name}"));
-        let member = member.unwrap_or_else(|| panic!("nothing is said of {name}: {:?}", self.explained()));
+        let member = member.unwrap_or_else(|| panic!("{name} is not in the explanation: {:?}", self.explained()));
         (member.state, member.wait.to_string())
     }
 
@@ -28,15 +28,15 @@ impl Hub {
 }
 
 #[test]
-fn each_member_says_what_it_waits_for() {
+fn each_member_reports_why_it_is_waiting() {
     let mut hub =
         fleet(r#"{"steps": [{"name": "canary", "take": 1}, {"name": "fleet", "approval": true, "soak": "90s"}]}"#);
     hub.commit("v2");
     let name = hub.newest().0;
     let (state, why) = hub.why("a");
     assert_eq!(state, Place::Progressing);
-    assert!(why.contains("; it fails at 1970-01-01T00:26:40Z: windlass rollout rollback"), "{why}");
-    assert_eq!(hub.why("b"), (Place::Waiting, "it waits for the end of step canary".to_owned()));
+    assert!(why.contains("fails at 1970-01-01T00:26:40Z") && why.contains("windlass rollout rollback"), "{why}");
+    assert_eq!(hub.why("b"), (Place::Waiting, "waiting for step canary to complete".to_owned()));
 
     hub.says("a", HealthStatus::Healthy);
     let approve = format!("step fleet waits for an approval: windlass rollout approve {name}");
@@ -44,11 +44,11 @@ fn each_member_says_what_it_waits_for() {
     let all = hub.explained();
     assert_eq!((all.phase, all.rollout.to_string()), ("Paused", approve));
     let last = all.members.last().map(|member| (member.application.as_str(), member.state));
-    assert_eq!(last, Some(("argocd/a", Place::Proven)), "who needs nobody comes last");
+    assert_eq!(last, Some(("argocd/a", Place::Proven)), "verified members come last");
     let steps: Vec<_> = all.steps.iter().map(|step| (step.members, step.proven, step.gates.as_str())).collect();
     assert_eq!(steps, [(1, 1, ""), (3, 0, "approval, soak 1m30s")]);
     let said = hub.condition("b", "RolloutPending").unwrap();
-    assert!(said.ends_with(&format!("which waits for an approval: `windlass rollout approve {name}`")), "{said}");
+    assert!(said.ends_with(&format!("which waits for an approval: run `windlass rollout approve {name}`")), "{said}");
 
     hub.decide("pause").unwrap();
     assert_eq!(hub.why("b").1, format!("paused by test: windlass rollout resume {name}"));
@@ -67,7 +67,7 @@ fn an_absent_agent_is_named() {
 }
 
 #[test]
-fn who_failed_is_told_first_also_after_the_way_back() {
+fn a_failed_member_is_listed_first_even_after_its_rollback() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says_why("a", "Deployment web: the image cannot be pulled");
@@ -84,7 +84,10 @@ fn who_failed_is_told_first_also_after_the_way_back() {
     );
     let first = hub.explained().members.remove(0);
     assert_eq!((first.application.as_str(), first.state), ("argocd/a", Place::Failed));
-    assert_eq!(first.wait.why, "Degraded: Deployment web: the image cannot be pulled; it runs again what ran before");
+    assert_eq!(
+        first.wait.why,
+        "Degraded: Deployment web: the image cannot be pulled; rolled back to the previous revision"
+    );
     let object = hub.state.object(&ObjectKey { kind: Kind::Rollout, name }).unwrap().value();
     assert_eq!(object["status"]["failed"], json!(["argocd/a"]));
     assert_eq!(object["status"]["stepNames"], json!(["canary", "fleet"]));
@@ -97,18 +100,18 @@ fn a_closed_sync_window_is_named() {
     hub.project(&windows);
     hub.commit("v2");
     let (_, why) = hub.why("a");
-    let expected = "blocked by sync window until 1970-01-01T09:00:00Z: that counts for no deadline: windlass proj windows list default";
+    let expected = "blocked by sync window until 1970-01-01T09:00:00Z; the step's deadline is suspended meanwhile: windlass proj windows list default";
     assert!(why.starts_with(expected), "{why}");
 }
 
 #[test]
-fn a_commit_that_gives_nothing_is_told_where_people_look_for_it() {
+fn an_unrenderable_commit_is_reported_on_the_running_rollout() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     let uid = hub.state.assignment(&app("b")).unwrap().uid.clone();
     let tried = TriedRecord { uid, revision: "commit-of-v3".to_owned(), outcome: TriedOutcome::Failed };
     hub.apply(Command::Tried { tried: vec![(app("b"), tried)] }).unwrap();
     let why = hub.explained().rollout.to_string();
-    let words = "commit commit-of-v3 gives 1 of its members no manifests, and is not released to them: windlass";
-    assert!(why.contains(words) && why.ends_with("windlass app get argocd/b tells the mistake"), "{why}");
+    let words = "commit commit-of-v3 cannot be rendered for 1 of the rollout's Applications";
+    assert!(why.contains(words) && why.contains("windlass app get argocd/b"), "{why}");
 }

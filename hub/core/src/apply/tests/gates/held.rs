@@ -1,4 +1,4 @@
-//! A commit that no Rollout can take: everybody who looks for it is told why, and what ends that.
+//! Tests that a commit for which no Rollout can start is reported with its cause and a remedy.
 
 use super::*;
 use crate::status;
@@ -9,7 +9,7 @@ impl Hub {
         self.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
     }
 
-    /// What the newest Rollout says to whoever reads it.
+    /// Returns the newest Rollout's message as it is computed for a read, before translation.
     pub(super) fn read_message(&self) -> String {
         let name = self.newest().0;
         let mut value = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() }).unwrap().value();
@@ -19,14 +19,14 @@ impl Hub {
 }
 
 #[test]
-fn a_commit_without_its_policy_is_told_with_the_last_rollout() {
+fn a_commit_with_a_missing_policy_is_reported_on_the_last_rollout() {
     let mut hub = fleet(CANARY);
     hub.delete_the_policy();
     hub.commit("v2");
     let undo =
         "kubectl annotate applicationset fleet -n argocd windlass.io/rollout-policy- releases it to everybody at once";
     let missing = format!(
-        "commit commit-of-v2 is held: RolloutPolicy argocd/careful is not there, and the rollout begins once it is: {undo}"
+        "commit commit-of-v2 is blocked: RolloutPolicy argocd/careful is not there, and the rollout begins once it is: {undo}"
     );
     let all = hub.explained();
     assert_eq!(
@@ -40,7 +40,10 @@ fn a_commit_without_its_policy_is_told_with_the_last_rollout() {
     hub.policy(r#"{"soak": "long"}"#);
     hub.proceed();
     let message = hub.read_message();
-    assert!(message.starts_with("commit commit-of-v2 is held: RolloutPolicy argocd/careful: spec.soak: "), "{message}");
+    assert!(
+        message.starts_with("commit commit-of-v2 is blocked: RolloutPolicy argocd/careful: spec.soak: "),
+        "{message}"
+    );
     assert!(message.ends_with(": kubectl edit rolloutpolicy careful -n argocd mends it"), "{message}");
 
     hub.policy_becomes(CANARY);
@@ -50,18 +53,18 @@ fn a_commit_without_its_policy_is_told_with_the_last_rollout() {
 }
 
 #[test]
-fn what_is_held_behind_a_rollout_is_told_with_it() {
+fn a_blocked_commit_is_reported_on_the_running_rollout() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.delete_the_policy();
     hub.commit("v3");
     let said = hub.explained().rollout.to_string();
-    assert!(said.contains("step canary waits for argocd/a to be healthy; commit commit-of-v3 is held: "), "{said}");
-    assert!(!said.contains("abort"), "that would not let it begin: {said}");
+    assert!(said.contains("step canary waits for argocd/a to be healthy; commit commit-of-v3 is blocked: "), "{said}");
+    assert!(!said.contains("abort"), "an abort would not unblock the commit: {said}");
 }
 
 #[test]
-fn without_a_policy_that_is_taken_away_everything_goes_on() {
+fn removing_the_policy_annotation_unblocks_the_commit() {
     let mut hub = fleet(CANARY);
     hub.delete_the_policy();
     hub.commit("v2");

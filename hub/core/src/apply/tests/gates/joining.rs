@@ -1,4 +1,4 @@
-//! Clusters that join a fleet.
+//! Tests of Applications for newly added clusters.
 
 use super::*;
 use crate::{command::Joined, state::Newcomer};
@@ -6,7 +6,7 @@ use crate::{command::Joined, state::Newcomer};
 const APPROVED: &str = r#"{"steps": [{"name": "all", "approval": true, "soak": "60s"}]}"#;
 
 impl Hub {
-    /// Its set makes another Application, from this path; without one it names no source, as the others.
+    /// Adds a generated Application with this source path. With an empty path it has no source, like the existing ones.
     fn joins(&mut self, name: &str, path: &str, content: &str) {
         let mut body = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
@@ -25,7 +25,7 @@ impl Hub {
         self.state.newcomers(self.state.assignments().map(|(name, _)| name))
     }
 
-    /// Planners render for newcomers what the others have completed.
+    /// Deploys the last verified commit to the new Applications, as the planner does.
     fn catch_up(&mut self) {
         let joined = |Newcomer { application, revision, .. }: Newcomer| {
             let content = revision.strip_prefix("commit-of-").unwrap();
@@ -42,20 +42,20 @@ impl Hub {
 }
 
 #[test]
-fn who_joins_gets_what_the_others_run() {
+fn a_new_application_gets_the_commit_that_the_others_run() {
     let mut hub = fleet(APPROVED);
     hub.joins("e", "", "v1");
-    assert_eq!(hub.released_to("e"), Some(bundle("v1")), "nobody is asked again");
+    assert_eq!(hub.released_to("e"), Some(bundle("v1")), "no second approval is needed");
     hub.says("e", HealthStatus::Healthy);
     hub.proceed();
     hub.joins("f", "elsewhere", "v1");
-    assert_eq!((hub.released_to("f"), hub.newest().1), (None, Stage::Approval), "nobody has proven that");
+    assert_eq!((hub.released_to("f"), hub.newest().1), (None, Stage::Approval), "this source path is not verified");
     hub.catch_up();
     assert_eq!(hub.released_to("f"), None);
 }
 
 #[test]
-fn who_joins_while_a_commit_waits_gets_the_one_before() {
+fn a_new_application_gets_the_previous_commit_while_the_newest_waits() {
     let mut hub = fleet(APPROVED);
     hub.commit("v2");
     hub.joins("e", "", "v2");
@@ -68,11 +68,11 @@ fn who_joins_while_a_commit_waits_gets_the_one_before() {
     hub.all_report(HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.released_to("e")), ("v2 v2 v2 v2", Some(bundle("v1"))));
     hub.wait(60);
-    assert_eq!(hub.released_to("e"), Some(bundle("v2")), "nobody is asked again");
+    assert_eq!(hub.released_to("e"), Some(bundle("v2")), "no second approval is needed");
 }
 
 #[test]
-fn who_joins_while_a_commit_is_held_gets_the_one_before() {
+fn a_new_application_gets_the_previous_commit_while_the_newest_is_quarantined() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -83,11 +83,15 @@ fn who_joins_while_a_commit_is_held_gets_the_one_before() {
     assert_eq!((hub.runs().as_str(), hub.released_to("e")), ("v1 v1 v1 v1", Some(bundle("v1"))));
     hub.says("e", HealthStatus::Healthy);
     hub.commit("good");
-    assert_eq!((hub.runs().as_str(), hub.released_to("e")), ("good v1 v1 v1", Some(bundle("v1"))), "as the others");
+    assert_eq!(
+        (hub.runs().as_str(), hub.released_to("e")),
+        ("good v1 v1 v1", Some(bundle("v1"))),
+        "the new Application waits for its step"
+    );
 }
 
 #[test]
-fn a_new_member_of_a_rollout_has_something_to_go_back_to() {
+fn a_new_member_of_a_rollout_has_a_rollback_target() {
     let mut hub = fleet(CANARY);
     let body = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
@@ -109,7 +113,7 @@ fn a_new_member_of_a_rollout_has_something_to_go_back_to() {
 }
 
 #[test]
-fn only_what_the_others_have_completed_is_given() {
+fn a_new_application_gets_only_the_last_verified_commit() {
     let mut hub = fleet(APPROVED);
     hub.commit("v2");
     hub.joins("e", "", "v2");
@@ -122,7 +126,7 @@ fn only_what_the_others_have_completed_is_given() {
         assert_eq!(hub.released_to("e"), None);
     }
     hub.decide("pause").unwrap();
-    assert_eq!(hub.newcomers(), [], "a pause holds everything");
+    assert_eq!(hub.newcomers(), [], "a pause also blocks new Applications");
     hub.decide("resume").unwrap();
     hub.apply(joined("v1", "e")).unwrap();
     assert_eq!(hub.released_to("e"), Some(bundle("v1")));
@@ -131,7 +135,7 @@ fn only_what_the_others_have_completed_is_given() {
 }
 
 #[test]
-fn where_people_release_they_do_so_for_newcomers() {
+fn a_manual_policy_also_applies_to_new_applications() {
     let mut hub = fleet(CANARY);
     hub.policy_becomes(r#"{"steps": [{"name": "people", "maxUpdate": 0}]}"#);
     hub.joins("e", "", "v1");
@@ -139,12 +143,12 @@ fn where_people_release_they_do_so_for_newcomers() {
 }
 
 #[test]
-fn who_joins_with_a_later_commit_follows_the_others() {
+fn a_new_application_with_a_later_commit_waits_for_the_others() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.joins("e", "", "bad, and something for nobody");
-    assert_eq!(hub.released_to("e"), None, "the others have yet to prove what comes from there");
-    assert!(hub.condition("e", "RolloutPending").unwrap().contains("waits for the others of its set"));
+    assert_eq!(hub.released_to("e"), None, "the existing Applications have not verified this source yet");
+    assert!(hub.condition("e", "RolloutPending").unwrap().contains("use the same source path"));
     hub.catch_up();
     assert_eq!(hub.released_to("e"), Some(bundle("v1")));
     hub.says("a", HealthStatus::Degraded);
@@ -153,11 +157,11 @@ fn who_joins_with_a_later_commit_follows_the_others() {
     hub.joins("f", "", "bad, and something for nobody");
     assert_eq!((hub.newest().1, hub.released_to("f")), (Stage::RolledBack, None));
     hub.joins("g", "elsewhere", "v1");
-    assert_eq!(hub.released_to("g"), Some(bundle("v1")), "nobody else has anything from there");
+    assert_eq!(hub.released_to("g"), Some(bundle("v1")), "no other Application uses this source path");
 }
 
 #[test]
-fn a_missing_policy_holds_nobody_who_joins() {
+fn a_missing_policy_does_not_block_a_new_application() {
     let mut hub = fleet(CANARY);
     hub.set_follows(Some("missing"));
     hub.joins("e", "", "v1");

@@ -1,12 +1,13 @@
-//! Every command that people are told does something at that moment. All tests of rollouts try each one that is offered on their way.
+//! Checks that every suggested command has an effect at the moment when it is suggested. All rollout tests run this
+//! check after each command.
 
 use super::*;
 use crate::{explain::explain, state::Wait, windows::Moment};
 
 impl Hub {
-    /// Tries every command that somebody is offered now, each on a copy.
+    /// Runs every currently suggested command, each on its own copy of the state.
     pub(super) fn try_offers(&mut self) {
-        // Time alone changes no offer.
+        // The suggestions cannot change unless an object has changed.
         if self.state.meta.revision == self.seen {
             return;
         }
@@ -25,7 +26,7 @@ impl Hub {
         self.tried = moment;
     }
 
-    /// The commands that are named now, each with the sentence that names it.
+    /// Returns the currently suggested commands, each with the message that suggests it.
     fn offered(&self) -> BTreeSet<(String, String)> {
         let mut offered = BTreeSet::new();
         let mut note = |wait: &Wait| {
@@ -38,7 +39,7 @@ impl Hub {
         }
         for (key, record) in self.state.objects(Kind::Application, None) {
             for condition in self.state.standing(&key.name, &record.uid).conditions(self.clock) {
-                // Between backticks, as in the middle of a sentence.
+                // Conditions quote commands in backticks.
                 let commands = condition.message.split('`').skip(1).step_by(2);
                 let commands = commands.filter(|quoted| quoted.starts_with("windlass "));
                 offered.extend(commands.map(|command| (condition.message.clone(), command.to_owned())));
@@ -89,7 +90,7 @@ impl Hub {
             ["kubectl", "edit", kind, name, "-n", namespace] => {
                 assert!(self.state.object(&ObjectKey::new(kind_of(kind), namespace, name)).is_some(), "{command}");
             }
-            _ => panic!("nobody knows how to try {command}"),
+            _ => panic!("the test cannot run the suggested command {command}"),
         }
     }
 }
@@ -99,7 +100,7 @@ fn kind_of(singular: &str) -> Kind {
 }
 
 #[test]
-fn what_git_has_taken_back_is_not_offered_again() {
+fn a_reverted_change_is_not_offered_for_retry() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -113,7 +114,7 @@ fn what_git_has_taken_back_is_not_offered_again() {
 }
 
 #[test]
-fn who_never_ran_anything_is_not_offered_a_way_back() {
+fn a_first_install_is_not_offered_a_rollback() {
     let mut hub = made_by(&json!({}), true);
     hub.policy(CANARY);
     hub.commit("v1");

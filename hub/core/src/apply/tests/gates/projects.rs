@@ -1,11 +1,11 @@
-//! Applications that people write into a project whose policy holds for all in it.
+//! Tests of standalone Applications in a project that has a RolloutPolicy.
 
 use super::*;
 
 const SHOP: &str = "https://git.example.com/shop.git";
 
 impl Hub {
-    /// Writes a project that names the policy, or none.
+    /// Creates or updates a project, with or without a RolloutPolicy annotation.
     fn project_follows(&mut self, name: &str, policy: Option<&str>) {
         let annotations = policy.map(|policy| json!({"windlass.io/rollout-policy": policy})).unwrap_or_default();
         let body = json!({
@@ -20,7 +20,7 @@ impl Hub {
         self.apply(Command::Write { writes: vec![write] }).unwrap();
     }
 
-    /// Writes an Application into a project.
+    /// Creates or updates a standalone Application in a project.
     fn person_writes(&mut self, name: &str, project: &str, source: Value, annotations: Value) {
         let field = if source.is_array() { "sources" } else { "source" };
         let body = json!({
@@ -61,7 +61,7 @@ fn from(repository: &str, branch: &str) -> Value {
     json!({"repoURL": repository, "targetRevision": branch, "path": "."})
 }
 
-/// Four Applications that people wrote into the project `shop`, on v1 and healthy; `sources` is where each comes from.
+/// Returns a hub with four standalone Applications in the project `shop`, healthy on v1, with the given `sources`.
 fn written(policy: &str, sources: [Value; 4]) -> Hub {
     let mut hub = Hub::new();
     hub.project_follows("shop", Some("careful"));
@@ -84,7 +84,7 @@ fn one_repository(policy: &str) -> Hub {
 }
 
 #[test]
-fn what_people_write_into_a_project_is_one_rollout() {
+fn standalone_applications_of_a_project_share_one_rollout() {
     let mut hub = one_repository(CHOSEN);
     hub.commit("bad");
     assert_eq!((hub.runs().as_str(), hub.on_their_way()), ("bad v1 v1 v1", 1));
@@ -98,7 +98,7 @@ fn what_people_write_into_a_project_is_one_rollout() {
     hub.wait(40);
     hub.says("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
-    // Of the same commit, nobody gets it later either.
+    // An Application that is added later does not get the failed commit either.
     hub.person_writes("e", "shop", from(SHOP, "main"), json!({}));
     hub.commit_one("e", "bad");
     assert_eq!(hub.state.assignment(&app("e")).unwrap().released, None);
@@ -108,14 +108,18 @@ fn what_people_write_into_a_project_is_one_rollout() {
 }
 
 #[test]
-fn a_commit_for_some_takes_the_same_way() {
+fn a_commit_for_some_applications_follows_the_same_policy() {
     let mut hub = one_repository(CHOSEN);
     hub.commit_one("c", "v2");
-    assert_eq!(hub.runs(), "v1 v1 v2 v1", "the canary is healthy with what it has");
+    assert_eq!(hub.runs(), "v1 v1 v2 v1", "the canary is unchanged and healthy");
     hub.commit_one("a", "v3");
-    assert_eq!((hub.runs().as_str(), hub.on_their_way()), ("v3 v1 v2 v1", 2), "who shares no member does not wait");
+    assert_eq!(
+        (hub.runs().as_str(), hub.on_their_way()),
+        ("v3 v1 v2 v1", 2),
+        "Rollouts without a common member run concurrently"
+    );
     hub.commit_one("d", "v3");
-    assert_eq!(hub.runs(), "v3 v1 v2 v1", "what comes late of a commit follows the others");
+    assert_eq!(hub.runs(), "v3 v1 v2 v1", "an Application that is rendered late waits for the Rollout of its commit");
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v3 v1 v2 v3");
 }
@@ -124,19 +128,19 @@ fn a_commit_for_some_takes_the_same_way() {
 fn repositories_projects_and_branches_never_wait_for_each_other() {
     const CANARY_BY_HAND: &str = r#"{"steps": [{"name": "canary", "take": 1, "approval": true}]}"#;
     let other = "https://git.example.com/other";
-    // One repository, written in two ways, and another one.
+    // One repository with two spellings of its URL, and a second repository.
     let sources =
         [from(SHOP, "main"), from("https://git.example.com/Shop", "HEAD"), from(other, "main"), from(other, "main")];
     let mut hub = written(CANARY, sources);
     hub.commit("v2");
     assert_eq!((hub.runs().as_str(), hub.on_their_way()), ("v2 v1 v2 v1", 2));
-    // Charts of one repository, whose versions may be called the same.
+    // Two charts of one repository, which may have the same version numbers.
     let chart = |name: &str| json!({"repoURL": "https://charts.example.com", "chart": name, "targetRevision": "1.x"});
     let mut hub = written(CANARY, [chart("cache"), chart("cache"), chart("queue"), chart("queue")]);
     hub.commit("v2");
     assert_eq!((hub.runs().as_str(), hub.on_their_way()), ("v2 v1 v2 v1", 2));
     let mut hub = written(CANARY, [from(SHOP, "main"), from(SHOP, "main"), from(SHOP, "old"), from(SHOP, "old")]);
-    // Nothing of one branch is in the other.
+    // The two branches share no commit.
     let mut plans = Plans::new(&hub.state, RolloutCause::Commit, PlanLimits::default());
     for (name, content) in [("a", "v2"), ("b", "v2"), ("c", "o2"), ("d", "o2")] {
         let record = hub.state.object(&ObjectKey::application(&app(name))).unwrap();
@@ -144,7 +148,7 @@ fn repositories_projects_and_branches_never_wait_for_each_other() {
         assert_eq!(plans.add(record, planned, |_| (app("plan"), "plan".to_owned())), None);
     }
     let commands = plans.finish();
-    assert_eq!(commands.len(), 1, "what is planned together takes effect together");
+    assert_eq!(commands.len(), 1, "changes that are planned together are activated together");
     commands.into_iter().for_each(|command| drop(hub.apply(command).unwrap()));
     hub.proceed();
     assert_eq!((hub.runs().as_str(), hub.on_their_way()), ("v2 v1 o2 v1", 2));
@@ -187,7 +191,7 @@ fn several_sources_and_decisions_wait_for_the_last_hub() {
 }
 
 #[test]
-fn those_of_a_new_project_are_read_before_the_first_begins() {
+fn all_applications_of_a_new_project_are_rendered_before_the_first_step() {
     let mut hub = Hub::new();
     hub.project_follows("shop", Some("careful"));
     hub.policy(CHOSEN);
@@ -198,12 +202,12 @@ fn those_of_a_new_project_are_read_before_the_first_begins() {
         assert_eq!(hub.runs(), "- - - -");
     }
     hub.commit_one("a", "v1");
-    assert_eq!(hub.runs(), "v1 - - -", "the canary, and not who was read first");
+    assert_eq!(hub.runs(), "v1 - - -", "the canary is first, regardless of the rendering order");
     for _ in 0..2 {
         hub.all_that_run(HealthStatus::Healthy);
     }
     assert_eq!(hub.runs(), "v1 v1 v1 v1");
-    // So it is with those that come later, while the others go on.
+    // The same applies to Applications that are added later, without delaying the existing ones.
     ["e", "f"].iter().for_each(|name| hub.person_writes(name, "shop", from(SHOP, "main"), json!({})));
     hub.commit_one("f", "v1");
     assert_eq!(hub.state.assignment(&app("f")).unwrap().released, None);
@@ -241,7 +245,7 @@ fn a_projects_policy_comes_before_that_of_an_application_and_sets_keep_theirs_to
 }
 
 #[test]
-fn who_leaves_the_project_waits_for_nobody_in_it() {
+fn an_application_that_leaves_the_project_stops_following_its_policy() {
     let mut hub = one_repository(CHOSEN);
     hub.commit("v2");
     hub.commit("v3");
@@ -249,10 +253,10 @@ fn who_leaves_the_project_waits_for_nobody_in_it() {
     hub.project_follows("free", None);
     hub.person_writes("d", "free", from(SHOP, "main"), json!({}));
     hub.proceed();
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "what has begun with it is finished");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "the running Rollout still applies to the Application");
     hub.decide("abort").unwrap();
     assert_eq!(hub.runs(), "v3 v1 v1 v3");
-    // Whoever comes is released with the others.
+    // An Application that enters the project is rolled out with the others.
     hub.person_writes("d", "shop", from(SHOP, "main"), json!({}));
     hub.says("a", HealthStatus::Healthy);
     hub.all_report(HealthStatus::Healthy);
@@ -261,7 +265,7 @@ fn who_leaves_the_project_waits_for_nobody_in_it() {
 }
 
 #[test]
-fn a_policy_that_is_taken_away_holds_nothing_new() {
+fn a_removed_policy_does_not_apply_to_new_commits() {
     let policy = r#"{"steps": [{"name": "canary", "take": 1}, {"name": "production", "approval": true}]}"#;
     let mut hub = one_repository(policy.replace(r#", "approval": true"#, "").as_str());
     hub.policy_becomes(policy);
@@ -271,13 +275,17 @@ fn a_policy_that_is_taken_away_holds_nothing_new() {
     assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Approval));
     hub.project_follows("shop", None);
     hub.proceed();
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "what began with it ends with it");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "the running Rollout keeps its policy");
     for member in ["a", "b", "c", "d"] {
         hub.commit_one(member, "v3");
     }
     assert_eq!(hub.runs(), "v3 v3 v3 v3");
-    assert_eq!(hub.state.gates(&name).unwrap().stage, Stage::Superseded, "an approval now would take them back");
-    // From the next commit on, it holds again.
+    assert_eq!(
+        hub.state.gates(&name).unwrap().stage,
+        Stage::Superseded,
+        "an approval now would deploy the older commit"
+    );
+    // A policy that is added back applies from the next commit.
     hub.all_report(HealthStatus::Healthy);
     hub.project_follows("shop", Some("careful"));
     hub.commit("v4");
@@ -285,7 +293,7 @@ fn a_policy_that_is_taken_away_holds_nothing_new() {
 }
 
 #[test]
-fn without_its_project_nobody_gets_anything() {
+fn a_deleted_project_blocks_new_rollouts() {
     let mut hub = one_repository(CHOSEN);
     hub.commit("v2");
     hub.commit("v3");
@@ -293,16 +301,16 @@ fn without_its_project_nobody_gets_anything() {
     hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
     hub.says("a", HealthStatus::Healthy);
     hub.all_report(HealthStatus::Healthy);
-    assert_eq!(hub.runs(), "v2 v2 v2 v2", "what has begun is finished");
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "the running Rollout completes");
     let said = hub.condition("b", "RolloutPending").unwrap();
-    assert!(said.ends_with("is held: AppProject argocd/shop is not there"), "{said}");
+    assert!(said.ends_with("is blocked: AppProject argocd/shop is not there"), "{said}");
     hub.project_follows("shop", Some("careful"));
     hub.proceed();
     assert_eq!(hub.runs(), "v3 v2 v2 v2");
 }
 
 #[test]
-fn steps_sync_who_does_not_sync_itself_and_nobody_does_without_a_policy() {
+fn steps_sync_manual_applications_only_while_there_is_a_policy() {
     let mut hub = one_repository(CHOSEN);
     let by_hand = |hub: &mut Hub, name: &str, content: &str| {
         let record = hub.state.object(&ObjectKey::application(&app(name))).unwrap().clone();
@@ -322,11 +330,11 @@ fn steps_sync_who_does_not_sync_itself_and_nobody_does_without_a_policy() {
     let before = asked(&hub);
     hub.project_follows("shop", None);
     hub.proceed();
-    assert_eq!((hub.runs().as_str(), asked(&hub)), ("v1 v3 v1 v1", before), "people do");
+    assert_eq!((hub.runs().as_str(), asked(&hub)), ("v1 v3 v1 v1", before), "without a policy, no sync is started");
 }
 
 #[test]
-fn who_makes_applications_is_released_alone() {
+fn an_app_of_apps_application_has_its_own_rollout() {
     let mut hub = one_repository(CHOSEN);
     hub.person_writes("parent", "shop", from(SHOP, "main"), json!({}));
     let record = hub.state.object(&ObjectKey::application(&app("parent"))).unwrap().clone();

@@ -1,11 +1,12 @@
-//! What a policy is said to cost, held against what it does.
+//! Compares the estimated reach of a bad commit under a policy with its reach in a simulated Rollout.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::gating::{Member, Policy, Role};
 
-/// How many of four members get a commit that fails on one after the other, be it at once or after a first healthy report.
+/// Returns how many of four members get a commit that fails on each in turn, either at once or after a first healthy
+/// report.
 fn reached(policy: &str, first: HealthStatus) -> usize {
     let (mut hub, mut touched, mut failed) = (fleet(policy), Vec::new(), 0);
     hub.commit("bad");
@@ -27,7 +28,7 @@ fn reached(policy: &str, first: HealthStatus) -> usize {
 }
 
 #[test]
-fn a_policy_costs_what_is_said_of_it() {
+fn the_estimated_reach_of_a_policy_matches_the_rollout() {
     for policy in [
         r#"{}"#,
         r#"{"maxUpdate": 1}"#,

@@ -1,4 +1,4 @@
-//! Newer commits that still hold what failed.
+//! Tests of newer commits that still contain a failed change.
 
 use super::*;
 
@@ -15,9 +15,9 @@ impl Hub {
 }
 
 #[test]
-fn what_still_holds_a_failure_is_held() {
+fn a_commit_that_still_contains_a_failed_change_is_quarantined() {
     let mut hub = Hub::after_a_failure();
-    // Each is compared with what failed first.
+    // Each commit is compared with the original failure.
     for content in ["bad-and-more", "bad-and-even-more"] {
         hub.commit(content);
         hub.wait(60);
@@ -27,7 +27,10 @@ fn what_still_holds_a_failure_is_held() {
             let said: Vec<String> = standing.conditions(Millis(0)).into_iter().map(|it| it.message).collect();
             assert!(said.iter().any(|words| words.contains("commit-of-bad,")), "{name}: {said:?}");
         }
-        assert!(hub.state.bundles().any(|digest| digest == bundle("bad").digest), "it is kept to compare with");
+        assert!(
+            hub.state.bundles().any(|digest| digest == bundle("bad").digest),
+            "the failed bundle is kept for comparison"
+        );
     }
     hub.commit("mend");
     assert_eq!(hub.runs(), "mend v1 v1 v1");
@@ -35,13 +38,13 @@ fn what_still_holds_a_failure_is_held() {
 }
 
 #[test]
-fn what_still_has_a_part_of_a_failure_reaches_one_member_first() {
+fn a_commit_with_part_of_a_failed_change_reaches_one_member_first() {
     let mut hub = Hub::after_a_failure();
     hub.policy_becomes(r#"{"steps": [{"name": "half", "take": "50%"}]}"#);
     hub.commit("half-mended");
     assert_eq!(hub.runs(), "half-mended v1 v1 v1");
     assert_eq!(hub.condition("a", "Quarantined"), None);
-    // A newer one is still compared with what failed first.
+    // The failed bundle is kept, so that a newer commit can be compared with it.
     assert!(hub.state.bundles().any(|digest| digest == bundle("bad").digest));
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "half-mended half-mended v1 v1");
@@ -49,13 +52,16 @@ fn what_still_has_a_part_of_a_failure_reaches_one_member_first() {
     hub.says("c", HealthStatus::Healthy);
     hub.says("d", HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::Succeeded);
-    assert!(!hub.state.bundles().any(|digest| digest == bundle("bad").digest), "it was not that part");
+    assert!(
+        !hub.state.bundles().any(|digest| digest == bundle("bad").digest),
+        "the failed bundle is dropped after the success"
+    );
     hub.commit("v3");
     assert_eq!(hub.runs(), "v3 v3 half-mended half-mended");
 }
 
 #[test]
-fn a_retry_releases_the_newest_that_is_held() {
+fn a_retry_deploys_the_newest_quarantined_commit() {
     let mut hub = Hub::after_a_failure();
     hub.commit("bad-and-more");
     hub.decide("retry").unwrap();
@@ -63,7 +69,7 @@ fn a_retry_releases_the_newest_that_is_held() {
 }
 
 #[test]
-fn without_a_policy_nothing_is_held() {
+fn without_a_policy_nothing_is_quarantined() {
     let mut hub = Hub::after_a_failure();
     hub.set_follows(None);
     hub.commit("bad-and-more");
@@ -71,7 +77,7 @@ fn without_a_policy_nothing_is_held() {
 }
 
 #[test]
-fn what_failed_is_held_when_it_comes_again_after_another_commit() {
+fn a_failed_bundle_stays_quarantined_when_it_returns_after_another_commit() {
     let mut hub = Hub::after_a_failure();
     hub.commit("bad-and-more");
     hub.commit("bad");
@@ -79,7 +85,7 @@ fn what_failed_is_held_when_it_comes_again_after_another_commit() {
 }
 
 #[test]
-fn what_was_rendered_just_before_the_failure_is_held() {
+fn a_commit_rendered_just_before_the_failure_is_quarantined() {
     let mut hub = fleet(CANARY);
     hub.commit_one("a", "bad");
     let record = hub.state.object(&ObjectKey::application(&app("a"))).unwrap().clone();
@@ -97,7 +103,7 @@ fn what_was_rendered_just_before_the_failure_is_held() {
 }
 
 #[test]
-fn a_sync_by_hand_brings_back_what_failed_only_when_it_says_so() {
+fn a_manual_sync_redeploys_a_failed_change_only_with_override() {
     let mut hub = Hub::after_a_failure();
     for name in ["a", "b"] {
         hub.sync_one(name).unwrap();
@@ -108,7 +114,7 @@ fn a_sync_by_hand_brings_back_what_failed_only_when_it_says_so() {
     assert_eq!(hub.runs(), "v1 v1 v1 v1");
     for name in ["a", "b"] {
         hub.sync_as(name, &json!({"syncOptions": ["Override=true"]})).unwrap();
-        assert!(hub.why(name).1.starts_with("a person has synced the change all the same"), "{:?}", hub.why(name));
+        assert!(hub.why(name).1.starts_with("a user has manually synced the change"), "{:?}", hub.why(name));
     }
     assert_eq!(hub.runs(), "bad bad v1 v1");
     assert!(hub.explained().rollout.why.ends_with("synced it to argocd/a and 1 more all the same"));

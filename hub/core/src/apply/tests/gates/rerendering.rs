@@ -1,4 +1,5 @@
-//! Manifests that only an upgrade has changed are the target, but nothing releases them except a manual sync or another change.
+//! Tests that manifests which only an upgrade has changed become the target, but are deployed only by a manual sync or
+//! another change.
 
 use windlass_protocol::status::conditions::{RENDERING_CHANGED, ROLLOUT_PENDING};
 
@@ -8,13 +9,14 @@ use crate::state::Rerendered;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 impl Hub {
-    /// Raises the state version to the newest one, as if all so far had happened at the one before.
+    /// Simulates an upgrade from the previous state version to the newest one.
     fn upgrade(&mut self) {
         self.state.meta.version = crate::STATE_VERSION - 1;
         self.apply(Command::RaiseVersion { version: crate::STATE_VERSION }).unwrap();
     }
 
-    /// Reports for every Application that the upgrade alone changed it to `held`, or that it did not.
+    /// Reports that the upgrade alone changed every Application to the bundle `held`, or with `None` that it changed
+    /// nothing.
     fn report_rerendered(&mut self, held: Option<&str>) {
         let result = |name: &str| Rerendered {
             application: app(name),
@@ -70,7 +72,7 @@ fn an_upgrade_alone_releases_nothing() {
         let (application, uid) = (app("a"), "a".to_owned());
         hub.apply(Command::RefuseOperation { application, uid, message: "no such commit".to_owned() }).unwrap();
         hub.sync_as("b", &json!({"dryRun": true})).unwrap();
-        // A new leader repeats what the last one may not have finished.
+        // A new leader repeats the work that the previous one may not have finished.
         hub.report_rerendered(None);
         hub.wait(100);
         assert_eq!((hub.runs().as_str(), hub.held_applications().as_str()), ("v1 v1 v1 v1", "abcd"));
@@ -134,5 +136,5 @@ fn records_exist_only_between_the_upgrade_and_the_next_rendering() {
     assert!(hub.state.renderings.is_empty());
     hub.report_rerendered(Some("v2"));
     hub.commit("v2");
-    assert_eq!(hub.runs(), "v2 v2 v2 v2", "a late report holds nothing");
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "a late report does not block the commit");
 }

@@ -1,9 +1,10 @@
-//! The way back, and mends: what was bad before says nothing of what replaces it.
+//! Tests of rollbacks and fixes. The health of a failed bundle is no evidence about the bundle that replaces it.
 
 use super::*;
 
 impl Hub {
-    /// The agent of an Application has begun to sync what is released to it; what it ran before is still there, and as bad as it was.
+    /// Reports that the agent has started to sync the new bundle, while the previous one still runs with unchanged
+    /// health.
     fn is_syncing(&mut self, name: &str) {
         let record = self.state.assignment(&app(name)).unwrap().clone();
         let before = record.receipt.clone().unwrap();
@@ -19,7 +20,7 @@ impl Hub {
 }
 
 #[test]
-fn agents_know_the_way_back_until_the_rollout_has_succeeded() {
+fn agents_know_the_rollback_target_until_the_rollout_has_succeeded() {
     let way_back = |hub: &Hub| {
         let moment = crate::windows::Moment { calendar: &Hours, now: hub.state.meta().wall };
         let document = crate::rules::CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap();
@@ -38,13 +39,13 @@ fn agents_know_the_way_back_until_the_rollout_has_succeeded() {
 }
 
 #[test]
-fn a_way_back_may_take_longer_than_a_crash_is_watched() {
+fn a_rollback_may_stay_degraded_until_the_deadline() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.newest().1, Stage::Returning);
-    // A hook goes first.
+    // The sync is slow, for example because a hook runs first.
     hub.is_syncing("a");
     hub.wait(90);
     assert_eq!(hub.newest().1, Stage::Returning, "{}", hub.newest().2);
@@ -53,7 +54,7 @@ fn a_way_back_may_take_longer_than_a_crash_is_watched() {
 }
 
 #[test]
-fn a_mend_is_not_judged_by_what_it_mends() {
+fn a_fix_is_not_failed_by_the_health_of_the_previous_bundle() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "onFailure": "pause"}"#));
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -63,14 +64,14 @@ fn a_mend_is_not_judged_by_what_it_mends() {
     hub.is_syncing("a");
     hub.wait(90);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("good v1 v1 v1", Stage::Releasing), "{}", hub.newest().2);
-    // It is over with what it runs now.
+    // The fix fails only once it is itself Degraded.
     hub.says("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.newest().1, Stage::Halted);
 }
 
 #[test]
-fn a_way_back_that_is_denied_is_tried_again() {
+fn a_rollback_whose_sync_fails_is_retried() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -81,13 +82,13 @@ fn a_way_back_that_is_denied_is_tried_again() {
     let again = hub.operation("a").expect("another sync");
     assert_eq!((again.bundle.clone(), again.resources.len()), (Some(bundle("v1")), 0));
     hub.wait(120);
-    assert_eq!(hub.operation("a"), Some(again), "one after the other");
+    assert_eq!(hub.operation("a"), Some(again), "no retry starts while one is running");
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::RolledBack);
 }
 
 #[test]
-fn who_does_not_get_back_is_a_persons_to_decide_and_can_be_sent_again() {
+fn a_failed_rollback_can_be_retried_by_a_user() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -102,14 +103,14 @@ fn who_does_not_get_back_is_a_persons_to_decide_and_can_be_sent_again() {
     assert!(message.starts_with(said), "{message}");
     let ordinal = hub.state.assignment(&app("a")).unwrap().ordinal;
     hub.decide("rollback").unwrap();
-    assert_eq!(hub.newest().1, Stage::Returning, "it still runs what failed");
+    assert_eq!(hub.newest().1, Stage::Returning, "the Application still runs the failed bundle");
     assert!(hub.operation("a").is_some() && hub.state.assignment(&app("a")).unwrap().ordinal > ordinal);
     hub.says("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
 }
 
 #[test]
-fn who_gets_back_late_needs_nobody() {
+fn a_late_rollback_completes_automatically() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -126,9 +127,9 @@ fn who_gets_back_late_needs_nobody() {
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
 }
 
-/// What somebody commits meanwhile is nobody's way back.
+/// A commit that arrives during the retries must not be treated as the one being rolled back.
 #[test]
-fn another_attempt_to_go_back_holds_no_newer_commit() {
+fn a_rollback_retry_does_not_quarantine_a_newer_commit() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);

@@ -1,9 +1,9 @@
-//! Argo CD's RollingSync: whole rollouts by the steps of an ApplicationSet, with commits in the middle.
+//! Tests of Argo CD's RollingSync strategy, including commits that arrive during a Rollout.
 
 use super::*;
 use crate::state::{TriedOutcome, TriedRecord};
 
-/// `a` first, then the others.
+/// Returns steps that update `a` first and then all other Applications.
 fn canary_first() -> Value {
     json!([step("In", &["canary"]), step("NotIn", &["canary"])])
 }
@@ -16,7 +16,7 @@ fn strategy(steps: &Value) -> Value {
     json!({"type": "RollingSync", "rollingSync": {"steps": steps}})
 }
 
-/// Four Applications on v1 and healthy, whose set has these steps.
+/// Returns a hub whose ApplicationSet has these steps, with four Applications that are healthy on v1.
 fn rolling(steps: &Value) -> Hub {
     let mut hub = made_by(&strategy(steps), false);
     hub.install();
@@ -24,7 +24,7 @@ fn rolling(steps: &Value) -> Hub {
 }
 
 #[test]
-fn who_deletes_a_set_deploys_nothing() {
+fn deleting_an_application_set_deploys_nothing() {
     let mut hub = made_by(&strategy(&json!([step("In", &["nobody"])])), false);
     hub.commit("v2");
     let runs = hub.runs();
@@ -32,11 +32,11 @@ fn who_deletes_a_set_deploys_nothing() {
     hub.apply(Command::Write { writes: vec![Write::Delete { key: set.clone() }] }).unwrap();
     hub.proceed();
     assert!(hub.state.object(&set).is_none());
-    assert_eq!(hub.runs(), runs, "they go with it");
+    assert_eq!(hub.runs(), runs, "the Applications are deleted with their ApplicationSet");
 }
 
 #[test]
-fn what_a_set_leaves_behind_is_not_synced_for_that() {
+fn orphaned_applications_are_not_synced_when_their_set_is_deleted() {
     let mut hub = rolling(&canary_first());
     hub.commit("v2");
     for name in ["a", "b", "c", "d"] {
@@ -56,7 +56,7 @@ fn what_a_set_leaves_behind_is_not_synced_for_that() {
 }
 
 #[test]
-fn a_failed_canary_that_is_taken_away_proves_nothing() {
+fn deleting_a_failed_canary_does_not_pass_its_step() {
     let mut hub = rolling(&canary_first());
     hub.commit("v2");
     hub.fails("a");
@@ -73,7 +73,7 @@ impl Hub {
         self.proceed();
     }
 
-    /// The sync of what is released to an Application fails for good, and what it ran before is as well as ever.
+    /// Reports that an Application's sync has failed permanently, while its previous bundle keeps its health.
     pub(super) fn fails(&mut self, name: &str) {
         let record = self.state.assignment(&app(name)).unwrap().clone();
         let released = record.released.as_ref().unwrap().digest;
@@ -98,7 +98,7 @@ impl Hub {
         self.proceed();
     }
 
-    /// `status` of the set, as it is read.
+    /// Returns the ApplicationSet's `status` as it is computed for a read.
     fn set_status(&self) -> Value {
         let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
         let record = self.state.object(&key).unwrap();
@@ -107,14 +107,14 @@ impl Hub {
         value["status"].clone()
     }
 
-    /// What a condition of the set says.
+    /// Returns the status and the message of one of the ApplicationSet's conditions.
     pub(super) fn set_says(&self, kind: &str) -> Option<String> {
         let status = self.set_status();
         let mut known = status["conditions"].as_array().unwrap().iter().filter(|one| at(one, "/type") == kind);
         known.next().map(|one| format!("{} {}", at(one, "/status"), at(one, "/message")))
     }
 
-    /// The set gets other steps.
+    /// Replaces the ApplicationSet's RollingSync steps.
     fn replace_steps(&mut self, steps: &Value) {
         let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
         let mut value = self.state.object(&key).unwrap().value();
@@ -126,7 +126,7 @@ impl Hub {
 }
 
 impl Hub {
-    /// The newest commit gives these no manifests.
+    /// Reports that the newest commit cannot be rendered for these Applications.
     fn cannot_render(&mut self, names: &[&str]) {
         let tried = names.iter().map(|name| {
             let revision = "commit-of-v0".to_owned();
@@ -143,7 +143,7 @@ fn production_never_starts_on_old_health() {
     let old = hub.state.assignment(&app("a")).unwrap().receipt.clone().unwrap();
     hub.commit("v2");
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
-    // The canary's agent has not seen the commit yet, and says once more how well the old one does.
+    // The canary's agent has not received the commit yet, and reports the old bundle as Healthy again.
     hub.receipts(hub.requests + 1, Receipt::V1(AssignmentReceipt { ordinal: Ordinal(99), ..old.clone() })).unwrap();
     hub.receipts(hub.requests + 1, Receipt::V1(old)).unwrap();
     ["b", "c", "d"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
@@ -154,7 +154,7 @@ fn production_never_starts_on_old_health() {
 }
 
 #[test]
-fn production_waits_where_a_commit_gives_the_canary_nothing() {
+fn production_waits_if_a_commit_cannot_be_rendered_for_the_canary() {
     let mut hub = rolling(&canary_first());
     let tried = TriedRecord { uid: "a".to_owned(), revision: "commit-of-v2".to_owned(), outcome: TriedOutcome::Failed };
     hub.apply(Command::Tried { tried: vec![(app("a"), tried)] }).unwrap();
@@ -162,7 +162,7 @@ fn production_waits_where_a_commit_gives_the_canary_nothing() {
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Halted));
     assert!(hub.newest().2.starts_with("step 1: the commit gives argocd/a no manifests"), "{}", hub.newest().2);
     hub.commit("v3");
-    assert_eq!(hub.runs(), "v3 v1 v1 v1", "a commit that mends it begins anew");
+    assert_eq!(hub.runs(), "v3 v1 v1 v1", "a fix starts a new Rollout");
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v3 v3 v3 v3");
 }
@@ -171,7 +171,7 @@ fn production_waits_where_a_commit_gives_the_canary_nothing() {
 fn production_waits_for_a_canary_that_was_never_planned() {
     let mut hub = made_by(&strategy(&canary_first()), false);
     hub.commit_one("b", "v1");
-    assert_eq!(hub.state.rollouts().count(), 0, "the others are being read");
+    assert_eq!(hub.state.rollouts().count(), 0, "the other Applications have not been rendered yet");
     hub.cannot_render(&["a", "c", "d"]);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("- - - -", Stage::Halted));
     hub.commit_one("a", "v1");
@@ -191,13 +191,17 @@ fn a_commit_for_production_waits_for_the_canary_of_the_one_before() {
 }
 
 #[test]
-fn what_fails_holds_the_others_until_it_is_healthy() {
+fn a_failed_member_blocks_later_steps_until_it_is_healthy() {
     let mut hub = rolling(&canary_first());
     hub.commit("v2");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(40);
     let (name, stage, message) = hub.newest();
-    assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Unhealthy), "nothing goes back by itself");
+    assert_eq!(
+        (hub.runs().as_str(), stage),
+        ("v2 v1 v1 v1", Stage::Unhealthy),
+        "RollingSync does not roll back automatically"
+    );
     let expected = format!(
         "step 1 failed on argocd/a (Degraded), and goes on when that is healthy: windlass rollout skip {name} does not wait for it, \
          windlass rollout rollback {name} goes back instead"
@@ -206,13 +210,13 @@ fn what_fails_holds_the_others_until_it_is_healthy() {
     hub.wait(3_600);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.says("a", HealthStatus::Healthy);
-    assert_eq!(hub.runs(), "v2 v2 v2 v2", "nobody has to decide");
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "the Rollout continues without a decision");
     hub.all_report(HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::Succeeded);
 }
 
 #[test]
-fn a_newer_commit_replaces_what_has_failed_at_once() {
+fn a_newer_commit_supersedes_a_failed_rollout_at_once() {
     let mut hub = rolling(&canary_first());
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -224,14 +228,14 @@ fn a_newer_commit_replaces_what_has_failed_at_once() {
 }
 
 #[test]
-fn a_mend_does_not_wait_for_what_it_mends() {
+fn a_fix_does_not_wait_for_the_running_rollout() {
     let mut hub = rolling(&canary_first());
     hub.commit("bad");
-    // Its image cannot be pulled: nothing has failed yet.
+    // The image cannot be pulled, so the Application is Progressing and has not failed yet.
     hub.says("a", HealthStatus::Progressing);
     hub.commit("good");
     assert_eq!(hub.runs(), "good v1 v1 v1");
-    // The gates of a policy see a change to its end.
+    // With a policy, the running Rollout finishes first.
     let mut hub = made_by(&strategy(&canary_first()), true);
     hub.policy(r#"{"soak": "60s"}"#);
     hub.install();
@@ -242,7 +246,7 @@ fn a_mend_does_not_wait_for_what_it_mends() {
 }
 
 #[test]
-fn who_joins_begins_nothing_anew() {
+fn a_new_application_does_not_restart_the_rollout() {
     let mut hub = rolling(&canary_first());
     hub.commit("v2");
     let running = hub.newest().0;
@@ -257,7 +261,7 @@ fn who_joins_begins_nothing_anew() {
 }
 
 #[test]
-fn what_is_left_to_prune_holds_nobody() {
+fn unpruned_resources_do_not_block_a_step() {
     let mut hub = rolling(&canary_first());
     hub.commit("v2");
     let record = hub.state.assignment(&app("a")).unwrap().clone();
@@ -272,7 +276,7 @@ fn what_is_left_to_prune_holds_nobody() {
 }
 
 #[test]
-fn a_failed_sync_is_not_excused_by_the_health_of_what_ran_before() {
+fn a_failed_sync_blocks_even_if_the_previous_bundle_is_healthy() {
     let mut hub = rolling(&canary_first());
     hub.commit_one("a", "bad");
     hub.fails("a");
@@ -287,7 +291,7 @@ fn a_failed_sync_is_not_excused_by_the_health_of_what_ran_before() {
 }
 
 #[test]
-fn who_was_on_its_way_when_another_failed_has_to_prove_itself_too() {
+fn a_member_in_progress_when_another_failed_must_also_be_verified() {
     let mut others = step("NotIn", &["canary"]);
     others["maxUpdate"] = json!(2);
     let mut hub = rolling(&json!([others, step("In", &["canary"])]));
@@ -296,7 +300,7 @@ fn who_was_on_its_way_when_another_failed_has_to_prove_itself_too() {
     assert_eq!(hub.runs(), "v1 bad bad bad");
     hub.fails("c");
     assert_eq!(hub.newest().1, Stage::Unhealthy);
-    // Nobody has heard of `d` when the next commit takes over, which changes only what comes after it.
+    // `d` has not reported when the next commit takes over. That commit changes only a later step.
     hub.commit_one("a", "v3");
     ["b", "c"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
     assert_eq!(hub.runs(), "v1 bad bad bad");
@@ -305,7 +309,7 @@ fn who_was_on_its_way_when_another_failed_has_to_prove_itself_too() {
 }
 
 #[test]
-fn what_turns_degraded_after_it_counted_holds_the_last_step() {
+fn a_verified_member_that_turns_degraded_blocks_the_last_step() {
     let steps = json!([step("In", &["canary"]), {"matchExpressions": [], "maxUpdate": 1}]);
     let mut hub = rolling(&steps);
     hub.commit("v2");
@@ -320,7 +324,7 @@ fn what_turns_degraded_after_it_counted_holds_the_last_step() {
 }
 
 #[test]
-fn shares_count_the_whole_step_and_a_failed_member_gives_its_place_away() {
+fn max_update_is_a_share_of_the_whole_step_and_excludes_failed_members() {
     let steps = json!([{"maxUpdate": "50%"}]);
     let mut hub = rolling(&steps);
     hub.commit_one("d", "v2");
@@ -330,7 +334,7 @@ fn shares_count_the_whole_step_and_a_failed_member_gives_its_place_away() {
     assert_eq!(hub.runs(), "v3 v3 v1 v2");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(40);
-    assert_eq!(hub.runs(), "v3 v3 v3 v2", "one of two places");
+    assert_eq!(hub.runs(), "v3 v3 v3 v2", "the failed Application frees one of the two slots");
     hub.says("b", HealthStatus::Degraded);
     hub.wait(40);
     hub.says("c", HealthStatus::Healthy);
@@ -338,7 +342,7 @@ fn shares_count_the_whole_step_and_a_failed_member_gives_its_place_away() {
 }
 
 #[test]
-fn nobody_but_a_person_releases_members_where_max_update_is_0() {
+fn max_update_0_requires_manual_syncs() {
     let steps = json!([step("In", &["canary"]), {"matchExpressions": [], "maxUpdate": 0}]);
     let mut hub = made_by(&strategy(&steps), false);
     hub.commit("v1");
@@ -358,7 +362,7 @@ fn nobody_but_a_person_releases_members_where_max_update_is_0() {
     assert_eq!(hub.runs(), "v2 v1 v1 v2");
     assert!(hub.newest().2.contains("windlass app sync argocd/b releases a member"), "{}", hub.newest().2);
     hub.commit("v3");
-    assert_eq!(hub.runs(), "v3 v1 v1 v2", "a commit does not wait for people");
+    assert_eq!(hub.runs(), "v3 v1 v1 v2", "a newer commit does not wait for manual syncs");
     hub.says("a", HealthStatus::Healthy);
     ["b", "c", "d"].iter().for_each(|name| {
         hub.sync(name);
@@ -368,18 +372,18 @@ fn nobody_but_a_person_releases_members_where_max_update_is_0() {
 }
 
 #[test]
-fn who_has_no_step_is_synced_by_nobody_and_holds_nobody() {
+fn an_application_without_a_step_is_not_synced_and_blocks_no_other() {
     let mut hub = made_by(&strategy(&json!([step("In", &["canary"])])), false);
     hub.commit("v1");
     hub.says("a", HealthStatus::Healthy);
     hub.wait(100);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 - - -", Stage::Succeeded));
     let said = hub.condition("b", "RolloutPending").unwrap();
-    assert!(said.starts_with("commit commit-of-v1 is synced by nobody, since no step of"), "{said}");
+    assert!(said.starts_with("commit commit-of-v1 is not deployed automatically, because no step of"), "{said}");
     hub.sync("b");
     assert_eq!(hub.runs(), "v1 v1 - -");
     hub.replace_steps(&canary_first());
-    assert_eq!(hub.runs(), "v1 v1 v1 v1", "a step that takes the others");
+    assert_eq!(hub.runs(), "v1 v1 v1 v1", "the new step matches the remaining Applications");
 }
 
 #[test]
@@ -407,7 +411,7 @@ fn members_that_do_not_sync_themselves_are_synced_by_their_step() {
     hub.says("a", HealthStatus::Healthy);
     assert!(asked(&hub, "b").is_some());
     hub.says("b", HealthStatus::Healthy);
-    // Nor does anybody else sync them when they go back.
+    // The rollback also needs a sync by the Rollout.
     commit(&mut hub, "bad");
     assert_eq!(asked(&hub, "a").unwrap().bundle, Some(bundle("bad")));
     hub.says("a", HealthStatus::Degraded);
@@ -426,11 +430,15 @@ fn the_gates_of_a_policy_apply_to_the_steps_of_the_set() {
     assert_eq!(hub.runs(), "bad v1 v1 v1", "a minute of soak");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(40);
-    assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning), "the policy takes it back");
+    assert_eq!(
+        (hub.runs().as_str(), hub.newest().1),
+        ("v1 v1 v1 v1", Stage::Returning),
+        "the policy rolls the change back"
+    );
 }
 
 #[test]
-fn steps_that_contradict_each_other_or_make_no_sense_hold_changes() {
+fn conflicting_or_invalid_steps_block_changes() {
     let mut hub = made_by(&strategy(&canary_first()), true);
     hub.policy(CANARY);
     hub.commit("v1");
@@ -456,7 +464,7 @@ fn steps_that_contradict_each_other_or_make_no_sense_hold_changes() {
 }
 
 #[test]
-fn what_holds_changes_says_since_when() {
+fn the_condition_for_blocked_changes_has_a_transition_time() {
     for strategy in [strategy(&canary_first()), json!({})] {
         let mut hub = made_by(&strategy, true);
         let since = |hub: &Hub| -> Vec<String> {
@@ -465,7 +473,7 @@ fn what_holds_changes_says_since_when() {
             conditions.map(|one| at(one, "/lastTransitionTime").to_owned()).collect()
         };
         let (made, written) = (hub.clock, hub.clock.plus(Millis::from_secs(60)));
-        assert_eq!(since(&hub).last(), Some(&made.rfc3339()), "its policy is not there");
+        assert_eq!(since(&hub).last(), Some(&made.rfc3339()), "the policy does not exist yet");
         hub.clock = written;
         hub.policy(r#"{"soak": "long"}"#);
         assert_eq!(since(&hub).last(), Some(&written.rfc3339()));
@@ -482,7 +490,7 @@ fn what_holds_changes_says_since_when() {
 }
 
 #[test]
-fn every_operator_selects_what_it_says() {
+fn every_operator_selects_the_expected_applications() {
     let ring = |operator: &str| json!({"matchExpressions": [{"key": "ring", "operator": operator}]});
     let labels = |ring: Option<&str>| ring.map(|ring| ("ring".to_owned(), ring.to_owned())).into_iter().collect();
     let cases = [
@@ -527,5 +535,5 @@ fn a_set_shows_how_far_each_application_is() {
     hub.says("a", HealthStatus::Healthy);
     assert!(lines(&hub)[0].starts_with("a 1 Healthy"));
     assert_eq!(hub.set_says("RolloutProgressing").unwrap(), "False ApplicationSet Rollout has completed");
-    assert!(hub.state.object(&key).unwrap().revision > before, "who watches the set hears of it");
+    assert!(hub.state.object(&key).unwrap().revision > before, "watchers of the ApplicationSet get an event");
 }

@@ -1,4 +1,4 @@
-//! What it excuses that a member was sick before.
+//! Tests of members that were already unhealthy before the change.
 
 use super::*;
 
@@ -10,14 +10,14 @@ pub(super) fn release(health: HealthStatus, new_health: HealthStatus) -> Release
 }
 
 impl Hub {
-    /// A member is as Degraded as before the release, which has done this to it.
+    /// Reports a member as Degraded overall, with the given health for the part that the change is responsible for.
     pub(super) fn is_sick(&mut self, name: &str, health: HealthStatus, new_health: HealthStatus) {
         self.says_of_release(name, SICK, Some(release(health, new_health)));
     }
 }
 
 #[test]
-fn what_the_change_does_not_touch_neither_holds_a_step_nor_breaks_its_soak() {
+fn unhealthy_resources_outside_the_change_neither_block_a_step_nor_restart_its_soak() {
     let mut hub = fleet(CANARY);
     hub.all_report(SICK);
     hub.commit("config");
@@ -31,7 +31,7 @@ fn what_the_change_does_not_touch_neither_holds_a_step_nor_breaks_its_soak() {
 }
 
 #[test]
-fn what_was_sick_hides_nothing_that_the_change_breaks() {
+fn a_preexisting_failure_does_not_hide_a_new_one() {
     let mut hub = fleet(CANARY);
     hub.all_report(SICK);
     hub.commit("bad");
@@ -40,13 +40,13 @@ fn what_was_sick_hides_nothing_that_the_change_breaks() {
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));
     assert!(hub.newest().2.contains("shop/api: crashes"), "{}", hub.newest().2);
     hub.is_sick("a", SICK, SICK);
-    assert_eq!(hub.newest().1, Stage::Returning, "what the change broke is broken still");
+    assert_eq!(hub.newest().1, Stage::Returning, "the resource that the change broke is still Degraded");
     hub.is_sick("a", SICK, WELL);
     assert_eq!(hub.newest().1, Stage::RolledBack);
 }
 
 #[test]
-fn what_was_sick_and_is_touched_has_until_the_deadline() {
+fn a_changed_resource_that_was_already_unhealthy_has_until_the_deadline() {
     let mut hub = fleet(CHOSEN);
     hub.commit("image");
     hub.is_sick("a", SICK, WELL);
@@ -57,7 +57,7 @@ fn what_was_sick_and_is_touched_has_until_the_deadline() {
 }
 
 #[test]
-fn an_agent_that_cannot_tell_excuses_nothing() {
+fn without_a_baseline_from_the_agent_every_failure_counts() {
     let mut hub = fleet(CHOSEN);
     hub.says("a", SICK);
     hub.commit("config");
@@ -67,7 +67,7 @@ fn an_agent_that_cannot_tell_excuses_nothing() {
 }
 
 #[test]
-fn a_broken_cluster_fails_alone_beside_healthy_ones() {
+fn one_broken_cluster_does_not_fail_an_otherwise_healthy_rollout() {
     let mut hub = fleet(CANARY);
     hub.says("d", SICK);
     for commit in ["image", "other-image"] {
@@ -82,7 +82,7 @@ fn a_broken_cluster_fails_alone_beside_healthy_ones() {
 }
 
 #[test]
-fn what_ran_sick_before_the_policy_is_the_way_back() {
+fn an_unhealthy_bundle_from_before_the_policy_is_the_rollback_target() {
     let mut hub = fleet(CANARY);
     hub.set_follows(None);
     hub.commit("v2");
@@ -95,7 +95,7 @@ fn what_ran_sick_before_the_policy_is_the_way_back() {
 }
 
 #[test]
-fn a_first_install_that_failed_is_no_way_back() {
+fn a_failed_first_install_is_not_a_rollback_target() {
     let mut hub = made_by(&json!({}), true);
     hub.policy(CHOSEN);
     for commit in ["bad", "worse"] {
@@ -108,7 +108,7 @@ fn a_first_install_that_failed_is_no_way_back() {
 }
 
 #[test]
-fn nobody_goes_back_to_what_it_was_skipped_with() {
+fn a_bundle_that_a_member_was_skipped_on_is_not_its_rollback_target() {
     let mut hub = fleet(CHOSEN);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);

@@ -1,27 +1,27 @@
-//! Rollouts over many clusters, some of which are broken, new or gone.
+//! Tests of Rollouts over many clusters, some of which are broken, new or removed.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::{command::ReceiptBatch, planner::Listener};
 
-/// The hub looks at everything so often.
+/// The simulated time between two rounds.
 const ROUND: Millis = Millis::from_secs(10);
 const STEPS: &str = r#"{"soak": "60s", "steps": [{"name": "canary", "take": 1}, {"name": "tenth", "take": "10%"}, {"name": "fleet", "maxUpdate": "50%"}]}"#;
 
-/// How a cluster does with whatever is released to it.
+/// The behaviour of a simulated cluster, regardless of the bundle that it gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Site {
     Good,
-    /// Its agent says nothing at all.
+    /// The agent is disconnected.
     Dead,
-    /// Its pods crash, whatever they run.
+    /// The pods always crash.
     Crashing,
-    /// A LoadBalancer waits for an address that nobody gives it.
+    /// A LoadBalancer never gets an address.
     Pending,
 }
 
-/// One Application of a set on each of many clusters.
+/// A fleet with one Application of an ApplicationSet on each cluster.
 struct Sites {
     hub: Hub,
     sites: BTreeMap<String, Site>,
@@ -34,7 +34,7 @@ fn uid(site: &str) -> String {
 }
 
 impl Sites {
-    /// All on v1 and healthy.
+    /// Creates a fleet whose Applications are all healthy on v1.
     fn new(count: usize, policy: &str) -> Self {
         let mut hub = Hub::new();
         hub.policy(policy);
@@ -70,7 +70,7 @@ impl Sites {
         self.connect(site, true);
     }
 
-    /// Its cluster is taken away, and with it what was made for it.
+    /// Removes a cluster and its Application.
     fn leave(&mut self, site: &str) {
         self.sites.remove(site);
         for key in [ObjectKey::application(&app(site)), ObjectKey::new(Kind::Cluster, "", site)] {
@@ -109,7 +109,7 @@ impl Sites {
         self.hub.go_on();
     }
 
-    /// What an agent has to say that is news.
+    /// Returns the status report that an agent would send, or `None` if nothing has changed.
     fn word(&self, site: &str, how: Site) -> Option<Receipt> {
         let record = self.hub.state.assignment(&app(site))?;
         let released = record.released.as_ref()?.digest;
@@ -137,12 +137,12 @@ impl Sites {
             detail: None,
             observed_at: Millis(0),
         };
-        // Each release touches the pods that crash.
+        // Every change affects the crashing pods.
         let charged = if how == Site::Crashing { health } else { HealthStatus::Healthy };
         Some(Receipt::of(receipt, (how != Site::Good).then(|| sickness::release(charged, HealthStatus::Healthy))))
     }
 
-    /// Ten seconds pass: agents report, the leader listens and looks.
+    /// Simulates ten seconds: agents report, and the leader checks heartbeats and plans.
     fn pass(&mut self) {
         self.round += 1;
         let is_up = |site: &str| self.hub.state.cluster(&uid(site)).is_some_and(|cluster| cluster.session.is_some());
@@ -162,7 +162,7 @@ impl Sites {
         self.hub.go_on();
     }
 
-    /// Waits for the newest Rollout to end well; gives the minutes that it took.
+    /// Runs until the newest Rollout succeeds, and returns the simulated minutes that it took.
     fn finish(&mut self, content: &str) -> u64 {
         let begun = self.round;
         while self.hub.newest().1 != Stage::Succeeded {
@@ -182,7 +182,7 @@ impl Sites {
 }
 
 #[test]
-fn one_dead_cluster_among_a_hundred_holds_nobody() {
+fn one_dead_cluster_among_a_hundred_does_not_block_the_rollout() {
     for is_dead_before in [true, false] {
         let mut fleet = Sites::new(100, STEPS);
         if is_dead_before {
@@ -194,7 +194,7 @@ fn one_dead_cluster_among_a_hundred_holds_nobody() {
         let minutes = fleet.finish("v2");
         assert!(minutes < 15, "{minutes} minutes");
         assert!(fleet.run("v2") >= 99);
-        // It catches up when it is back.
+        // The cluster is updated after it reconnects.
         fleet.becomes("s050", Site::Good);
         fleet.connect("s050", true);
         (0..3).for_each(|_| fleet.pass());
@@ -204,7 +204,7 @@ fn one_dead_cluster_among_a_hundred_holds_nobody() {
 }
 
 #[test]
-fn clusters_join_and_leave_on_the_way() {
+fn clusters_join_and_leave_during_a_rollout() {
     let mut fleet = Sites::new(20, STEPS);
     fleet.commit("v2");
     fleet.pass();
@@ -218,9 +218,9 @@ fn clusters_join_and_leave_on_the_way() {
     };
     fleet.join("s100");
     fleet.leave("s019");
-    assert_eq!(numbers(&fleet)[0], 19, "who is gone is not counted");
+    assert_eq!(numbers(&fleet)[0], 19, "a removed cluster is not counted");
     fleet.commit("v2");
-    assert_eq!(fleet.run("v2"), 1, "who joins waits for its turn");
+    assert_eq!(fleet.run("v2"), 1, "the new cluster waits for its turn");
     fleet.finish("v2");
     assert_eq!(numbers(&fleet), [19, 19]);
     fleet.pass();
@@ -229,13 +229,13 @@ fn clusters_join_and_leave_on_the_way() {
     fleet.commit("v3");
     fleet.leave(&canary);
     fleet.pass();
-    assert_eq!(fleet.run("v3"), 0, "who is gone has proven nothing");
+    assert_eq!(fleet.run("v3"), 0, "a removed canary verifies nothing");
 }
 
 #[test]
 fn a_hundred_good_releases_pass_broken_clusters() {
     let quick = STEPS.replace(r#""soak": "60s""#, r#""soak": "10s", "deadline": "1m""#);
-    // Three of a hundred are broken, each in its own way: here, one of 34 after the other.
+    // One cluster of 34, about 3 %, is broken in three different ways in turn.
     let mut fleet = Sites::new(34, &quick);
     let mut longest = 0;
     for number in 2..102 {

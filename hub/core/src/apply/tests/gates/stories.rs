@@ -1,4 +1,4 @@
-//! What other tools get wrong, played once each; `rolling`, `returns` and `sites` have the rest.
+//! Tests for known failure modes of other rollout tools. `rolling`, `returns` and `sites` cover further ones.
 
 use super::*;
 use crate::state::Owner;
@@ -30,7 +30,7 @@ fn no_command_skips_a_step() {
     let begin =
         |taken| Command::Begin { owner: owner.clone(), rollout: app("r-1"), rollout_uid: "u".to_owned(), taken };
     refuse(begin(Digest::of(b"")));
-    // A planner that knows of no policy proposes a change as if everybody could have it.
+    // A planner that is unaware of the policy proposes the change without gates.
     hub.target("b", "b", "v3", true).unwrap();
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     let taken = hub.state.startable(&owner).digest(&hub.state);
@@ -39,22 +39,22 @@ fn no_command_skips_a_step() {
 }
 
 #[test]
-fn a_soak_begins_with_the_first_word_on_this_release() {
+fn a_soak_starts_with_the_first_healthy_report_for_the_change() {
     let mut hub = fleet(CANARY);
     hub.wait(3_600);
     hub.commit("v2");
-    // Its agent has seen it healthy since 1970, and the next leader's clock is a day ahead.
+    // The agent's report is dated 1970, and the next leader's clock is a day ahead.
     hub.says("a", HealthStatus::Healthy);
     hub.clock = hub.clock.plus(Millis::from_secs(86_400));
     hub.wait(50);
     hub.says("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.wait(10);
-    assert_eq!(hub.runs(), "v2 v2 v2 v2", "and saying so again begins no other soak");
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "a repeated report does not restart the soak");
 }
 
 #[test]
-fn a_leader_that_dies_as_a_soak_ends_releases_nobody_twice_or_too_soon() {
+fn a_leader_failure_at_the_end_of_a_soak_updates_no_member_twice_or_early() {
     for is_committed in [true, false] {
         let mut hub = fleet(CANARY);
         hub.commit("v2");
@@ -67,7 +67,7 @@ fn a_leader_that_dies_as_a_soak_ends_releases_nobody_twice_or_too_soon() {
         if is_committed {
             hub.state.apply(&last).result.unwrap();
         }
-        // The next leader begins with a snapshot, while a proposal of the dead one is still on its way.
+        // The next leader starts from a snapshot, while a proposal of the failed leader is still in flight.
         hub.state = plans::reread(&hub);
         hub.proceed();
         let expected = if is_committed { "v2 v2 v2 v2" } else { "v2 v1 v1 v1" };
@@ -81,7 +81,7 @@ fn a_leader_that_dies_as_a_soak_ends_releases_nobody_twice_or_too_soon() {
 }
 
 #[test]
-fn each_unrelated_commit_brings_nothing_back_that_failed() {
+fn unrelated_commits_do_not_redeploy_a_failed_change() {
     let mut hub = fleet(CHOSEN);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
@@ -89,7 +89,7 @@ fn each_unrelated_commit_brings_nothing_back_that_failed() {
     hub.says("a", HealthStatus::Healthy);
     let before = (hub.newest(), hub.ordinals());
     for number in 0..5 {
-        // Every Application is rendered again from a newer commit, and nothing of it is different.
+        // Every Application is rendered again from a newer commit, with an identical result.
         for name in ["a", "b", "c", "d"] {
             let target = Some(BundleRef { revision: format!("commit-{number}"), ..bundle("bad") });
             let change = TargetChange { target, ..change(name, name, "bad", true) };
@@ -104,7 +104,7 @@ fn each_unrelated_commit_brings_nothing_back_that_failed() {
 }
 
 #[test]
-fn windows_that_open_in_the_same_minute_let_nobody_overtake() {
+fn windows_that_open_at_the_same_time_keep_the_order_of_steps() {
     let at = |hour: u64| Millis::from_secs(hour * 3_600);
     let mut hub = made_by(&json!({}), true);
     hub.policy(&CANARY.replace(r#"{"steps""#, r#"{"window": {"schedule": "9", "duration": "1h"}, "steps""#));
@@ -121,8 +121,8 @@ fn windows_that_open_in_the_same_minute_let_nobody_overtake() {
     hub.wait(10);
     assert_eq!(hub.runs(), "v4 v1 v1 v1", "one member, with the newest commit");
     hub.wait(300);
-    assert_eq!(hub.runs(), "v4 v1 v1 v1", "and its proof comes first, however short the window is");
-    // It comes when the window has closed again: the others wait for the next one.
+    assert_eq!(hub.runs(), "v4 v1 v1 v1", "the canary must be verified first, however short the window is");
+    // The canary is verified after the window has closed, so the next step waits for the next window.
     hub.clock = at(34);
     hub.says("a", HealthStatus::Healthy);
     hub.wait(600);

@@ -1,10 +1,10 @@
-//! Commits that come while a rollout is on its way.
+//! Tests of commits that arrive during a Rollout.
 
 use windlass_protocol::{manifest::ResourceKey, message::ResourceRef};
 
 use super::*;
 
-/// Commits with the versions of their StatefulSet, ConfigMap and Job. Any other changes all three.
+/// Test commits, with the versions of their StatefulSet, ConfigMap and Job. Any other commit changes all three.
 const COMMITS: [(&str, [u8; 3]); 10] = [
     ("v1", [1, 1, 1]),
     ("image", [2, 1, 1]),
@@ -59,7 +59,7 @@ impl Hub {
 }
 
 #[test]
-fn what_waited_behind_a_failure_and_still_has_it_is_held() {
+fn a_waiting_commit_that_contains_the_failed_change_is_quarantined() {
     for newer in ["image+config", "image+hook"] {
         let mut hub = fleet(CANARY);
         hub.commit("image");
@@ -75,7 +75,7 @@ fn what_waited_behind_a_failure_and_still_has_it_is_held() {
 }
 
 #[test]
-fn another_hook_may_mend_a_failed_sync() {
+fn a_changed_hook_may_fix_a_failed_sync() {
     for (newer, canary) in [("image+hook", "image+hook"), ("other-image", "other-image"), ("image+config", "v1")] {
         let mut hub = fleet(CANARY);
         hub.commit("image");
@@ -97,18 +97,15 @@ fn a_revert_is_a_rollback() {
     assert_eq!(hub.newest().2, "went back to what ran before: commit commit-of-v1 reverts it");
     assert_eq!((hub.condition("a", "Quarantined"), hub.condition("b", "RolloutPending")), (None, None));
     hub.commit("v2");
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "it has not failed");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "a reverted change is not quarantined");
 }
 
 #[test]
-fn what_holds_the_way_back_is_told_at_once() {
+fn a_failing_rollback_sync_is_reported_at_once() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.says("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.canary_cannot_sync("the webhook is down");
-    assert_eq!(
-        hub.explained().members[0].wait.why,
-        "Degraded; on its way back: its sync is Failed: the webhook is down"
-    );
+    assert_eq!(hub.explained().members[0].wait.why, "Degraded; rolling back: its sync is Failed: the webhook is down");
 }

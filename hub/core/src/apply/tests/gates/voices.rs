@@ -1,4 +1,4 @@
-//! Members that fall silent, and first steps that are not left to chance.
+//! Tests of clusters that disconnect during a Rollout, and of deadlines, first installs and access to Rollouts.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use super::*;
 use crate::gating::Policy;
 
 #[test]
-fn a_soak_does_not_end_while_its_canary_is_silent() {
+fn a_soak_does_not_end_while_its_canary_is_disconnected() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
     hub.wait(30);
     hub.disconnect(1);
     hub.wait(100);
-    assert_eq!(hub.runs(), "v2 v1 v1 v1", "what it said last is no word on now");
+    assert_eq!(hub.runs(), "v2 v1 v1 v1", "the last report of a disconnected cluster is not enough");
     let (name, stage, message) = hub.newest();
     let said = "step canary: 1 of 1 members that were healthy cannot be reached";
     assert!(stage == Stage::Releasing && message.starts_with(said), "{message}");
-    // It comes back with what happened meanwhile: its word comes a moment later.
+    // The agent reconnects, and reports a moment later that the Application has failed meanwhile.
     hub.connect(1);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.says("a", HealthStatus::Degraded);
@@ -31,7 +31,7 @@ fn a_soak_does_not_end_while_its_canary_is_silent() {
 }
 
 #[test]
-fn who_stays_silent_is_a_persons_to_decide() {
+fn a_canary_that_stays_disconnected_halts_the_rollout() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
@@ -42,14 +42,14 @@ fn who_stays_silent_is_a_persons_to_decide() {
     hub.wait(70);
     let (name, stage, message) = hub.newest();
     assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Halted), "{message}");
-    // Every command that it names works.
+    // The suggested command must work.
     assert!(message.contains(&format!("windlass rollout skip {name}")), "{message}");
     hub.decide("skip").unwrap();
     assert_eq!(hub.state.rollout(&name).unwrap().step, 1);
 }
 
 #[test]
-fn who_is_back_in_time_lets_the_others_go_on() {
+fn a_canary_that_reconnects_in_time_lets_the_rollout_continue() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.says("a", HealthStatus::Healthy);
@@ -65,7 +65,7 @@ fn who_is_back_in_time_lets_the_others_go_on() {
     hub.apply(Command::Silence { changes: ends }).unwrap();
     hub.says("a", HealthStatus::Healthy);
     hub.wait(20);
-    assert_eq!(hub.runs(), "v2 v2 v2 v2", "it was fine all the time");
+    assert_eq!(hub.runs(), "v2 v2 v2 v2", "the canary was healthy throughout");
 }
 
 #[test]
@@ -80,18 +80,18 @@ fn a_selector_without_labels_is_refused() {
 }
 
 #[test]
-fn the_first_step_of_a_new_set_is_not_whoever_was_read_first() {
+fn the_canary_of_a_new_set_does_not_depend_on_the_rendering_order() {
     let mut hub = made_by(&json!({}), true);
     hub.policy(CANARY);
     hub.commit_one("c", "v1");
-    assert_eq!(hub.runs(), "- - - -", "the others are read as well");
+    assert_eq!(hub.runs(), "- - - -", "the other Applications must be rendered first");
     hub.commit("v1");
     assert_eq!(hub.runs(), "v1 - - -");
 }
 
-/// kubectl and others leave out what is null, such as what a first install ran before.
+/// kubectl and other clients omit null fields, such as `previous` in a first install.
 #[test]
-fn people_decide_about_first_installs() {
+fn a_decision_is_accepted_when_the_client_omits_null_fields() {
     let mut hub = made_by(&json!({}), true);
     hub.policy(r#"{"steps": [{"name": "fleet", "approval": true}]}"#);
     hub.commit("v1");
@@ -107,7 +107,7 @@ fn people_decide_about_first_installs() {
 }
 
 #[test]
-fn a_rollout_says_what_it_releases_and_moves_until_it_is_over() {
+fn a_rollout_is_immutable_and_cannot_be_deleted_while_it_runs() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     let key = ObjectKey { kind: Kind::Rollout, name: hub.newest().0 };
@@ -145,7 +145,7 @@ fn no_deadline_ends_in_the_first_minute_of_a_leader() {
 }
 
 #[test]
-fn the_deadline_begins_when_a_member_hears_of_its_release() {
+fn the_deadline_restarts_when_the_agent_reconnects() {
     let mut hub = fleet(CANARY);
     hub.policy_becomes(r#"{"deadline": "30s", "unreachable": "wait", "steps": [{"take": 1}, {}]}"#);
     hub.disconnect(1);
@@ -159,7 +159,7 @@ fn the_deadline_begins_when_a_member_hears_of_its_release() {
 }
 
 #[test]
-fn a_sync_that_does_not_end_is_named_and_one_that_waits_for_consent_has_no_deadline() {
+fn an_unfinished_sync_fails_at_the_deadline_unless_it_awaits_prune_confirmation() {
     for (words, stage) in [("waiting for completion of hook", Stage::Returning), (CONSENT_AWAITED, Stage::Releasing)] {
         let mut hub = fleet(CANARY);
         hub.commit("v2");
@@ -192,7 +192,7 @@ fn a_retry_that_would_begin_nothing_is_refused() {
 }
 
 #[test]
-fn who_takes_the_name_of_a_member_gets_nothing_of_its_rollouts() {
+fn moving_members_to_another_project_does_not_grant_access_to_their_rollouts() {
     use crate::access::{self, Guarded, Identity, Rights};
     let mut hub = fleet(CANARY);
     let may_get = |hub: &Hub, project: &str| {

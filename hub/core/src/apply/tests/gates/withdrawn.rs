@@ -1,9 +1,9 @@
-//! A policy that is taken away while something follows it: that comes to an end all the same.
+//! Tests that Rollouts still finish if their policy is removed while they run.
 
 use super::*;
 
 impl Hub {
-    /// Half a minute, so many times.
+    /// Simulates `rounds` periods of 30 seconds.
     fn passes(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.agents_work();
@@ -11,7 +11,8 @@ impl Hub {
         }
     }
 
-    /// Agents do what they are told, and say so: nobody but people syncs an Application that does not sync itself.
+    /// Simulates agents that apply and report their bundles. An Application without automated sync is synced only on
+    /// request.
     fn agents_work(&mut self) {
         for name in ["a", "b", "c", "d"] {
             let Some(record) = self.state.assignment(&app(name)).cloned() else { continue };
@@ -45,8 +46,8 @@ impl Hub {
 }
 
 #[test]
-fn what_follows_a_policy_ends_without_it() {
-    // One step after the other, which soak; or one member after the other.
+fn rollouts_finish_after_their_policy_is_removed() {
+    // One policy with soaking steps, and one that updates a single Application at a time.
     let policies =
         [CANARY, r#"{"steps": [{"name": "canary", "take": 1}, {"name": "fleet", "maxUpdate": 1, "soak": "60s"}]}"#];
     let cases = policies.into_iter().flat_map(|policy| [true, false].map(|automated| (policy, automated)));
