@@ -1,11 +1,11 @@
-//! Who may do what.
+//! Role-based access control (RBAC) for the hub's API.
 //!
 //! ```text
-//! argocd-rbac-cm, roles of projects -> Policy --(Identity)--> Rights --\
-//! an object, or a change of it ------> Permission, made of Needs -------+-> allowed, or what is lacking
+//! argocd-rbac-cm and project roles -> Policy --(Identity)--> Rights --\
+//! an object, or a change to it -----> Permission, made of Needs -------+-> allowed, or the missing permission
 //! ```
 //!
-//! Policies are Argo CD's, and so is their evaluation. Who somebody is, the shell finds out.
+//! Policies have Argo CD's format and semantics. The caller is responsible for authentication.
 
 mod applications;
 pub mod hub_objects;

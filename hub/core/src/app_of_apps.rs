@@ -1,8 +1,8 @@
-//! The hub's own API as a destination: which manifests of an Application to `in-cluster` go there, with whose authority, and when a
-//! child Application counts as healthy.
+//! App-of-apps rules: which manifests for `in-cluster` are applied to the hub's own API, and when a child Application
+//! is healthy.
 //!
-//! Pure rules over the state. The shell runs the same engine as an agent does against these objects; assignments of the hub itself
-//! belong to the cluster [`CLUSTER`], which has a record but no Cluster object.
+//! The hub syncs these objects with the same engine that agents use. Its assignments belong to the pseudo-cluster
+//! [`CLUSTER`], which has a record in the state but no Cluster object.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,42 +20,44 @@ use crate::{
     status,
 };
 
-/// Annotation of an AppProject: other projects, as comma-separated globs, that its Applications may make Applications in.
+/// The AppProject annotation that lists, as comma-separated globs, the other projects in which its Applications may
+/// create child Applications.
 pub const CHILD_PROJECTS: &str = "windlass.io/child-projects";
 
-/// Annotation of an AppProject: ConfigMaps and Secrets of the hub, as comma-separated globs, that its Applications may write although
-/// they are settings of the hub or were made by somebody else.
+/// The AppProject annotation that lists, as comma-separated globs, the protected ConfigMaps and Secrets that its
+/// Applications may write. Protected objects are the hub's settings and objects that another project or a user created.
 pub const HUB_OBJECTS: &str = "windlass.io/hub-objects";
 
-/// Stands for the uid of a Cluster in the assignments that the hub syncs itself.
+/// The placeholder that replaces the Cluster UID in assignments that the hub syncs itself.
 pub const CLUSTER: &str = "hub";
-/// Applications above one another, the lowest included.
+/// The maximum nesting depth of Applications, including the innermost one.
 pub const DEPTH_MAX: usize = 5;
-/// Owners and parents looked at on the way up: sets stand between Applications.
+/// The maximum number of steps when searching for ancestors. It allows for an ApplicationSet between any two
+/// Applications.
 const STEPS_MAX: usize = 2 * DEPTH_MAX + 2;
 
-/// What the hub remembers of an Application that it syncs itself.
+/// The stored sync state of an app-of-apps parent, which the hub syncs itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParentRecord {
-    /// uid of the Application.
+    /// The UID of the Application.
     pub uid: String,
-    /// The engine's resume point, as JSON; opaque here.
+    /// The sync engine's resume point, as JSON. This crate does not interpret it.
     pub resume: String,
-    /// What the agent of `in-cluster` runs of it.
+    /// The assignment for the parent's resources that the agent of `in-cluster` applies.
     pub part: Option<AssignmentRecord>,
 }
 
-/// Who applies the manifests of a bundle that goes to `in-cluster`.
+/// Whether the hub, the agent or both apply the manifests of an Application whose destination is `in-cluster`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shares {
-    /// Some are for the hub's own API.
+    /// Whether any manifest is applied to the hub's own API.
     pub hub: bool,
-    /// Some are for the agent.
+    /// Whether any manifest is applied by the agent.
     pub agent: bool,
 }
 
 impl Shares {
-    /// Of manifests whose namespace, where they name none, is this one.
+    /// Classifies `manifests`. `namespace` is the default for those without a namespace.
     #[must_use]
     pub fn of(manifests: &[Value], namespace: &str) -> Self {
         let hub = manifests.iter().filter(|manifest| is_hub_object(manifest, namespace)).count();
@@ -63,7 +65,7 @@ impl Shares {
     }
 }
 
-/// Whether a manifest for `in-cluster` is an object of the hub's own API.
+/// Returns whether a manifest for `in-cluster` is applied to the hub's own API instead of by the agent.
 #[must_use]
 pub fn is_hub_object(object: &Value, namespace: &str) -> bool {
     let control = || match manifest::namespace(object) {
@@ -78,7 +80,7 @@ pub fn is_hub_object(object: &Value, namespace: &str) -> bool {
     }
 }
 
-/// The Applications above one, the nearest first: whoever tracks it, or the set that made it.
+/// Returns the parent Applications of an Application, nearest first. The search continues through ApplicationSets.
 #[must_use]
 pub fn ancestors(state: &State, application: &NamespacedName) -> Vec<NamespacedName> {
     let mut above = Vec::new();
@@ -105,14 +107,14 @@ pub fn ancestors(state: &State, application: &NamespacedName) -> Vec<NamespacedN
     above
 }
 
-/// The ApplicationSet that owns an Application, or the Application itself.
+/// Returns the ApplicationSet that owns an Application, or the Application itself if there is none.
 fn owner(state: &State, application: &ObjectKey) -> ObjectKey {
     let owners = state.object(application).map(|record| record.owners.clone()).unwrap_or_default();
     let mut sets = state.objects(Kind::ApplicationSet, Some(&application.name.namespace));
     sets.find(|(_, set)| owners.contains(&set.uid)).map_or_else(|| application.clone(), |(key, _)| key.clone())
 }
 
-/// The Application that an object is tracked by, named `<name>` or `<namespace>_<name>`.
+/// Returns the Application in an object's tracking annotation, where it is written as `<name>` or `<namespace>_<name>`.
 pub(crate) fn tracker(object: &Value) -> Option<NamespacedName> {
     let tracking = manifest::annotation(object, TRACKING_ANNOTATION)?;
     let name = tracking.split(':').next().filter(|name| !name.is_empty())?;
@@ -122,7 +124,8 @@ pub(crate) fn tracker(object: &Value) -> Option<NamespacedName> {
     })
 }
 
-/// Whether every Application that an ApplicationSet has made was looked at: before, none of them takes anything over.
+/// Returns whether every Application of an ApplicationSet has been planned. Until then, none of them may adopt
+/// resources.
 #[must_use]
 pub fn is_planned(state: &State, set: &ObjectKey) -> bool {
     let is_new = |name: &NamespacedName| {
@@ -133,7 +136,8 @@ pub fn is_planned(state: &State, set: &ObjectKey) -> bool {
     !state.members_of(&set.clone().into()).iter().any(is_new)
 }
 
-/// Whether something that an Application makes waits for a Rollout, or is on its way with one: until then it cannot be healthy itself.
+/// Returns whether a child Application is waiting for a Rollout or is part of one. The parent cannot be healthy until
+/// that ends.
 #[must_use]
 pub(crate) fn awaits_children(state: &State, parent: &NamespacedName) -> bool {
     let is_child = |name: &NamespacedName| {
@@ -144,8 +148,8 @@ pub(crate) fn awaits_children(state: &State, parent: &NamespacedName) -> bool {
     state.candidates().map(|(name, _)| name).chain(members.map(|member| &member.application)).any(is_child)
 }
 
-/// How an Application stands for what waits for it: its health, once that speaks of what its spec asks for now. Without this a wave
-/// would go on with the health from before the change.
+/// Returns the health of a child Application as its parent should see it. An automated child is Progressing until it
+/// has synced its current spec, so that the next sync wave does not start on outdated health.
 #[must_use]
 pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Health {
     let value = record.value();
@@ -154,7 +158,7 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
     let waits = |why: String| Health::new(HealthStatus::Progressing, why);
     let Some(assignment) = state.assignment(name).filter(|assignment| assignment.uid == record.uid) else {
         let problem = status.conditions_json().first().and_then(|condition| condition.get("message")?.as_str());
-        return waits(problem.unwrap_or("waiting to be planned").to_owned());
+        return waits(problem.unwrap_or("waiting for the hub to process the Application").to_owned());
     };
     let Ok(spec) = parse::<ApplicationSpec>("spec", value.get("spec").unwrap_or(&Value::Null)) else { return shown };
     let spec = spec.value;
@@ -164,7 +168,7 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
     if !is_planned || assignment.target.is_none() {
         return waits("waiting for its source to be rendered".to_owned());
     }
-    // Who syncs by hand decides when; until the first sync nothing is there.
+    // The parent does not wait for a child with manual sync to be synced.
     if assignment.policy.automated.is_none() {
         return shown;
     }
@@ -183,17 +187,17 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
                 _ => format!("is {}", status::sync_status(assignment).as_str()),
             })
         }
-        None => waits("waiting for its cluster".to_owned()),
+        None => waits("waiting for a status report from its cluster".to_owned()),
     }
 }
 
-/// The patterns in [`CHILD_PROJECTS`] of a project.
+/// Returns the glob patterns in a project's [`CHILD_PROJECTS`] annotation.
 #[must_use]
 pub fn child_projects(state: &State, project: &str) -> Vec<String> {
     listed(state, project, CHILD_PROJECTS)
 }
 
-/// The patterns in an annotation of a project.
+/// Returns the comma-separated glob patterns in an annotation of a project.
 pub(crate) fn listed(state: &State, project: &str, annotation: &str) -> Vec<String> {
     let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project);
     let Some(record) = state.object(&key).filter(|record| record.body.contains(annotation)) else {
@@ -263,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hub_takes_its_own_kinds_and_no_others() {
+    fn only_hub_kinds_are_applied_to_the_hub() {
         let object =
             |api: &str, kind: &str, metadata: Value| json!({"apiVersion": api, "kind": kind, "metadata": metadata});
         let secret = json!({"name": "s", "labels": {"argocd.argoproj.io/secret-type": "repository"}});
@@ -291,17 +295,17 @@ mod tests {
             (application("new", "shop-a", ""), true),
             (application("new", "", ""), false),
             (application("new", "other", ""), false),
-            // Nobody takes an Application out of another project.
+            // An Application cannot be taken from another project.
             (application("theirs", "p", ""), false),
             (project("tools", ""), true),
             (project("tools", "shop-a*"), true),
-            // No project hands on more than it has.
+            // A project cannot grant more than it has.
             (project("tools", "*"), false),
             (
                 json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "tools", "annotations": {HUB_OBJECTS: "*"}}}),
                 false,
             ),
-            // Its own rules are not its own to change.
+            // A project cannot change its own rules.
             (project("p", "*"), false),
         ] {
             let result = check(&state, "top", &object);
@@ -342,7 +346,7 @@ mod tests {
             ("allowed", "argocd-tls-certs-cm", false),
             ("top", "argocd-new", true),
             ("top", "argocd-by-hand", false),
-            // Managed before, also where it moves within the project.
+            // An object that the project already manages stays writable by its other Applications.
             ("top", "argocd-gpg-keys-cm", true),
             ("sibling", "argocd-gpg-keys-cm", true),
             ("allowed", "argocd-gpg-keys-cm", false),
@@ -356,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_is_bounded_and_nobody_contains_himself() {
+    fn depth_is_limited_and_cycles_are_rejected() {
         let names = ["a", "b", "c", "d", "e"];
         let chain = names.iter().enumerate().map(|(at, name)| {
             application(name, "default", at.checked_sub(1).and_then(|at| names.get(at)).unwrap_or(&""))

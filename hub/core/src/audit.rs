@@ -1,4 +1,5 @@
-//! What the audit says of a request. It names the fields that changed, and their values only where those are never secret.
+//! Builds the audit records for a command. A record lists the changed fields, and includes values only for fields that
+//! are never secret.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -17,19 +18,21 @@ use crate::{
     command::{Part, Write},
 };
 
-/// Key of `argocd-cm`: how many records are kept.
+/// The `argocd-cm` key that sets how many audit records are kept.
 pub const RETENTION_SETTING: &str = "windlass.audit-records";
-/// On a Secret with tokens, since records never show data: whose they are, and their ids.
+/// The annotation that names the owner of the tokens in a Secret. Audit records use it because they never show Secret
+/// data.
 pub const TOKEN_HOLDER_ANNOTATION: &str = "windlass.io/holder";
+/// The annotation that lists the IDs of the tokens in a Secret, for audit records.
 pub const TOKEN_IDS_ANNOTATION: &str = "windlass.io/tokens";
-/// Each takes about a KiB of every hub's memory.
+/// The default number of audit records to keep. Each uses about 1 KiB of memory on every hub.
 const RECORDS: usize = 50_000;
 const RECORDS_MIN: usize = 1_000;
 const RECORDS_MAX: usize = 1_000_000;
-/// Characters of one field of a record.
+/// The maximum number of characters in one field of an audit record.
 const TEXT_CHARS_MAX: usize = 1_000;
 
-/// Something that somebody did, or was refused.
+/// An audit event: an action that a user, Application or agent performed or was denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deed {
     pub subject: String,
@@ -37,7 +40,7 @@ pub struct Deed {
     pub verb: String,
     pub object: String,
     pub verdict: Verdict,
-    /// What changed, or what was lacking.
+    /// The changed fields if the action was allowed, or the missing permission if it was denied.
     pub detail: String,
 }
 
@@ -48,7 +51,7 @@ pub enum Verdict {
 }
 
 impl Deed {
-    /// Without control characters, and of a size that many of them fit into a command.
+    /// Replaces control characters and truncates long fields, so that many events fit into one command.
     #[must_use]
     pub fn bounded(mut self) -> Self {
         for text in [&mut self.subject, &mut self.address, &mut self.verb, &mut self.object, &mut self.detail] {
@@ -80,13 +83,13 @@ impl Deed {
     }
 }
 
-/// What a record was made of, by name; empty where it has none.
+/// Returns the named input of an audit record, or an empty string if it has none.
 #[must_use]
 pub fn input<'a>(decision: &'a Decision, name: &str) -> &'a str {
     decision.inputs.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
 }
 
-/// What a record is about.
+/// Returns the object that an audit record is about.
 #[must_use]
 pub fn object(decision: &Decision) -> String {
     if decision.rollout.name.is_empty() {
@@ -96,10 +99,10 @@ pub fn object(decision: &Decision) -> String {
     }
 }
 
-/// How many records `argocd-cm` wants kept.
+/// Returns the number of audit records to keep according to `argocd-cm`.
 ///
 /// # Errors
-/// A sentence for a setting that is no such number.
+/// Returns a message if the setting is not a number in the allowed range.
 pub(crate) fn retention_in(settings: &Value) -> Result<usize, String> {
     match json::text(settings, &["data", RETENTION_SETTING]).trim() {
         "" => Ok(RECORDS),
@@ -109,14 +112,16 @@ pub(crate) fn retention_in(settings: &Value) -> Result<usize, String> {
     }
 }
 
-/// A typing error loses no record.
+/// Returns the number of audit records to keep. An invalid setting selects the maximum, so that a typo discards no
+/// records.
 pub(crate) fn retention(state: &State) -> usize {
     let settings = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP));
     let settings = settings.filter(|record| record.body.contains(RETENTION_SETTING));
     settings.map_or(RECORDS, |record| retention_in(&record.value()).unwrap_or(RECORDS_MAX))
 }
 
-/// What an envelope is about to do to a state. What the hub derives from it later has no records, but for what sets take away.
+/// Returns the audit events for an envelope that is about to be applied. The hub's own follow-up commands are not
+/// audited, except for deletions and moves by ApplicationSets.
 pub(crate) fn deeds(state: &State, envelope: &Envelope) -> Vec<Deed> {
     let Envelope { subject, source, command, .. } = envelope;
     let deed = |(verb, object, detail): (&str, String, String)| {
@@ -147,13 +152,13 @@ pub(crate) fn deeds(state: &State, envelope: &Envelope) -> Vec<Deed> {
         Command::RemoveHub { node } => plain("delete", &format!("hub {node}")),
         Command::SetTrust { .. } => plain("rotate-root", "hubs"),
         Command::ChangeKey { .. } => plain("rotate-key", "hubs"),
-        // Whatever else people may come to propose is not left out.
+        // Commands that users can propose in the future are audited by default.
         _ => plain("update", "hubs"),
     };
     vec![deed(told)]
 }
 
-/// Verb, object, and what changes; `None` where nothing does.
+/// Returns the verb, the object and a description of the changes for a write, or `None` if it changes nothing.
 fn written(state: &State, write: &Write) -> Option<(&'static str, String, String)> {
     let key = write.key();
     let read = |body: &str| serde_json::from_str::<Value>(body).unwrap_or_default();
@@ -199,13 +204,13 @@ fn written(state: &State, write: &Write) -> Option<(&'static str, String, String
     Some((verb, key.to_string(), detail))
 }
 
-/// Whether an object says who may do what, or where.
+/// Returns whether an object affects access control: an AppProject, a Cluster, `argocd-cm` or the RBAC ConfigMap.
 fn gives_rights(key: &ObjectKey) -> bool {
     matches!(key.kind, Kind::AppProject | Kind::Cluster)
         || key.kind == Kind::ConfigMap && [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].contains(&key.name.name.as_str())
 }
 
-/// Whose tokens a Secret holds, and which.
+/// Describes the owner and the IDs of the tokens in a Secret.
 fn tokens(secret: &Value) -> String {
     let [holder, ids] = [TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION]
         .map(|name| manifest::annotation(secret, name).unwrap_or_default());
@@ -244,7 +249,8 @@ fn told(key: &ObjectKey, FieldChange { path, old, new }: &FieldChange<'_>) -> St
     }
 }
 
-/// Whether a key of `argocd-cm` gives an account its capabilities, or enables it. A password may have strayed into another one.
+/// Returns whether an `argocd-cm` key sets an account's capabilities or enables it. Only these values are logged,
+/// because another key could contain a password by mistake.
 fn is_of_account(key: &str) -> bool {
     matches!(
         key.split('.').collect::<Vec<_>>().as_slice(),
@@ -252,7 +258,7 @@ fn is_of_account(key: &str) -> bool {
     )
 }
 
-/// The lines of all texts inside that came and went.
+/// Returns a line diff of all strings in two values, with added lines as `+[line]` and removed lines as `-[line]`.
 fn lines(old: &Value, new: &Value) -> String {
     let [old, new] = [old, new].map(|value| {
         let (mut lines, mut rest) = (std::collections::BTreeSet::new(), vec![value]);

@@ -1,9 +1,11 @@
-//! The brake on ApplicationSets: what a run of the generators may take away before a person has to agree.
+//! The deletion safeguard, which limits how many Applications an ApplicationSet may delete or move without an approval.
 //!
-//! An Application that its set no longer makes would be deleted with everything that it runs, and one that it makes for another
-//! destination or project leaves what it ran behind. Up to a budget both just happen. Beyond it, and always for the last
-//! Application of a set, of a cluster or of a project, the whole run waits for an approval. The planner asks these rules to
-//! say what it waits for; `apply` asks them again and refuses.
+//! An Application that is no longer generated is deleted with its resources. One that gets another destination or
+//! project leaves its old resources behind. Within the deletion budget, both happen automatically. If a generator run
+//! exceeds the budget, or removes the last Application of an ApplicationSet, cluster or project, the whole run waits
+//! for an approval.
+//!
+//! The planner evaluates these rules to report the pending approval, and `apply` enforces them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,19 +26,19 @@ use crate::{
     state::{ObjectKey, ObjectRecord, Owner, State},
 };
 
-/// How many Applications a set may take away or move in 24 hours.
+/// The number of Applications that an ApplicationSet may delete or move in 24 hours without an approval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Budget {
-    /// So many.
+    /// A fixed number of Applications.
     Count(u64),
-    /// This share of the set, at least one.
+    /// A percentage of the ApplicationSet's Applications. Any percentage above zero allows at least one.
     Percent(u64),
-    /// Any number, also the last of a cluster or a project; never the last of the set.
+    /// Any number, including the last Application of a cluster or project, but not the last one of the ApplicationSet.
     Unlimited,
 }
 
 impl Budget {
-    /// Reads `10%`, `25` or `unlimited`.
+    /// Parses a budget such as `10%`, `25` or `unlimited`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text.trim() {
@@ -48,7 +50,7 @@ impl Budget {
         }
     }
 
-    /// The number for a set of this size.
+    /// Returns the number of deletions and moves allowed for an ApplicationSet with `size` Applications.
     #[must_use]
     pub const fn of(self, size: u64) -> u64 {
         match self {
@@ -63,17 +65,18 @@ impl Budget {
     }
 }
 
-/// What holds for one set: its annotations, else the hub's settings, else 10 % and 5 minutes.
+/// The deletion safeguard settings of one ApplicationSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowance {
-    /// How much it may take away.
+    /// The number of Applications that may be deleted or moved without an approval.
     pub budget: Budget,
-    /// How long what it takes away can be brought back as it is.
+    /// How long a deleted Application keeps its resources, so that the deletion can be undone.
     pub hold: Millis,
 }
 
 impl Allowance {
-    /// The allowance of a set.
+    /// Reads the settings from the ApplicationSet's annotations, then from `argocd-cm`. The defaults are 10% and 5
+    /// minutes.
     #[must_use]
     pub fn of(state: &State, set: &Value) -> Self {
         let settings = ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP);
@@ -85,7 +88,8 @@ impl Allowance {
         let budget = texts(DELETION_BUDGET_ANNOTATION, DELETION_BUDGET_SETTING);
         let hold = texts(UNDELETE_HOLD_ANNOTATION, UNDELETE_HOLD_SETTING);
         let budget = if state.has(Feature::UnreadableBudgets) {
-            // Settings are not checked when they are written: whoever misspells `0` must not get the default.
+            // Settings are not validated on write, and a mistyped `0` must not fall back to the more permissive
+            // default.
             let written = budget.iter().find(|text| !text.trim().is_empty());
             written.map(|text| Budget::parse(text).unwrap_or(Budget::Count(0)))
         } else {
@@ -98,10 +102,10 @@ impl Allowance {
     }
 }
 
-/// Unless somebody says otherwise: long enough to see a mistake and to undo it.
+/// The default undelete hold, which is long enough to notice a mistake and undo it.
 const HOLD_DEFAULT: Millis = Millis::from_secs(300);
 
-/// What is wrong with the annotations of a set.
+/// Validates the deletion safeguard annotations of an ApplicationSet and appends the problems to `errors`.
 pub fn check(set: &Value, errors: &mut Vec<FieldError>) {
     let text = |annotation: &str| json::text(set, &["metadata", "annotations", annotation]).to_owned();
     let mut refuse = |annotation: &str, text: String, wanted: &str| {
@@ -112,14 +116,14 @@ pub fn check(set: &Value, errors: &mut Vec<FieldError>) {
     };
     let (budget, hold) = (text(DELETION_BUDGET_ANNOTATION), text(UNDELETE_HOLD_ANNOTATION));
     if !budget.is_empty() && Budget::parse(&budget).is_none() {
-        refuse(DELETION_BUDGET_ANNOTATION, budget, "must be a share such as 10%, a number, or unlimited");
+        refuse(DELETION_BUDGET_ANNOTATION, budget, "must be a percentage such as 10%, a number, or unlimited");
     }
     if !hold.is_empty() && Millis::parse_duration(&hold).is_none() {
         refuse(UNDELETE_HOLD_ANNOTATION, hold, "must be a duration such as 5m, or 0");
     }
 }
 
-/// Names one part of what a run takes away: which Applications, and where those go that stay.
+/// Returns a digest that identifies a list of deletions and moves, including the new destinations and projects.
 #[must_use]
 pub fn part(changes: &[Withdrawal]) -> Digest {
     let lines = changes.iter().map(|change| {
@@ -132,14 +136,14 @@ pub fn part(changes: &[Withdrawal]) -> Digest {
     Digest::of(lines.collect::<String>().as_bytes())
 }
 
-/// Names everything that waits for one approval.
+/// Returns the approval ID for a change that consists of these parts.
 #[must_use]
 pub fn approval(parts: &[Digest]) -> String {
     let bytes: Vec<u8> = parts.iter().flat_map(|part| part.0).collect();
     Digest::of(&bytes).short()
 }
 
-/// `spec.destination` and `spec.project` of an Application.
+/// Returns `spec.destination` and `spec.project` from an Application's JSON.
 fn place(body: &str) -> (Value, String) {
     let value: Value = serde_json::from_str(body).unwrap_or_default();
     place_of(&value)
@@ -150,29 +154,30 @@ fn place_of(value: &Value) -> (Value, String) {
     (destination, json::text(value, &["spec", "project"]).to_owned())
 }
 
-/// Whether an Application would get another destination or project.
+/// Returns whether an update changes an Application's destination or project.
 #[must_use]
 pub fn moves(old: &Value, new: &Value) -> bool {
     place_of(old) != place_of(new)
 }
 
-/// Whether a person brought an Application back after its set took it away: then the set leaves it alone.
+/// Returns whether a user restored the Application after its ApplicationSet deleted it. The ApplicationSet does not
+/// delete it again.
 #[must_use]
 pub fn is_undeleted(record: &ObjectRecord) -> bool {
-    // A look at the text spares parsing; the parsed object decides.
+    // The substring search avoids parsing most objects.
     record.body.contains(UNDELETED_ANNOTATION)
         && !json::text(&record.value(), &["metadata", "annotations", UNDELETED_ANNOTATION]).is_empty()
 }
 
-/// What an Application leaves without being there any more.
+/// Whether a deletion or move takes an Application out of its cluster and out of its project.
 #[derive(Clone, Copy, Debug)]
 struct Leaves {
     cluster: bool,
     project: bool,
 }
 
-/// Why changes need an approval; empty when they may just happen. `total` is the number of Applications that run something in
-/// these changes and in those that follow them.
+/// Returns the reasons why `changes` need an approval, or an empty list if they do not. `total` is the number of
+/// deployed Applications in these changes and in the later parts of the same run.
 #[must_use]
 pub fn objections(
     state: &State,
@@ -204,7 +209,8 @@ pub fn objections(
     objections
 }
 
-/// Why no Application of a set may move now, whoever has approved it.
+/// Returns a message if `changes` move an Application while the ApplicationSet's rollout is paused. An approval does
+/// not override this.
 pub(crate) fn pause(state: &State, set: &ObjectKey, changes: &[Withdrawal]) -> Option<String> {
     changes.iter().find(|change| change.body.is_some())?;
     let (name, gates) = state.pause_of(&Owner::from(set.clone()))?;
@@ -214,8 +220,8 @@ pub(crate) fn pause(state: &State, set: &ObjectKey, changes: &[Withdrawal]) -> O
     ))
 }
 
-/// The Applications that run something and leave it. What has no assignment, since its cluster is gone or its spec was never
-/// valid, runs nothing that could be lost.
+/// Returns the deployed Applications among `changes`. An Application without an assignment has no resources to lose,
+/// because its cluster is gone or its spec was never valid.
 fn leaving(state: &State, namespace: &str, changes: &[Withdrawal]) -> BTreeMap<NamespacedName, Leaves> {
     let mut leaving = BTreeMap::new();
     for change in changes {
@@ -237,7 +243,7 @@ fn leaving(state: &State, namespace: &str, changes: &[Withdrawal]) -> BTreeMap<N
     leaving
 }
 
-/// Clusters and projects that would be left without any Application.
+/// Returns a message for each cluster and project that would be left without any Application.
 fn emptied(state: &State, leaving: &BTreeMap<NamespacedName, Leaves>) -> Vec<String> {
     let (mut clusters, mut projects) = (BTreeSet::new(), BTreeSet::new());
     for (name, leaves) in leaving {
@@ -272,7 +278,7 @@ fn emptied(state: &State, leaving: &BTreeMap<NamespacedName, Leaves>) -> Vec<Str
     clusters.chain(projects).take(OBJECTIONS_MAX).collect()
 }
 
-/// Clusters and projects that are named.
+/// The maximum number of clusters and projects that the message names.
 const OBJECTIONS_MAX: usize = 10;
 
 #[cfg(test)]
@@ -280,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn budgets_are_shares_or_numbers() {
+    fn budgets_are_percentages_or_numbers() {
         let check = |text: &str, expect: Option<u64>| {
             assert_eq!(Budget::parse(text).map(|budget| budget.of(50)), expect, "{text}");
         };

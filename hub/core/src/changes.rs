@@ -1,4 +1,4 @@
-//! The fields that a write changes: permissions depend on them, and the audit names them.
+//! Finds the fields that a write changes, for authorization and for the audit log.
 
 pub(crate) mod sync_request;
 
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::command::Part;
 
-/// Fields of any content, in which a null means something: to Helm it deletes a value.
+/// Free-form fields in which `null` is significant. In Helm values, for example, it deletes a key.
 const FREE: [&str; 3] = ["elements", "input", "valuesObject"];
 
-/// One field; what is absent is null.
+/// The old and new value of one changed field. An absent value is null.
 #[derive(Debug)]
 pub(crate) struct FieldChange<'a> {
     pub(crate) path: Vec<&'a str>,
@@ -19,7 +19,8 @@ pub(crate) struct FieldChange<'a> {
     pub(crate) new: &'a Value,
 }
 
-/// In the order of their paths. Lists and `operation` count as one field each; what the state sets itself is left out.
+/// Returns the fields that differ between `old` and `new`, ordered by path. A list and `operation` are each treated as
+/// one field. Server-managed metadata is ignored.
 pub(crate) fn of_write<'a>(part: Part, old: &'a Value, new: &'a Value) -> Vec<FieldChange<'a>> {
     let (mut found, mut rest) = (Vec::new(), vec![FieldChange { path: Vec::new(), old, new }]);
     while let Some(change) = rest.pop() {
@@ -38,7 +39,7 @@ pub(crate) fn of_write<'a>(part: Part, old: &'a Value, new: &'a Value) -> Vec<Fi
         }
         let fields: BTreeSet<&String> =
             [*old, *new].into_iter().filter_map(Value::as_object).flat_map(|map| map.keys()).collect();
-        // `automated: {}` means something, an empty map of labels does not.
+        // `automated: {}` differs from an absent field, but an empty map of labels does not.
         let is_map = |value: &Value| {
             value.is_object() || value.is_null() && matches!(path.as_slice(), [] | ["data"] | ["metadata", ..])
         };
@@ -54,7 +55,7 @@ pub(crate) fn of_write<'a>(part: Part, old: &'a Value, new: &'a Value) -> Vec<Fi
     found
 }
 
-/// The API drops fields that are null, which is nobody's change.
+/// Returns whether two values are equal if null fields are ignored, because the API drops those.
 fn is_same(old: &Value, new: &Value) -> bool {
     match (old, new) {
         (Value::Array(old), Value::Array(new)) => {
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_null_counts_only_where_it_means_something() {
+    fn null_is_a_change_only_in_free_form_fields() {
         let count = |old: Value, new: Value| of_write(Part::Main, &json!({"spec": old}), &json!({"spec": new})).len();
         assert_eq!(count(json!({"members": [{"previous": null}]}), json!({"members": [{}]})), 0);
         let (old, new) = (json!({"valuesObject": {}}), json!({"valuesObject": {"a": null}}));

@@ -1,4 +1,4 @@
-//! What an agent lacks: the change of a cluster's desired state since the generation that its agent has on its disk.
+//! Computes the changes to a cluster's desired state since the generation that its agent has saved.
 
 use windlass_protocol::{
     ids::{Epoch, Generation, NamespacedName},
@@ -7,19 +7,21 @@ use windlass_protocol::{
 
 use crate::state::{AssignmentRecord, State};
 
-/// Assignments of one part of a delta: far below the frame limit with every field at its usual size.
+/// The maximum number of assignments in one delta message. With typical field sizes, this is far below the frame limit.
 const PART_ASSIGNMENTS_MAX: usize = 50;
 
-/// The parts of the delta from (epoch, generation) to now, the last one complete; empty when the cluster is not known.
+/// Returns the messages that bring an agent from `epoch` and `generation` to the current desired state. The last
+/// message is marked as complete. The list is empty if the cluster is unknown.
 ///
-/// A whole delta lists everything that the epoch knows, so that an agent can tell what is `Orphaned`; it is sent when the agent
-/// has nothing, comes from another epoch, or claims more than the state has.
+/// The agent gets the full state if it has none, comes from another epoch, or is ahead of the hub. The full state lists
+/// all assignments, so that the agent can report any others as `Orphaned`.
 #[must_use]
 pub fn delta(state: &State, cluster: &str, epoch: Epoch, generation: Generation) -> Vec<Delta> {
     parts(state, cluster, (epoch, generation), false)
 }
 
-/// The same for agents with [`windlass_protocol::message::ENDED_CAPABILITY`]: a whole delta also has the assignments that are to be ended.
+/// Returns the same as [`delta`], except that a full state also includes the assignments that are being deleted. It is
+/// for agents with [`windlass_protocol::message::ENDED_CAPABILITY`].
 #[must_use]
 pub fn recalling(state: &State, cluster: &str, epoch: Epoch, generation: Generation) -> Vec<Delta> {
     parts(state, cluster, (epoch, generation), true)
@@ -42,7 +44,7 @@ fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation),
         parts.push(Delta { assignments: chunk.to_vec(), ..part() });
     }
     let mut last = parts.pop().unwrap_or_else(part);
-    // A tombstone is repeated until it is carried out: ending what has ended is nothing.
+    // Resending a tombstone is safe, because deletion is idempotent.
     let tombstones = record.tombstones.iter().filter(|(ended_at, _)| whole || **ended_at > from);
     last.tombstones = tombstones.map(|(_, tombstone)| tombstone.clone()).collect();
     if whole {
@@ -53,12 +55,13 @@ fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation),
     parts
 }
 
-/// A newer Application of the same name has taken over what the old one had.
+/// Returns whether the cluster runs an Application with this name, which then has taken over the resources of a deleted
+/// one.
 fn is_assigned(state: &State, cluster: &str, name: &NamespacedName) -> bool {
     state.on_agent(name).is_some_and(|record| record.cluster == cluster)
 }
 
-/// An assignment that has only its end left: the hooks for that are those of the bundle that was applied last.
+/// Returns the assignment for finishing a deletion. It refers to the last applied bundle, whose delete hooks must run.
 fn as_applied(name: &NamespacedName, record: &AssignmentRecord) -> Assignment {
     let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied);
     let released = record.bundles().find(|bundle| Some(bundle.digest) == applied).cloned();

@@ -1,4 +1,4 @@
-//! The closed list of what shells may be asked to do after an apply.
+//! The notifications that `State::apply` returns to the hub's I/O code.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,75 +9,73 @@ use windlass_protocol::{
 
 use crate::state::{Hashes, ObjectKey, ObjectRecord};
 
-/// Something that an apply has brought about. Every node gets every effect; each shell acts on what concerns it.
+/// A notification that results from applying a command. Every hub gets every effect, and each component handles those
+/// relevant to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// An object of the API changed: watchers and planners want to know.
+    /// An API object has changed. Watches and planners react to this.
     Object(Change),
-    /// A cluster's desired state has a newer generation: tell its agent.
+    /// A cluster's desired state has a new generation, which must be sent to its agent.
     Desired {
-        /// uid of the Cluster.
+        /// The UID of the Cluster.
         cluster: String,
         epoch: Epoch,
-        /// Its newest generation.
+        /// The cluster's newest generation.
         generation: Generation,
     },
-    /// The agent of this cluster must be cut off now: revoked or removed.
+    /// The cluster's agent must be disconnected, because its certificate was revoked or the cluster was removed.
     Disconnect {
-        /// uid of the Cluster.
+        /// The UID of the Cluster.
         cluster: String,
-        /// Only sessions of other certificates than this one; `None` for all.
+        /// The serial number of a certificate whose sessions stay open, or `None` to close all sessions.
         keep_serial: Option<[u8; 16]>,
         reason: String,
     },
-    /// The cluster, by uid, has a new session: every hub ends the older sessions that it has for the cluster.
+    /// The cluster with this UID has a new agent session, so every hub closes its older sessions for that cluster.
     Admitted { cluster: String },
-    /// The agent of this cluster should compare an application again.
+    /// The cluster's agent should compare an Application with the live state again.
     Refresh {
-        /// uid of the Cluster.
+        /// The UID of the Cluster.
         cluster: String,
         application: NamespacedName,
-        /// Forget cached discovery too.
+        /// Whether the agent should also discard its cached API discovery.
         hard: bool,
     },
-    /// The agents of these clusters, by uid, have to know something else beyond their assignments.
+    /// The settings that agents get in addition to their assignments have changed for the clusters with these UIDs.
     Rules { clusters: BTreeSet<String> },
-    /// A hub joined, moved, was upgraded or removed.
+    /// A hub has joined, changed its address, been upgraded or been removed.
     Hubs,
-    /// What everybody trusts has changed.
+    /// The trusted root certificates have changed.
     Trust { version: u64 },
-    /// A replica has stated the hash of its state.
+    /// A replica has reported the hash of its state.
     Hashes(Hashes),
 }
 
-/// A change of one object.
+/// The creation, modification or deletion of one API object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub change: ChangeType,
     pub key: ObjectKey,
-    /// The state's revision of this change.
+    /// The state's revision at which the change happened.
     pub revision: StateRevision,
-    /// The object afterwards; for a deletion, as it last was, at this revision.
+    /// The object after the change. For a deletion, its last content with this revision.
     pub object: Arc<ObjectRecord>,
-    /// The object before, so that selectors can tell coming from going.
+    /// The object before the change, so that a watch can detect when an object starts or stops matching its selector.
     pub previous: Option<Arc<ObjectRecord>>,
 }
 
 impl Change {
-    /// Kind of the object.
+    /// Returns the kind of the changed object.
     #[must_use]
     pub const fn kind(&self) -> Kind {
         self.key.kind
     }
 }
 
-/// What happened to an object.
+/// The type of a change, as in a Kubernetes watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeType {
-    /// It is new.
     Added,
-    /// It is different.
     Modified,
-    /// It is gone.
     Deleted,
 }

@@ -1,90 +1,90 @@
-//! What each version of the state has changed in the meaning of commands, by name.
+//! Named changes in the behaviour of `State::apply`, each enabled from a certain state version.
 //!
-//! While a group is upgraded, hubs of two releases apply the same entries and must get the same bytes. Wherever a release does something
-//! else than the one before, it asks [`State::has`] first, and goes on as before until every hub can do the new. Commands that are new
-//! altogether have their versions in [`Command::since_version`](crate::Command::since_version).
+//! During an upgrade, hubs of two Windlass versions apply the same log entries and must compute identical bytes. New
+//! behaviour therefore checks [`State::has`] first, and the old behaviour remains until every hub is upgraded. Entirely
+//! new commands are versioned in [`Command::since_version`](crate::Command::since_version).
 
 use crate::State;
 
-/// Something that is done only from a version of the state on.
+/// A behaviour that is enabled only from a certain state version onwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Changes follow a RolloutPolicy, or the steps of an ApplicationSet.
+    /// Changes are rolled out according to a RolloutPolicy or the steps of an ApplicationSet.
     Policies,
-    /// An ApplicationSet says what is wrong with its steps.
+    /// An ApplicationSet reports errors in its rollout configuration as a condition.
     SetObstacles,
-    /// Conditions of an ApplicationSet go when its spec changes.
+    /// The conditions of an ApplicationSet are cleared when its spec changes.
     FreshSetConditions,
-    /// An ApplicationSet that deletes in reverse stays until the Applications of its steps are gone.
+    /// An ApplicationSet with reverse deletion order is kept until the Applications in its steps are deleted.
     ReversedDeletion,
-    /// An Application may have several sources, and its status lists them and their revisions.
+    /// An Application may have multiple sources, and its status lists them with their revisions.
     SeveralSources,
-    /// Annotations of a Rollout are decisions about it.
+    /// Annotations on a Rollout are interpreted as commands, such as pause or abort.
     Decisions,
-    /// The spec of a Rollout cannot be changed.
+    /// The spec of a Rollout is immutable.
     FixedRollouts,
-    /// What people and Applications write is recorded.
+    /// Writes by users and by Applications are recorded in the audit log.
     Audit,
-    /// A Rollout says when it ended.
+    /// The status of a Rollout includes the time at which it finished.
     FinishTimes,
     /// A Rollout does not wait for a cluster that was removed.
     LostClusters,
-    /// A cluster that joins a set gets what the others have completed.
+    /// A cluster that is added to an ApplicationSet first gets the revision that the other clusters have completed.
     Newcomers,
-    /// A bundle is proven although a newer target differs from what runs.
+    /// A deployed bundle can be verified as good although the Application is OutOfSync with a newer target.
     ProvenOutOfSync,
-    /// A sync by hand decides what is released, and what self-heal repairs to.
+    /// A manual sync selects the bundle that the agent may apply and that self-heal restores.
     ReleaseByHand,
-    /// Who asks to go back is not given the newest bundle first.
+    /// An Application with a pending rollback request is not synced to the newest bundle first.
     GoingBack,
-    /// Bundles that were replaced are remembered: agents may still speak of them.
+    /// Replaced bundles are remembered, because agents may still report on them.
     ReplacedBundles,
-    /// An Application says what its change waits for.
+    /// An Application has a condition that explains why its change is waiting for a rollout.
     WaitingReasons,
-    /// An operation is shown from the moment in which it is asked for, and until its end.
+    /// An operation appears in the status from the moment it is requested until it finishes.
     ShownOperations,
-    /// Numbers of operations grow across clusters, refusals and restores.
+    /// Operation numbers keep increasing across cluster changes, rejected operations and restores.
     LastingOperationNumbers,
-    /// An operation that has ended is not told to its agent again.
+    /// A finished operation is not sent to the agent again.
     EndedOperations,
-    /// A deletion that is held leaves the rest of the status as it is.
+    /// An Application keeps its full status while its deletion is in the undelete hold.
     WholeHeldStatus,
-    /// An Application whose end waits for an agent that is away is Unknown.
+    /// An Application whose deletion waits for a disconnected agent has the status Unknown.
     UnknownWhileAway,
-    /// Consent to a deletion counts only once it has begun.
+    /// A deletion approval is valid only if it was given after the deletion started.
     DeletionConsent,
-    /// What an agent has to know to end an Application is kept until that is done.
+    /// The data that an agent needs to delete an Application is kept until the deletion has finished.
     Endings,
-    /// An end under way is given up when somebody lets the Application go.
+    /// A deletion in progress is abandoned when the Application is removed without waiting for its agent.
     GivenUpEnds,
-    /// Only its own cluster can say that the end of an Application has failed.
+    /// Only the Application's own cluster can report that its deletion has failed.
     OwnEnds,
-    /// Agents that say nothing are noted.
+    /// Agents that stay disconnected are marked as unreachable.
     Silences,
-    /// Agents answer the checks of steps.
+    /// Agents report the results of the checks in rollout steps.
     CheckAnswers,
-    /// The certificate in use stays good until its successor was used.
+    /// An agent's certificate stays valid until its replacement has been used.
     LastingCertificates,
-    /// Answers are remembered without the objects that they held.
+    /// Replies that are cached for retried requests omit the object bodies.
     ShortAnswers,
-    /// A deletion budget that cannot be read lets nothing go without an approval.
+    /// An invalid deletion budget is treated as zero, so every deletion needs an approval.
     UnreadableBudgets,
-    /// A restored group takes its epoch from the clock.
+    /// A restored hub cluster derives its epoch from the wall clock.
     TimedEpochs,
-    /// What one ApplicationSet has let go, another one may take as it is.
+    /// An ApplicationSet can adopt an Application that another ApplicationSet has just stopped generating.
     MovesBetweenSets,
-    /// Join tokens that nobody has used end when their cluster moves to another project.
+    /// Unused join tokens are revoked when their cluster moves to another project.
     MovedClusters,
-    /// A Rollout says in a label which projects it is about.
+    /// A Rollout has a label that identifies the projects of its Applications.
     RolloutProjects,
-    /// Manifests that only an upgrade has changed are not released automatically.
+    /// Manifests that changed only because Windlass was upgraded are not deployed automatically.
     HeldRenderings,
-    /// The start and end of an operation are shown in the hub's time.
+    /// The start and end times of an operation are converted to the hub's clock.
     StampedOperations,
 }
 
 impl Feature {
-    /// Whether a state of this version has it.
+    /// Returns whether the feature is enabled at this state version.
     #[must_use]
     pub const fn is_in(self, version: u32) -> bool {
         version >= self.since()
@@ -132,7 +132,7 @@ impl Feature {
 }
 
 impl State {
-    /// Whether every hub of the group does this by now.
+    /// Returns whether the feature is enabled, which means that every hub supports it.
     #[must_use]
     pub fn has(&self, feature: Feature) -> bool {
         feature.is_in(self.meta().version)

@@ -1,4 +1,4 @@
-//! Which changes wait for the steps of a policy, and what steps it makes of the members of a Rollout.
+//! Rollout policies: which changes follow a policy, and how a policy divides the members of a Rollout into steps.
 
 mod added;
 mod advice;
@@ -33,54 +33,54 @@ pub use self::{
 };
 use crate::brake::Budget;
 
-/// Time that a member may spend not healthy, unless the policy says otherwise.
+/// The default time that a rollout member may stay unhealthy before it counts as failed.
 const DEADLINE: Millis = Millis::from_secs(600);
-/// Of a policy, and of the Rollouts that follow it.
+/// The maximum number of steps in a policy and in a Rollout.
 const STEPS_MAX: usize = 100;
 
-/// The rules of one step, frozen when its Rollout is made.
+/// The settings of one rollout step. They are copied from the policy when the Rollout is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRules {
-    /// For people and commands.
+    /// The step's name, as shown in messages and used in commands.
     pub name: String,
-    /// A person must say yes before it starts.
+    /// Whether a user must approve the step before it starts.
     pub approval: bool,
-    /// When it may start.
+    /// The time window in which the step may start.
     pub window: Option<StepWindow>,
-    /// How long all members must have been healthy.
+    /// How long all members must stay healthy before the step passes.
     pub soak: Millis,
-    /// Time that a member may spend not healthy.
+    /// How long a member may stay unhealthy before it counts as failed.
     pub deadline: Millis,
-    /// Members on their way at a time; all when `None`.
+    /// The maximum number of members that are updated at once, or `None` for no limit.
     pub max_update: Option<usize>,
-    /// Members that may fail.
+    /// The number of members that may fail without failing the step.
     pub max_failures: usize,
-    /// Members whose agent cannot be reached get the change when they are back.
+    /// Whether the step continues without members whose agent is unreachable. They get the change when it reconnects.
     pub skips_unreachable: bool,
-    /// What follows when too many fail.
+    /// The action to take when more than `max_failures` members fail.
     pub failure: Failure,
-    /// Why nothing comes after it before a person decides; empty for nothing.
+    /// The reason why the rollout stops at this step until a user intervenes, or empty if it does not.
     pub blocked_by: String,
-    /// What has to hold, besides health, while it soaks.
+    /// The metric and HTTP checks that must pass during the soak, in addition to health.
     pub checks: Vec<CheckRules>,
 }
 
-/// What follows when too many members of a step fail. Stored: it grows at its end.
+/// The action to take when too many members of a step fail. This enum is stored, so only append variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
-    /// A person decides.
+    /// Pause the rollout until a user intervenes.
     Pause,
-    /// Everyone touched goes back.
+    /// Roll back every Application that the rollout has updated.
     Rollback,
-    /// The step goes on when they are healthy, and does not end with any that is not: Argo CD's RollingSync.
+    /// Wait until the failed members become healthy, as Argo CD's RollingSync does.
     Wait,
 }
 
-/// A RolloutPolicy that was read whole.
+/// A parsed and validated RolloutPolicy.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     steps: Vec<Step>,
-    /// The steps are those of an ApplicationSet, whose shares count all that it made.
+    /// Whether the steps come from an ApplicationSet's RollingSync, where percentages include unchanged Applications.
     is_rolling: bool,
 }
 
@@ -95,31 +95,32 @@ struct Step {
     rules: StepRules,
 }
 
-/// What decides to which step a member belongs.
+/// The properties of an Application that determine its rollout step.
 #[derive(Clone, Copy, Debug)]
 pub struct Member<'a> {
     pub cluster: &'a BTreeMap<String, String>,
     pub application: &'a BTreeMap<String, String>,
-    /// It can prove something: a canary is drawn among such members first.
+    /// Whether the Application is healthy now. Healthy members are preferred as canaries.
     pub is_healthy: bool,
     pub role: Role<'a>,
 }
 
-/// What a Rollout is to a member.
+/// The part that an Application plays in a Rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role<'a> {
-    /// It gets something new.
+    /// The Application gets new manifests.
     Changes,
-    /// It failed with what it runs: it has to prove that before others get anything.
+    /// The Application has failed at its current revision, and must become healthy before others are updated.
     Doubtful,
-    /// It went back from its newest commit, for this reason: nobody after it gets anything.
+    /// The Application's newest revision was rolled back, for this reason. Later steps are blocked.
     Held(&'a str),
-    /// It cannot get the change, for this reason: it proves nothing, and more of its step have to.
+    /// The Application cannot get the change, for this reason. Its step blocks the rollout if most of the step's
+    /// Applications cannot.
     Missing(&'a str),
 }
 
 impl<'a> Role<'a> {
-    /// Why it is no member of the Rollout, if it is none.
+    /// Returns the reason why the Application is excluded from the Rollout, if it is.
     const fn absence(self) -> Option<&'a str> {
         match self {
             Self::Changes | Self::Doubtful => None,
@@ -129,7 +130,7 @@ impl<'a> Role<'a> {
 }
 
 impl Policy {
-    /// Without a policy: one step, without gates.
+    /// Returns the policy for changes without a RolloutPolicy: a single step with no gates.
     #[must_use]
     pub fn open() -> Self {
         let rules = StepRules {
@@ -148,14 +149,16 @@ impl Policy {
         Self { steps: vec![Step::of_all(rules)], is_rolling: false }
     }
 
-    /// Whether no step leaves its members to people.
+    /// Returns whether every step updates its members automatically, which a step with `maxUpdate: 0` does not.
     #[must_use]
     pub fn releases_by_itself(&self) -> bool {
         self.steps.iter().all(|step| step.max_update.is_none_or(|most| most.of(1) > 0))
     }
 
-    /// The steps of a Rollout: the rules of each, and the numbers of its members. None is empty but for one that holds the others; a
-    /// member is left out only where Argo CD's steps do not take it. `exists` says whether any cluster has the labels that a step selects.
+    /// Divides `members` into rollout steps, and returns each step's rules with the indices of its members.
+    ///
+    /// A step is empty only if it blocks later steps. A member is omitted only if no RollingSync step selects it.
+    /// `exists` returns whether any cluster matches a label selector.
     #[must_use]
     pub fn cohorts(
         &self,
@@ -207,7 +210,7 @@ impl Policy {
                 cohorts.push((StepRules { name, max_update, blocked_by, ..rules.clone() }, taken));
             }
         }
-        // What holds nobody is no step.
+        // Empty steps at the end have nothing to block.
         while cohorts.last().is_some_and(|(_, taken)| taken.is_empty()) {
             cohorts.pop();
         }
@@ -216,7 +219,7 @@ impl Policy {
 }
 
 impl Step {
-    /// One that takes everybody.
+    /// Creates a step that selects all Applications.
     const fn of_all(rules: StepRules) -> Self {
         Self {
             clusters: None,
@@ -236,7 +239,8 @@ impl Step {
         matches(&self.clusters, cluster) && matches(&self.applications, application)
     }
 
-    /// What looks like a slip in `groupBy` or `order`, by which members with these values would go all at once, or out of their turn.
+    /// Returns a message if `groupBy` or `order` seems to contain a typo that would update members all at once or out
+    /// of order. `values` are the members' values of the `groupBy` label.
     fn mistyped<'a>(
         &self,
         mut values: impl Iterator<Item = &'a String>,
@@ -255,7 +259,8 @@ impl Step {
         Some(format!("its order names {key}={unknown}, which no cluster has, and not {unlisted}"))
     }
 
-    /// Where a group comes: as `order` says, then by name, those without the label last.
+    /// Returns the sort key of a `groupBy` value: values in `order` come first, then others by name, then clusters
+    /// without the label.
     fn place<'a>(&self, value: Option<&'a String>) -> (usize, &'a str) {
         if self.group_by.is_empty() {
             return (0, "");

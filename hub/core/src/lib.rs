@@ -1,10 +1,12 @@
-//! The pure, replicated brain of the hub: state, commands, planning and rollouts.
+//! The hub's replicated state machine and its decision logic: state, commands, planning and rollouts.
 //!
-//! Every node applies the same [`Envelope`]s in the same order to the same [`State`] and gets the same bytes. A planner on the
-//! leader reads the state and what the shell has observed, and proposes commands; `apply` checks every precondition and safety
-//! rule itself, so a wrong planner on a wrong leader can only be refused. Effects say what shells may be asked to do.
+//! Every hub applies the same [`Envelope`]s in the same order to its [`State`] and ends up with identical bytes. A
+//! planner on the Raft leader reads the state and the rendered sources, and proposes commands. `apply` checks every
+//! precondition and safety rule again, so a command from an outdated planner is rejected. [`Effect`]s notify the hub's
+//! I/O code of changes.
 //!
-//! This crate never reads a clock, a socket, a disk or a random number: times, names, uids and nonces arrive in the envelope.
+//! This crate never reads a clock, a socket, a disk or a random number. Times, names, UIDs and nonces arrive in the
+//! envelope.
 
 pub mod access;
 pub mod agent_upgrade;
@@ -39,9 +41,13 @@ pub use self::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Version of the state's meaning; raised by command once every member announces it. Until then hubs of both builds apply the same
-/// entries and must get the same bytes: whatever a new version changes in `apply`, statuses included, is a [`feature::Feature`] and done
-/// only where the state has it. The release in `.ci/released` has 6, so changes belong to 7.
+/// The newest state version that this build supports. The state version selects how `apply` behaves, and a command
+/// raises it once every hub supports the new one.
+///
+/// During an upgrade, old and new hubs apply the same log entries and must compute identical bytes. Every change to
+/// `apply`, including the statuses that it writes, must therefore be guarded by a [`feature::Feature`]. The Windlass
+/// version in `.ci/released` has state version 6, so new changes belong to 7.
 pub const STATE_VERSION: u32 = 7;
-/// The oldest version that this build reads. New groups begin with it, so that raising it changes how old logs are replayed.
+/// The oldest state version that this build can read. New hub clusters start at this version, so raising it changes how
+/// old logs are replayed.
 pub const STATE_VERSION_MIN: u32 = 5;

@@ -1,6 +1,6 @@
-//! What a change of an object is worth telling people, in the reasons and sentences of Argo CD: the content of `core/v1` Events.
+//! Derives Kubernetes Events from object changes, using Argo CD's reasons and messages.
 //!
-//! Pure: who writes the Events, how often and how many is the shell's business. Never tells anything of a Secret.
+//! The caller stores and rate-limits the Events. Secrets never produce Events.
 
 use serde_json::Value;
 use windlass_protocol::{application_status::ApplicationStatus, json, resource::Kind};
@@ -10,17 +10,17 @@ use crate::{
     wording::translate,
 };
 
-/// Longest message of an Event, as Kubernetes allows.
+/// The maximum length of an Event message, as in Kubernetes.
 const MESSAGE_CHARS_MAX: usize = 1024;
 
-/// One thing to tell about an object.
+/// The content of one Kubernetes Event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Note {
-    /// `ResourceUpdated`, `OperationStarted`, ...
+    /// The Event's reason, such as `ResourceUpdated` or `OperationStarted`.
     pub reason: String,
-    /// For people, as `kubectl get events` shows it.
+    /// The message that `kubectl get events` shows.
     pub message: String,
-    /// `Warning` rather than `Normal`.
+    /// Whether the Event's type is `Warning` instead of `Normal`.
     pub warning: bool,
 }
 
@@ -33,17 +33,19 @@ impl Note {
         Self { warning: true, ..Self::normal(reason, message) }
     }
 
-    /// A new Application that cannot have the commit that the others of its set have completed.
+    /// Returns the warning for a new Application that cannot render the revision that the rest of its ApplicationSet
+    /// runs.
     #[must_use]
     pub fn left_behind(revision: &str, why: &str) -> Self {
         let message = format!(
-            "waits for the newest commit: the one that others run, {revision}, cannot be rendered for it: {why}"
+            "The Application waits for the rollout of the newest revision, because revision {revision}, which the \
+             other Applications run, cannot be rendered for it: {why}"
         );
         Self::warning("EarlierCommitFailed", message)
     }
 }
 
-/// What is to be told about a change; nothing for most.
+/// Returns the Events for a change to an object. Most changes produce none.
 #[must_use]
 pub fn of_change(change: &Change) -> Vec<Note> {
     let noun = match change.kind() {
@@ -73,7 +75,7 @@ pub fn of_change(change: &Change) -> Vec<Note> {
         _ => set(&old, &new),
     };
     if change.object.deleting && !previous.deleting {
-        notes.push(Note::normal("DeletionStarted", format!("deletion of the {noun} began")));
+        notes.push(Note::normal("DeletionStarted", format!("started deleting the {noun}")));
     }
     notes
 }
@@ -93,7 +95,7 @@ fn application(old: &Value, new: &Value) -> Vec<Note> {
     notes
 }
 
-/// The start or the end of an operation.
+/// Returns an Event if an operation has started or finished.
 fn operation(old: &Value, new: &Value) -> Option<Note> {
     let (previous, state) =
         (ApplicationStatus::of(old).operation_state(), ApplicationStatus::of(new).operation_state());
@@ -102,7 +104,7 @@ fn operation(old: &Value, new: &Value) -> Option<Note> {
     if phase.is_empty() || (same && phase == previous.phase_text()) {
         return None;
     }
-    // Whoever names none asks for the commit that is compared.
+    // A request without a revision syncs the revision in `status.sync`.
     let compared = ApplicationStatus::of(new).sync().revision();
     let known = [state.requested_revision(), state.sync_result().revision(), compared];
     let revision = known.into_iter().find(|revision| !revision.is_empty()).unwrap_or_default();
@@ -150,7 +152,7 @@ fn phase(old: &Value, new: &Value, named: impl Fn(&str) -> (String, bool)) -> Ve
     vec![Note { warning, ..Note::normal(&reason, format!("Updated phase: {before} -> {after}{why}")) }]
 }
 
-/// Errors of a set's generators, as they come and go.
+/// Returns an Event if an ApplicationSet's error has appeared, changed or cleared.
 fn set(old: &Value, new: &Value) -> Vec<Note> {
     let error = |value: &Value| {
         let conditions = value.pointer("/status/conditions").and_then(Value::as_array)?;
@@ -212,14 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn each_step_is_told() {
+    fn each_rollout_step_produces_an_event() {
         let at = |step: u8, name: &str| json!({"status": {"phase": "Progressing", "step": step, "stepName": name}});
         check(Kind::Rollout, at(1, "canary"), at(2, "fleet"), &["RolloutStep Updated step: canary -> fleet"]);
         check(Kind::Rollout, at(2, "fleet"), at(2, "fleet"), &[]);
     }
 
     #[test]
-    fn changes_are_told_in_argos_words() {
+    fn events_use_argo_cd_messages() {
         let app = |sync: &str, phase: &str| {
             json!({"status": {"sync": {"status": sync}, "health": {"status": "Healthy"}, "operationState": {
                 "phase": phase, "startedAt": "t", "message": "m", "operation": {"sync": {"revision": "abc"}}}}})

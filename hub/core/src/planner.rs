@@ -1,9 +1,13 @@
-//! Plans on the leader: reads the state and what the shell has observed, proposes commands, changes nothing itself.
+//! Planning on the Raft leader: computes commands from the state and the rendered sources, without changing anything.
 //!
-//! [`Applications`] turns Applications into assignments, [`Plans`] groups these into commands, [`sets`] turns ApplicationSets into
-//! Applications, [`cluster_secrets`] gives those who come from Argo CD their Clusters, [`owners`] ends what lost its owner and
-//! finishes deletions. All of it is a function of its arguments, so two planners at different applied indexes can only differ in
-//! what they have seen, and `apply` refuses the one that is behind.
+//! - [`Applications`] turns Applications into assignments.
+//! - [`Plans`] groups the assignments into commands.
+//! - [`sets`] turns ApplicationSets into Applications.
+//! - [`cluster_secrets`] creates Clusters from Argo CD's cluster Secrets.
+//! - [`owners`] collects objects whose owners are gone, and finishes deletions.
+//!
+//! The results depend only on the arguments. Two planners can disagree only if one has an older state, and `apply`
+//! rejects its commands.
 
 mod applications;
 mod calendar;

@@ -1,9 +1,9 @@
-//! AppProjects enforced: which sources, destinations and kinds an Application may use.
+//! Enforces AppProjects: the sources, destinations and kinds that an Application may use.
 //!
-//! Denials carry Argo CD's sentences. All rules are asked, not only until the first denies, so that a person can mend a project
-//! in one go. An undefined project denies; it never becomes `default`.
+//! Denials use Argo CD's messages. All violations are reported together, so that they can be fixed at once. A missing
+//! project denies everything and never falls back to `default`.
 //!
-//! How Argo CD reads its globs is in [`windlass_protocol::glob`]; `sourceNamespaces` may also hold `/regular expressions/`.
+//! Globs follow [`windlass_protocol::glob`]. `sourceNamespaces` may also contain `/regular expressions/`.
 
 mod destination;
 mod integrity;
@@ -25,28 +25,28 @@ pub use self::integrity::{Demand, IntegrityError, SourceRules, key_id};
 pub use self::repository::is_source_permitted;
 pub(crate) use self::repository::normalize_url;
 
-/// A rule that denies an Application. What denies one of its objects is [`Permitted::check`].
+/// A project rule that an Application violates. Individual resources are checked by [`Permitted::check`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial {
     pub rule: Rule,
-    /// Argo CD's sentence.
+    /// The error message, in Argo CD's wording.
     pub message: String,
 }
 
-/// The rules that can deny.
+/// The project rules that an Application can violate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// The project exists.
+    /// The project must exist.
     Project,
-    /// `sourceNamespaces`.
+    /// The Application's namespace must be in `sourceNamespaces`.
     SourceNamespace,
-    /// A source is complete.
+    /// Each source must have the required fields.
     Source,
-    /// `sourceRepos`.
+    /// Each repository must be in `sourceRepos`.
     SourceRepo,
-    /// A destination names a registered cluster.
+    /// The destination must be a registered cluster.
     Cluster,
-    /// `destinations` and `permitOnlyProjectScopedClusters`.
+    /// The destination must satisfy `destinations` and `permitOnlyProjectScopedClusters`.
     Destination,
 }
 
@@ -55,7 +55,7 @@ impl Denial {
         Self { rule, message: message.into() }
     }
 
-    /// The condition of the Application.
+    /// Returns the denial as an `InvalidSpecError` condition.
     #[must_use]
     pub fn condition(&self) -> Condition {
         Condition::new(conditions::INVALID_SPEC_ERROR, self.message.clone())
@@ -74,10 +74,10 @@ impl From<DestinationError> for Denial {
     }
 }
 
-/// Every rule of the project that denies the Application; empty when it may be deployed.
+/// Returns every project rule that the Application violates, or an empty list if it may be deployed.
 ///
-/// A destination that does not resolve is the business of [`Destinations::resolve`]; pass [`ResolvedDestination::as_written`]
-/// then, so that the project's own denial is found as well.
+/// If [`Destinations::resolve`] fails, pass [`ResolvedDestination::as_written`], so that the project's own denial is
+/// reported too.
 #[must_use]
 pub fn check_application(
     project_name: &str,
@@ -111,7 +111,7 @@ pub fn check_application(
     let namespace = &spec.destination.namespace;
     let is_named = !destination.server.is_empty() || !destination.name.is_empty();
     if is_named && !is_destination_permitted(project_name, project, destination, namespace) {
-        // Where the cluster of another tenant is, is not for this one to know.
+        // Do not reveal the URL of another tenant's cluster.
         let is_others = !destination.project.is_empty() && !is_project_scoped(project_name, destination);
         let is_by_name = destination.server.is_empty() || is_others && spec.destination.server.is_empty();
         let server = if is_by_name { &destination.name } else { &destination.server };
@@ -125,7 +125,7 @@ pub fn check_application(
 }
 
 fn check_sources_complete(spec: &ApplicationSpec) -> Vec<Denial> {
-    // A hydrated Application has its sources elsewhere.
+    // A hydrated Application defines its sources in `sourceHydrator`.
     if spec.source_hydrator.is_some() {
         return Vec::new();
     }
@@ -157,11 +157,11 @@ fn check_sources_complete(spec: &ApplicationSpec) -> Vec<Denial> {
 
 const SOURCE_INCOMPLETE: &str = "spec.source.repoURL and either spec.source.path or spec.source.chart are required";
 
-/// What the project permits inside one cluster: the hub asks it when it renders, the agent before it applies.
+/// Returns the kinds and namespaces that a project permits on one cluster. The hub checks them after rendering, and the
+/// agent before applying.
 ///
-/// Argo CD evaluates `!` per destination entry; here a namespace is permitted when some pattern matches and no `!` pattern does,
-/// which is the same except for an entry that contradicts itself (its name allows the cluster, its server denies it): that one
-/// denies.
+/// A namespace is permitted if a pattern matches it and no `!` pattern does. This differs from Argo CD only for an
+/// entry whose name allows a cluster while its server denies it: such an entry denies.
 #[must_use]
 pub fn permitted(project_name: &str, project: &AppProjectSpec, destination: &ResolvedDestination) -> Permitted {
     Permitted {
@@ -174,7 +174,7 @@ pub fn permitted(project_name: &str, project: &AppProjectSpec, destination: &Res
     }
 }
 
-/// Whether the project may deploy to any namespace of a cluster.
+/// Returns whether the project may deploy to at least one namespace of a cluster.
 pub(crate) fn is_cluster_permitted(
     project_name: &str,
     project: &AppProjectSpec,
@@ -204,7 +204,7 @@ fn namespaces(project_name: &str, project: &AppProjectSpec, destination: &Resolv
             add("!*");
         }
         match item.namespace.strip_prefix('!') {
-            // An entry that excludes a namespace allows all others, on the clusters that it names.
+            // An entry that excludes a namespace allows all others on the clusters that it matches.
             Some(_) if cluster.matched => {
                 add("*");
                 add(&item.namespace);
@@ -217,12 +217,12 @@ fn namespaces(project_name: &str, project: &AppProjectSpec, destination: &Resolv
     patterns
 }
 
-/// A cluster reserved for a project is a destination of it, whatever `destinations` says.
+/// Returns whether the cluster is scoped to this project, which permits it even if `destinations` does not list it.
 fn is_project_scoped(project_name: &str, destination: &ResolvedDestination) -> bool {
     !destination.project.is_empty() && destination.project == project_name
 }
 
-/// What one entry of `destinations` says about a cluster.
+/// Whether one entry of a project's `destinations` matches or denies a cluster.
 struct ClusterMatch {
     matched: bool,
     denied: bool,
@@ -230,18 +230,18 @@ struct ClusterMatch {
 
 impl ClusterMatch {
     fn of(item: &Destination, destination: &ResolvedDestination) -> Self {
-        // A Cluster need not have a URL here (in Argo CD it does): `*` means it all the same.
+        // Unlike in Argo CD, a Cluster may have no URL, and `*` must still match it.
         let is_half = |pattern: &str, text: &str| pattern == "*" || (!text.is_empty() && is_match(pattern, text));
         let name = is_half(&item.name, &destination.name);
         let server = is_half(&item.server, &destination.server);
-        // A destination that is only half known is not denied for the half that is not.
+        // An unknown name or URL does not trigger a `!` pattern.
         let denied = (!destination.name.is_empty() && !name && is_deny(&item.name))
             || (!destination.server.is_empty() && !server && is_deny(&item.server));
         Self { matched: name || server, denied }
     }
 }
 
-/// Argo CD's `isDestinationMatched`: some entry matches, and no entry denies.
+/// Returns whether an entry of `destinations` matches and none denies, as Argo CD's `isDestinationMatched` does.
 pub(crate) fn is_destination_permitted(
     project_name: &str,
     project: &AppProjectSpec,
@@ -269,7 +269,7 @@ fn is_deny(pattern: &str) -> bool {
     pattern.starts_with('!')
 }
 
-/// Argo CD's `globMatch` with negation.
+/// Matches a glob that may be negated with `!`, as Argo CD's `globMatch` does.
 fn is_match(pattern: &str, text: &str) -> bool {
     match pattern.strip_prefix('!') {
         Some(denied) => !glob::matches(denied, text, Dialect::Text),
@@ -277,22 +277,25 @@ fn is_match(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Argo CD's `IsAppNamespacePermitted`: the control namespace always, others by `sourceNamespaces`.
+/// Returns whether Applications in `namespace` may use the project, as Argo CD's `IsAppNamespacePermitted` does. The
+/// control namespace always may.
 pub(crate) fn is_app_namespace_permitted(project: &AppProjectSpec, namespace: &str, control_namespace: &str) -> bool {
     namespace == control_namespace
         || project.source_namespaces.iter().any(|pattern| {
             match pattern.strip_prefix('/').and_then(|pattern| pattern.strip_suffix('/')) {
-                // A regular expression that cannot be read matches nothing, as in Argo CD.
+                // An invalid regular expression matches nothing, as in Argo CD.
                 Some(expression) => regex::Regex::new(expression).is_ok_and(|regex| regex.is_match(namespace)),
                 None => glob::matches(pattern, namespace, Dialect::Text),
             }
         })
 }
 
-/// On a Rollout: the projects that its members had when it began. Another project may use their names later.
+/// The Rollout label that records its members' projects at its start, because another project may later reuse their
+/// names.
 pub(crate) const PROJECTS_LABEL: &str = "windlass.io/project";
 
-/// The name of the one project, else a digest.
+/// Returns the value for `PROJECTS_LABEL`: the project's name if there is one that fits in a label, or else a digest of
+/// the names.
 pub(crate) fn projects_label<'a>(projects: impl Iterator<Item = &'a str>) -> String {
     const LABEL_MAX: usize = 63;
     let all = projects.collect::<std::collections::BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(",");
@@ -303,7 +306,7 @@ pub(crate) fn projects_label<'a>(projects: impl Iterator<Item = &'a str>) -> Str
     }
 }
 
-/// A URL of the web without the user and the password that may stand in it.
+/// Removes the user name and password from an HTTP or HTTPS URL.
 #[must_use]
 pub fn without_password(url: &str) -> String {
     if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://")

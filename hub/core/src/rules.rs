@@ -1,7 +1,8 @@
-//! What the agent of a cluster has to know beyond its assignments, computed from the state: see [`windlass_protocol::rules`].
+//! Computes the rules that an agent gets in addition to its assignments, such as settings and sync windows. See
+//! [`windlass_protocol::rules`].
 //!
-//! Cheap for 1,000 Applications on a cluster, since the text of an object is looked at before it is parsed, and for 10,000
-//! clusters, since most of them share one encoded document.
+//! This scales to 1,000 Applications per cluster because substring searches avoid most parsing, and to 10,000 clusters
+//! because most share one encoded document.
 
 pub mod access;
 mod accounts;
@@ -38,7 +39,7 @@ use crate::{
     windows::{self, HORIZON, Moment, Windows},
 };
 
-/// Keys of `argocd-cm` that agents need, and the beginnings of such keys.
+/// The `argocd-cm` keys and key prefixes that are sent to agents.
 const SETTINGS: [&str; 7] = [
     "resource.customizations",
     "resource.compareoptions",
@@ -49,27 +50,28 @@ const SETTINGS: [&str; 7] = [
     "installationID",
 ];
 
-/// Changes of windows that are told of each Application where more would not fit: a thousand with as many take a MiB and a half.
+/// The reduced number of sync window changes per Application, used if the full timetables do not fit. 1,000
+/// Applications then need 1.5 MiB.
 const CHANGES_MIN: usize = 50;
-/// Of all different checks that one agent asks at a time: a tenth of what it takes at all.
+/// The maximum total size of the distinct checks that are sent to one agent, a tenth of the rules document's limit.
 const QUESTIONS_BYTES_MAX: usize = 400 * 1024;
 const DAY: Millis = Millis::from_secs(86_400);
 
-/// What all clusters have in common, read once for each revision of `argocd-cm`.
+/// The agent rules that all clusters share, cached for one revision of `argocd-cm`.
 #[derive(Debug)]
 pub struct CommonRules {
     revision: Option<StateRevision>,
-    /// Some setting is for some clusters only.
+    /// Whether any setting applies to only some clusters.
     differs_by_cluster: bool,
     rules: ClusterRules,
     document: Result<RulesDocument, RulesTooLarge>,
 }
 
-/// Whose agents may have to know something else after a change.
+/// The clusters whose agent rules may be affected by a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Concerned {
     All,
-    /// These, by uid.
+    /// Only the clusters with these UIDs.
     These(BTreeSet<String>),
 }
 
@@ -78,7 +80,7 @@ impl CommonRules {
     pub fn new(state: &State) -> Self {
         let map = state.object(&settings_key());
         let data = map.map(|record| record.value()).and_then(|map| map.get("data").cloned()).unwrap_or_default();
-        // A ConfigMap has texts only: the API has checked it.
+        // The API has validated that a ConfigMap contains only strings.
         let data: BTreeMap<String, String> = serde_json::from_value(data).unwrap_or_default();
         let concerns = |key: &String| SETTINGS.iter().any(|known| key.starts_with(known));
         let settings = data.into_iter().filter(|(key, _)| concerns(key)).collect();
@@ -88,16 +90,16 @@ impl CommonRules {
         Self { revision: map.map(|record| record.revision), differs_by_cluster, rules, document }
     }
 
-    /// Whether they are still what the state says.
+    /// Returns whether `argocd-cm` is unchanged since these rules were read.
     #[must_use]
     pub fn is_current(&self, state: &State) -> bool {
         self.revision == state.object(&settings_key()).map(|record| record.revision)
     }
 
-    /// The document of one cluster, by uid.
+    /// Returns the rules document for the cluster with this UID.
     ///
     /// # Errors
-    /// [`RulesTooLarge`]: the agent keeps what it has.
+    /// Returns [`RulesTooLarge`] if it exceeds the size limit. The agent then keeps its previous rules.
     pub fn document(&self, state: &State, cluster: &str, moment: Moment<'_>) -> Result<RulesDocument, RulesTooLarge> {
         let needs_names = self.differs_by_cluster || accounts::is_on(state);
         let names = if needs_names { names(state, cluster) } else { Vec::new() };
@@ -113,17 +115,17 @@ impl CommonRules {
             }
             rules.document()
         };
-        // Windows that open every few minutes are told for hours instead of days.
+        // If windows open every few minutes, send a timetable that covers hours instead of days.
         of(windows::CHANGES_MAX).or_else(|_| of(CHANGES_MIN))
     }
 
-    /// The same for an agent that asks for everything: with what was last heard of each of its Applications, in case it has lost its
-    /// memory.
+    /// Returns the rules document for an agent that requests the full state. It includes each Application's last
+    /// reported result, in case the agent has lost its checkpoint.
     ///
     /// # Errors
-    /// [`RulesTooLarge`]: the agent does without.
+    /// Returns [`RulesTooLarge`] if it exceeds the size limit. The agent then continues without it.
     pub fn recalling(&self, state: &State, cluster: &str, moment: Moment<'_>) -> Result<RulesDocument, RulesTooLarge> {
-        // What was just written can be read.
+        // Decoding cannot fail, because the document was just encoded.
         let mut rules = self.document(state, cluster, moment)?.rules().unwrap_or_default();
         for (name, record) in state.assignments_of(cluster).filter(|(_, record)| record.cluster == cluster) {
             let Some(receipt) = &record.receipt else { continue };
@@ -136,7 +138,7 @@ impl CommonRules {
     }
 }
 
-/// Who has to look again after a change of an object.
+/// Returns the clusters whose agent rules must be recomputed after a change to an object.
 #[must_use]
 pub fn concerned(state: &State, change: &Change) -> Concerned {
     match change.kind() {
@@ -144,20 +146,20 @@ pub fn concerned(state: &State, change: &Change) -> Concerned {
         Kind::AppProject if std::iter::once(&change.object).chain(&change.previous).any(|it| concerns_agents(it)) => {
             Concerned::All
         }
-        // It may have come to forbid what is being deleted.
+        // The project may now forbid resources that are being deleted.
         Kind::AppProject => Concerned::These(ending_clusters(state)),
         Kind::Cluster if pause::is_toggled_by(change) => Concerned::These(BTreeSet::from([change.object.uid.clone()])),
         Kind::Application => {
             let is_any =
                 |is: fn(&ObjectRecord) -> bool| is(&change.object) || change.previous.as_deref().is_some_and(is);
-            // What others prune waits for it, or need not any more.
-            // Its conditions go a moment before its newest commit counts as read: that shows in its status.
+            // Pruning by other Applications waits while this one fails to render. Its conditions clear just before its
+            // sync status stops being Unknown, so watch both.
             let says =
                 |object: &ObjectRecord| (is_unread(object), is_unverified(object), object.body.contains("\"Unknown\""));
             let turns = change.previous.as_deref().is_some_and(|before| says(before) != says(&change.object));
             let mut clusters =
                 if turns || is_any(is_special) { clusters_of(state, &change.key.name) } else { BTreeSet::new() };
-            // What ends somewhere may wait for it.
+            // A deletion on any cluster may be waiting for this Application.
             if state.assignment(&change.key.name).is_none() && is_any(is_unread) {
                 clusters.extend(ending_clusters(state));
             }
@@ -167,12 +169,12 @@ pub fn concerned(state: &State, change: &Change) -> Concerned {
     }
 }
 
-/// Whether a project may say something that agents have to know.
+/// Returns whether a project may have settings that agents need: sync windows or service accounts.
 fn concerns_agents(project: &ObjectRecord) -> bool {
     windows::has_any(project) || accounts::has_any(&project.body)
 }
 
-/// Whether an Application is left alone altogether.
+/// Returns whether an Application has the `skip-reconcile` annotation.
 #[must_use]
 pub fn is_skipped(application: &ObjectRecord) -> bool {
     application.body.contains(SKIP_RECONCILE_ANNOTATION) && application::is_skipped(&application.value())
@@ -183,7 +185,7 @@ pub(crate) fn impersonates(state: &State) -> bool {
     accounts::is_on(state)
 }
 
-/// What there is to say of one Application that the hub syncs itself.
+/// Returns the rules for an app-of-apps parent, which the hub syncs itself.
 #[must_use]
 pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) -> ApplicationRules {
     let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
@@ -192,13 +194,13 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
     ApplicationRules { way_back: way_back(state, app_of_apps::CLUSTER, name), skip_reconcile, ..said }
 }
 
-/// Finds out what there is to say; many Applications have the same windows.
+/// A builder of per-Application rules. It caches timetables, because many Applications have the same sync windows.
 struct Sayer<'a> {
     state: &'a State,
     moment: Moment<'a>,
     changes: usize,
     has_windows: bool,
-    /// Names of the cluster, where syncs act as service accounts.
+    /// The cluster's URLs and name, if impersonation is enabled.
     accounts: Option<&'a [String]>,
     tables: BTreeMap<Windows, Timetable>,
 }
@@ -223,7 +225,7 @@ impl<'a> Sayer<'a> {
         rules
     }
 
-    /// From the beginning of the day, so that the document changes once a day at most.
+    /// Returns the timetable for `windows`. It starts at midnight UTC, so that the document changes at most once a day.
     fn table(&mut self, windows: Windows) -> Timetable {
         let today = Millis(self.moment.now.0 / DAY.0 * DAY.0);
         let table = || windows.timetable(self.moment.calendar, today, today.plus(DAY).plus(HORIZON), self.changes);
@@ -236,14 +238,14 @@ impl<'a> Sayer<'a> {
     }
 }
 
-/// What there is to say of the Applications of a cluster, and what that refers to.
+/// The rules for a cluster's Applications, with the projects and checks that they refer to.
 struct Said {
     applications: BTreeMap<String, ApplicationRules>,
     projects: BTreeMap<String, Permitted>,
     checks: BTreeMap<String, Vec<Question>>,
 }
 
-/// What there is to say of the Applications that a cluster has, or has to end.
+/// Returns the rules for the Applications that a cluster runs or is deleting.
 fn applications(state: &State, cluster: &str, moment: Moment<'_>, changes: usize, names: &[String]) -> Said {
     let mut sayer = Sayer::new(state, moment, changes, names);
     let assigned = state.assignments_of(cluster).map(|(name, _)| name);
@@ -265,7 +267,7 @@ fn applications(state: &State, cluster: &str, moment: Moment<'_>, changes: usize
             let is_known = checks.contains_key(&asked.questions);
             let bytes = questions.iter().map(|question| question.query.len() + question.path.len()).sum::<usize>();
             questions_bytes = questions_bytes.saturating_add(if is_known { 0 } else { bytes });
-            // What finds no room is not asked, so that its soak stands still.
+            // A check that does not fit is not sent, so its soak does not progress.
             if questions_bytes <= QUESTIONS_BYTES_MAX {
                 checks.insert(asked.questions.clone(), questions);
                 said.asked = Some(asked);
@@ -282,16 +284,18 @@ fn applications(state: &State, cluster: &str, moment: Moment<'_>, changes: usize
     Said { applications: rules, projects, checks }
 }
 
-/// What a member of a rollout with a policy goes back to, until that has succeeded and the member has proven its release.
+/// Returns the bundle that an Application would be rolled back to, until its policy's rollout has succeeded and the new
+/// bundle is verified.
 fn way_back(state: &State, cluster: &str, application: &NamespacedName) -> Option<Digest> {
-    // An agent's part of what the hub syncs has other digests than the whole: it only learns that there is a way back.
+    // The agent's part of an app-of-apps parent has different digests, so that agent learns only that a rollback is
+    // possible.
     let has_part = state.on_agent(application).is_some_and(|part| part.cluster == cluster);
     let record = state.assignment(application).filter(|record| record.cluster == cluster || has_part)?;
     let gates = state.gates(record.rollout.as_ref()?)?;
     let (good, released) = (record.last_good.as_ref()?.digest, record.released.as_ref()?.digest);
     let is_of_policy = |rules: &StepRules| match rules.failure {
         Failure::Rollback => true,
-        // Where a policy was taken away, no number of failures stops anything.
+        // The ungated policy that replaces a removed one tolerates any number of failures.
         Failure::Pause => rules.max_failures != usize::MAX,
         Failure::Wait => false,
     };
@@ -299,7 +303,8 @@ fn way_back(state: &State, cluster: &str, application: &NamespacedName) -> Optio
     (!is_settled && gates.rules.iter().any(is_of_policy)).then_some(good)
 }
 
-/// Whether there may be something to say: a look at the text, which spares parsing the object.
+/// Returns whether an Application may have an annotation or finalizer that affects its rules. It is a substring search
+/// that avoids parsing.
 fn is_special(application: &ObjectRecord) -> bool {
     let names = [SKIP_RECONCILE_ANNOTATION, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER];
     names.iter().any(|name| application.body.contains(name))
@@ -309,7 +314,7 @@ fn said(application: &ObjectRecord) -> ApplicationRules {
     let value = application.value();
     let time = |path: &[&str]| Millis::parse_rfc3339(json::text(&value, path));
     let approved = time(&["metadata", "annotations", DELETION_APPROVED_ANNOTATION]);
-    // Consent to an earlier pruning is none to the deletion of the Application. Both times are the hub's.
+    // An approval from before the deletion was for pruning and does not apply. Both times come from the hub's clock.
     let asked = time(&["metadata", "deletionTimestamp"]);
     ApplicationRules {
         uid: application.uid.clone(),
@@ -321,7 +326,7 @@ fn said(application: &ObjectRecord) -> ApplicationRules {
     }
 }
 
-/// What settings may call a cluster: the URLs of its API server, and its name.
+/// Returns the identifiers by which settings can refer to a cluster: its API server URLs and its name.
 fn names(state: &State, cluster: &str) -> Vec<String> {
     let Some(record) = state.cluster(cluster) else { return Vec::new() };
     let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
@@ -332,7 +337,7 @@ fn names(state: &State, cluster: &str) -> Vec<String> {
     servers.chain(in_cluster).chain([record.name.clone()]).collect()
 }
 
-/// How a condition says that signatures are not as the project demands.
+/// The phrase that marks a condition as a failed signature verification. Code matches on this text.
 pub const UNVERIFIED: &str = "cannot be verified:";
 
 fn is_unverified(application: &ObjectRecord) -> bool {
@@ -345,18 +350,18 @@ fn is_unverified(application: &ObjectRecord) -> bool {
     is_unread(application) && application.body.contains(UNVERIFIED) && says(application.value())
 }
 
-/// Whether an Application could not be read.
+/// Returns whether an Application has a `ComparisonError` condition.
 fn is_unread(application: &ObjectRecord) -> bool {
     application.body.contains("\"ComparisonError\"")
 }
 
-/// The clusters whose agents have to end something.
+/// Returns the UIDs of the clusters with pending deletions.
 fn ending_clusters(state: &State) -> BTreeSet<String> {
     let ending = state.clusters().filter(|(_, record)| !record.tombstones.is_empty());
     ending.map(|(uid, _)| uid.clone()).collect()
 }
 
-/// The clusters whose agents have an Application, or have to end it.
+/// Returns the UIDs of the clusters whose agents run an Application or are deleting it.
 fn clusters_of(state: &State, application: &NamespacedName) -> BTreeSet<String> {
     let assigned = state.assignment(application).map(|record| &record.cluster);
     let part = state.parent(application).and_then(|record| record.part.as_ref()).map(|part| &part.cluster);

@@ -1,7 +1,7 @@
-//! The state as a sequence of records and back: the content of a snapshot, and what the state hash is taken of.
+//! Converts the state to and from a sequence of encoded records, for snapshots and for the state hash.
 //!
-//! Each record is one value of an enum that only grows at its end, so that a later build reads an earlier snapshot. The shell frames, checksums and
-//! writes them; nothing here touches a disk.
+//! Variants are only appended to the record enum, so a newer build can read an older snapshot. The caller adds framing
+//! and checksums and does the disk I/O.
 
 use std::sync::Arc;
 
@@ -24,10 +24,11 @@ use crate::{
     },
 };
 
-/// Largest encoded record: a Rollout of [`crate::apply::ROLLOUT_MEMBERS_MAX`] members with the longest names.
+/// The maximum encoded size of a record. It fits a Rollout with [`crate::apply::ROLLOUT_MEMBERS_MAX`] members that all
+/// have the longest possible names.
 pub const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// One record of a snapshot. Append only.
+/// One record of a snapshot. This enum is stored, so only append variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Record {
     Meta(Meta),
@@ -37,7 +38,7 @@ enum Record {
     Assignment(NamespacedName, Box<AssignmentRecord>),
     Rollout(NamespacedName, RolloutRecord),
     Request(RequestId, RequestRecord),
-    /// Always last in a snapshot: proves that nothing was cut off.
+    /// The final record, which carries the record count so that truncation is detected.
     End {
         records: u64,
     },
@@ -67,35 +68,38 @@ enum Record {
     VersionEnd(u32, Millis),
 }
 
-/// A snapshot cannot be read.
+/// An error in encoding or decoding a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// A record cannot be decoded.
+    /// A record cannot be encoded or decoded.
     #[error("record {index} of the snapshot cannot be read: {message}")]
     Record {
-        /// Which one, from zero.
+        /// The zero-based index of the record.
         index: u64,
         message: String,
     },
-    /// The last record is missing or does not count what came before.
-    #[error("the snapshot is incomplete: {read} records read, {announced} announced")]
+    /// The final record is missing, or its count differs from the number of records read.
+    #[error("the snapshot is incomplete: read {read} records, but its end marker specifies {announced}")]
     Incomplete {
         read: u64,
-        /// Records announced by the last one.
+        /// The count in the final record, or zero if that record is missing.
         announced: u64,
     },
-    /// Written by a newer build.
-    #[error("the snapshot has state version {found}, this build reads up to {known}: upgrade this node")]
+    /// The snapshot was written by a newer Windlass version.
+    #[error(
+        "the snapshot has state version {found}, but this Windlass version supports at most {known}: upgrade this \
+         node"
+    )]
     TooNew { found: u32, known: u32 },
-    /// Written by a build from before the first release.
-    #[error("the snapshot has state version {0}, this build reads from {min} on", min = crate::STATE_VERSION_MIN)]
+    /// The snapshot's state version is older than this build supports.
+    #[error("the snapshot has state version {0}, but this Windlass version requires at least {min}", min = crate::STATE_VERSION_MIN)]
     TooOld(u32),
 }
 
-/// Hands out the encoded records of a state, in a fixed order.
+/// Encodes the state and passes each record to `write`, in a deterministic order.
 ///
 /// # Errors
-/// Whatever `write` returns, and an encoding error as [`SnapshotError::Record`].
+/// Returns any error from `write`, or [`SnapshotError::Record`] if a record cannot be encoded.
 pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
     let mut records = 0_u64;
     let mut put = |record: &Record| -> Result<(), E> {
@@ -160,7 +164,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     write(encoded)
 }
 
-/// What is known of Applications beside their assignments, and of clocks and keys.
+/// Writes the remaining records: per-Application rollout state, clocks, the audit log and keys.
 fn put_standings<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E>) -> Result<(), E> {
     for (name, record) in &state.tried {
         put(&Record::Tried(name.clone(), (**record).clone()))?;
@@ -207,10 +211,10 @@ fn put_standings<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E
     Ok(())
 }
 
-/// Builds a state from the records of a snapshot.
+/// Rebuilds a state from the records of a snapshot.
 ///
 /// # Errors
-/// [`SnapshotError`] when a record cannot be read, the end is missing, or the snapshot is of a newer build.
+/// Returns [`SnapshotError`] if a record is invalid, the final record is missing or the state version is unsupported.
 pub fn read<'a>(records: impl IntoIterator<Item = &'a [u8]>) -> Result<State, SnapshotError> {
     let mut reader = Reader::default();
     for record in records {
@@ -219,7 +223,7 @@ pub fn read<'a>(records: impl IntoIterator<Item = &'a [u8]>) -> Result<State, Sn
     reader.finish()
 }
 
-/// Builds a state record by record.
+/// A builder that reconstructs a state from snapshot records, one record at a time.
 #[derive(Debug, Default)]
 pub struct Reader {
     state: State,
@@ -228,15 +232,15 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// The next encoded record.
+    /// Decodes the next record and adds it to the state.
     ///
     /// # Errors
-    /// [`SnapshotError`] when it cannot be read.
+    /// Returns [`SnapshotError`] if the record is invalid or the state version is unsupported.
     pub fn record(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let index = self.read;
         let bad = |message: String| SnapshotError::Record { index, message };
         if self.announced.is_some() {
-            return Err(bad("there is content after the end".to_owned()));
+            return Err(bad("unexpected data after the end marker".to_owned()));
         }
         let record = codec::from_bytes::<Record>(bytes, RECORD_BYTES_MAX).map_err(|error| bad(error.to_string()))?;
         let state = &mut self.state;
@@ -293,10 +297,10 @@ impl Reader {
         Ok(())
     }
 
-    /// The state, when everything has arrived.
+    /// Returns the state after all records have been added.
     ///
     /// # Errors
-    /// [`SnapshotError::Incomplete`] when the end is missing.
+    /// Returns [`SnapshotError::Incomplete`] if the final record is missing or its count is wrong.
     pub fn finish(self) -> Result<State, SnapshotError> {
         let (read, announced) = (self.read, self.announced.unwrap_or_default());
         if self.announced != Some(read) {
@@ -306,10 +310,10 @@ impl Reader {
     }
 }
 
-/// The bundles that one record of a snapshot references.
+/// Returns the digests of the bundles that one snapshot record refers to.
 ///
 /// # Errors
-/// [`SnapshotError::Record`] when it cannot be read.
+/// Returns [`SnapshotError::Record`] if the record cannot be decoded.
 pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
     let decoded = codec::from_bytes::<Record>(record, RECORD_BYTES_MAX);
     match decoded.map_err(|error| SnapshotError::Record { index: 0, message: error.to_string() })? {
@@ -356,7 +360,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
     }
 }
 
-/// The hash of a state: equal on every replica that has applied the same entries.
+/// Returns the hash of the state. It is equal on all replicas that have applied the same log entries.
 #[must_use]
 pub fn hash(state: &State) -> Digest {
     let mut whole = blake3::Hasher::new();
@@ -365,7 +369,7 @@ pub fn hash(state: &State) -> Digest {
         whole.update(&record);
         Ok(())
     });
-    // A record that cannot be encoded must not look like any real state.
+    // A state that cannot be encoded must not get the hash of a valid state.
     if result.is_err() {
         return Digest([0; 32]);
     }

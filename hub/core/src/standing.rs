@@ -1,5 +1,4 @@
-//! Where an Application stands, from everything that the state holds of it: its status, and whoever asks for its sync or its health,
-//! reads it here, so that no two answers differ.
+//! The single source of an Application's sync status, health and computed conditions, so that all views agree.
 
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
@@ -26,33 +25,35 @@ fn rendering_changed(application: &NamespacedName, revision: &str) -> Condition 
     Condition::new(conditions::RENDERING_CHANGED, message)
 }
 
-/// What the state holds of one Application.
+/// A view of everything in the replicated state that determines one Application's status.
 #[derive(Clone, Copy, Debug)]
 pub struct Standing<'a> {
-    /// The state's version: it says by which rules the status is made.
+    /// The state version, which selects the rules for computing the status.
     pub(crate) version: u32,
-    /// Its assignment, if a cluster has it.
+    /// The Application's assignment to a cluster, if it has one.
     pub assignment: Option<&'a AssignmentRecord>,
-    /// Where an agent runs it, or a part of it.
+    /// The cluster whose agent applies some or all of the Application's resources.
     cluster: Option<&'a ClusterRecord>,
-    /// Since when nothing is heard of that agent.
+    /// The time of the last contact with that agent, if it is unreachable.
     silent: Option<Millis>,
     tried: Option<&'a TriedRecord>,
-    /// Why the target is not released.
+    /// The rollback that prevents the target bundle from being deployed.
     quarantine: Option<&'a QuarantineRecord>,
-    /// The Rollout that went back from the target would release it again.
+    /// Whether `windlass rollout retry` would deploy the rolled-back target again.
     may_retry: bool,
     replaced: &'a [BundleRef],
-    /// Its target is not released yet: who can tell why.
+    /// Set if the target is waiting to be rolled out. The state and the Application's name are used to look up the
+    /// reason.
     waiting: Option<(&'a State, &'a NamespacedName)>,
     /// The state and the Application's name, for conditions that are looked up only when the status is read.
     stored: Option<(&'a State, &'a NamespacedName)>,
-    /// Whether the target is not released because only an upgrade changed it.
+    /// Whether the target is not deployed because only a Windlass upgrade changed it.
     is_rerendered: bool,
 }
 
 impl State {
-    /// Where an Application stands; nothing counts that is of another uid.
+    /// Collects the status inputs of an Application. Records of an earlier Application with the same name but another
+    /// UID are ignored.
     #[must_use]
     pub fn standing(&self, application: &NamespacedName, uid: &str) -> Standing<'_> {
         let replaced = self.replaced.get(application).filter(|record| record.uid == uid);
@@ -83,19 +84,19 @@ impl State {
 }
 
 impl<'a> Standing<'a> {
-    /// Compared with the newest commit that was tried.
+    /// Returns the sync status. It is Unknown if the newest revision failed to render or the agent is unreachable.
     #[must_use]
     pub fn sync(&self) -> SyncStatus {
         match self.assignment {
             Some(_) if self.is_failing() || self.silent.is_some() => SyncStatus::Unknown,
-            // What runs is what a person went back to, whatever the last receipt was compared with.
+            // After a rollback the cluster runs an older revision, whatever the last status report compared against.
             Some(_) if self.quarantine.is_some() => SyncStatus::OutOfSync,
             Some(record) => status::sync_status(record),
             None => SyncStatus::Unknown,
         }
     }
 
-    /// Health of what runs, whatever became of newer commits.
+    /// Returns the health of the deployed resources, even if newer revisions failed to render.
     #[must_use]
     pub fn health(&self) -> HealthStatus {
         match self.assignment {
@@ -104,20 +105,20 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Why the health is as it is; empty when there is nothing to add.
+    /// Returns the health message, or an empty string if there is none.
     #[must_use]
     pub fn message(&self) -> String {
         let receipt = self.assignment.and_then(|record| record.receipt.as_ref());
         self.silence().unwrap_or_else(|| receipt.map(|receipt| receipt.message.clone()).unwrap_or_default())
     }
 
-    /// Whether no agent has said anything of it yet.
+    /// Returns whether the Application is assigned to a cluster but no agent has reported on it yet.
     #[must_use]
     pub fn is_unheard(&self) -> bool {
         self.assignment.is_some_and(|record| record.receipt.is_none())
     }
 
-    /// The commit that was compared, or tried.
+    /// Returns the revision for `status.sync.revision`: the latest one that the hub rendered or tried to render.
     #[must_use]
     pub fn revision(&self) -> Option<&'a str> {
         match self.tried {
@@ -126,13 +127,14 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Whether the newest commit gives no manifests.
+    /// Returns whether the newest revision failed to produce manifests.
     #[must_use]
     pub fn is_failing(&self) -> bool {
         self.tried.is_some_and(|record| record.outcome == TriedOutcome::Failed)
     }
 
-    /// The commit that is in place, as far as can be compared, although no sync of it has succeeded: a hook has failed.
+    /// Returns the target revision if the live state matches it although no sync of it has succeeded, for example
+    /// because a hook failed.
     #[must_use]
     pub fn unfinished(&self) -> Option<&'a str> {
         let record = self.assignment?;
@@ -142,41 +144,45 @@ impl<'a> Standing<'a> {
         (is_in_place && receipt.applied != digest).then_some(target.revision.as_str())
     }
 
-    /// The commit that a person went back from, while that holds.
+    /// Returns the revision that was rolled back, as long as it is quarantined.
     #[must_use]
     pub fn left_commit(&self) -> Option<&'a str> {
         self.quarantine.map(|record| record.revision.as_str())
     }
 
-    /// What the hub alone can say at this moment: beside the conditions that were found when its source was read, and those of its
-    /// agent.
+    /// Returns the conditions that the hub computes on read. They do not include the planner's or the agent's
+    /// conditions.
     #[must_use]
     pub fn conditions(&self, now: Millis) -> Vec<Condition> {
         let mut conditions = Vec::new();
         if let (Some(since), Some(silence)) = (self.silent, self.silence()) {
             let message = format!("{silence}, {}", age(now.since(since)));
             let last_transition_time = Some(since.rfc3339());
-            // As Argo CD where it cannot reach a cluster.
+            // Argo CD uses the same condition type for an unreachable cluster.
             conditions
                 .push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
         }
         if let Some(QuarantineRecord { revision, by, at, is_left_out, repeats, .. }) = self.quarantine {
             let what = if let Some(BundleRef { revision: failed, .. }) = repeats {
                 format!(
-                    "{by} went back from commit {failed}, and commit {revision} still has all that it changed: it is not deployed"
+                    "Revision {revision} will not be synced automatically: it still has every change of revision \
+                     {failed}, which was rolled back by {by}"
                 )
             } else if *is_left_out {
-                format!("{by} ended before commit {revision} came here: it is not deployed")
+                format!(
+                    "Revision {revision} will not be synced automatically: {by} ended before it reached this \
+                     Application"
+                )
             } else {
-                format!("{by} went back from commit {revision}: it is not deployed again")
+                format!("Revision {revision} was rolled back by {by} and will not be synced automatically")
             };
             let lifts = by.strip_prefix(BY_ROLLOUT).filter(|_| self.may_retry);
-            let lifts = lifts.map(|name| format!(" or `windlass rollout retry {name}`"));
+            let lifts = lifts.map(|name| format!(" or run `windlass rollout retry {name}`"));
             let has_failed = by.starts_with(BY_ROLLOUT) && !is_left_out;
-            let mend =
-                if has_failed { "a commit that changes that again" } else { "any commit that gives something else" };
-            let sync = if has_failed { "A sync by hand with --override" } else { "A sync by hand" };
-            let message = format!("{what}, but {mend} is. {sync}{} lifts this", lifts.unwrap_or_default());
+            let fix = if has_failed { "fixes the failed change" } else { "changes the manifests" };
+            let sync = if has_failed { "sync manually with --override" } else { "sync manually" };
+            let retry = lifts.unwrap_or_default();
+            let message = format!("{what}. Push a commit that {fix}. To deploy this revision anyway, {sync}{retry}");
             let last_transition_time = Some(at.rfc3339());
             conditions.push(Condition { last_transition_time, ..Condition::new(conditions::QUARANTINED, message) });
         }
@@ -209,7 +215,7 @@ impl<'a> Standing<'a> {
         })
     }
 
-    /// What an operation waits for before anybody speaks of it.
+    /// Returns the message for an operation that has been requested but that no agent has reported on yet.
     pub(crate) fn waits_for(&self) -> String {
         let Some(cluster) = self.cluster else {
             let by_hub = self.assignment.is_some_and(|record| record.cluster == app_of_apps::CLUSTER);
@@ -224,7 +230,7 @@ impl<'a> Standing<'a> {
         format!("waiting for the agent of cluster {}{why}", cluster.name)
     }
 
-    /// The commit that a bundle came from; the newest one known to give it.
+    /// Returns the newest known revision that renders to the bundle with this digest.
     pub(crate) fn revision_of(&self, digest: &Digest) -> Option<&'a str> {
         let record = self.assignment?;
         let target = record.target.as_ref().filter(|target| target.digest == *digest);
@@ -239,7 +245,7 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// A time as people say it: in its largest unit.
+/// Formats a duration in one unit, such as `90 s`, `4 min` or `3 days`.
 fn age(time: Millis) -> String {
     match time.as_secs() {
         seconds @ 0..120 => format!("{seconds} s"),

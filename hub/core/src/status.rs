@@ -1,4 +1,4 @@
-//! The `status` of an Application in Argo CD's shape, computed from where it stands.
+//! Computes the `status` of Applications, ApplicationSets and Rollouts, in Argo CD's format.
 
 pub(crate) mod operation;
 mod rolling;
@@ -26,12 +26,12 @@ use crate::{
     state::{AssignmentRecord, GatesRecord, Held, ObjectKey, ObjectRecord, State, Wait},
 };
 
-/// Type of the condition of an Application that has `skip-reconcile`, or whose cluster has it.
+/// The condition type for an Application that has the `skip-reconcile` annotation, or whose cluster has it.
 pub const RECONCILE_SKIPPED: &str = "ReconcileSkipped";
-/// Applications that a set lists, as in Argo CD.
+/// The maximum number of Applications in an ApplicationSet's `status.resources`, as in Argo CD.
 const SET_RESOURCES_MAX: usize = 5_000;
 
-/// Compared with the target; a target that no receipt speaks of yet is out of sync.
+/// Returns the sync status against the target bundle. It is OutOfSync until the agent has reported on that bundle.
 #[must_use]
 pub fn sync_status(record: &AssignmentRecord) -> SyncStatus {
     let Some(target) = &record.target else { return SyncStatus::Unknown };
@@ -41,14 +41,14 @@ pub fn sync_status(record: &AssignmentRecord) -> SyncStatus {
     }
 }
 
-/// Health by the newest receipt; nothing is there before the first.
+/// Returns the health from the agent's latest status report, or Missing if there is no report yet.
 #[must_use]
 pub fn health_status(record: &AssignmentRecord) -> HealthStatus {
     record.receipt.as_ref().map_or(HealthStatus::Missing, |receipt| receipt.health)
 }
 
-/// Writes sync, health, operation and history into an Application; nothing changes where nothing is new. `reported` is what its agent
-/// has said of operations since the last time.
+/// Updates an Application's sync status, health, operation state and history. `reported` contains the agent's operation
+/// reports since the last update. The object is untouched if nothing changed.
 pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: &[Reported], wall: Millis) {
     let before = value.get("status").cloned().unwrap_or_else(|| json!({}));
     let mut status = before.clone();
@@ -98,17 +98,17 @@ pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: 
     finish(value, &before, status, &now);
 }
 
-/// Puts what the hub says of this moment before the conditions that an Application is stored with: it is said when somebody reads.
+/// Adds the conditions that are computed on every read, such as `Quarantined`, to an Application's stored conditions.
 pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
     if standing.is_unheard() {
-        // They are stored with the target, and nobody knows of any that runs.
+        // The images are stored with the target, but no agent has reported running them.
         ApplicationStatusMut::of(value).remove_images();
     }
     let mut said = standing.conditions(now);
     if application::is_skipped(value) {
         let message = format!(
-            "{SKIP_RECONCILE_ANNOTATION} is set: nothing is compared, applied, healed or deleted for it, and its status is that of \
-             before"
+            "{SKIP_RECONCILE_ANNOTATION} is set, so this Application is not compared, synced, self-healed or \
+             deleted, and its status is not updated"
         );
         said.push(Condition::new(RECONCILE_SKIPPED, message));
     }
@@ -116,10 +116,7 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
     let tried = status.operation_state().sync_result().revision();
     let is_other = status.operation_state().is_dry_run() || tried != status.sync().revision();
     if let Some(revision) = standing.unfinished().filter(|_| is_other && !tried.is_empty()) {
-        said.push(Condition::new(
-            conditions::SYNC_ERROR,
-            format!("{UNFINISHED}: commit {revision} is to be synced again"),
-        ));
+        said.push(Condition::new(conditions::SYNC_ERROR, format!("{UNFINISHED}: sync revision {revision} again")));
     }
     let agent_pending = standing.agent_pending().map(|condition| json!(condition));
     if !said.is_empty() || agent_pending.is_some() {
@@ -130,7 +127,7 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
     }
 }
 
-/// What the planner found, into the `status` of an Application.
+/// Writes the planner's conditions, source type and images into an Application's `status`.
 pub fn planned(status: &mut Value, change: &TargetChange, version: u32, now: &str) {
     set_conditions(status, &change.conditions, now);
     sources::set_types(status, &change.source_type, version);
@@ -139,8 +136,8 @@ pub fn planned(status: &mut Value, change: &TargetChange, version: u32, now: &st
     }
 }
 
-/// `status.resources` and `status.resourcesCount` of an ApplicationSet: its Applications as they are in this state, by name. Where it has
-/// steps, how far they are, too.
+/// Fills in an ApplicationSet's `status.resources` and `status.resourcesCount` from its Applications, sorted by name.
+/// Also adds rollout progress and errors in the rollout configuration.
 pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &ObjectRecord) {
     let namespace = key.name.namespace.as_str();
     let owned =
@@ -181,8 +178,8 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
     }
 }
 
-/// What a Rollout says at this moment: what is held beside it, and, where it stands still, what can be done by now. Of the others it is as
-/// it is stored.
+/// Updates a Rollout's `status.message` on read. An idle Rollout gets its current reason and next steps, and `held`
+/// adds the changes that are blocked outside it.
 pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Option<&Held>) {
     let is_at_rest = state.gates(name).is_some_and(GatesRecord::is_at_rest);
     let own = if is_at_rest { state.wait(name) } else { Wait::new(json::text(value, &["status", "message"])) };
@@ -192,7 +189,8 @@ pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Op
     }
 }
 
-/// The status of an Application that waits for its agent to carry out its end.
+/// Sets the conditions of an Application whose deletion waits for its agent: a `DeletionError` unless the agent is
+/// `online`.
 pub fn deletion(value: &mut Value, online: bool, now: &str) {
     let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
     if online {
@@ -204,14 +202,15 @@ pub fn deletion(value: &mut Value, online: bool, now: &str) {
     json::set(value, &["status"], status);
 }
 
-/// Nobody knows how an Application is whose agent does not answer.
+/// Sets the sync status and health to Unknown, for an Application whose agent is unreachable.
 pub(crate) fn unknown(value: &mut Value) {
     let mut status = ApplicationStatusMut::of(value);
     status.set_sync_status(SyncStatus::Unknown);
     status.set_health(json!({"status": HealthStatus::Unknown.as_str()}));
 }
 
-/// The status of an Application that its set took away and that can still be brought back.
+/// Sets the `HeldForUndelete` condition on an Application that its ApplicationSet deleted and that can still be
+/// restored.
 pub fn held(value: &mut Value, time: Millis, now: &str) {
     let message = format!(
         "HeldForUndelete: its ApplicationSet no longer makes it; what it runs stays for {} s, then it is deleted. `windlass appset \
@@ -223,7 +222,7 @@ pub fn held(value: &mut Value, time: Millis, now: &str) {
     json::set(value, &["status"], status);
 }
 
-/// Replaces `status.conditions`; a condition that stays keeps its time.
+/// Replaces `status.conditions`. An unchanged condition keeps its `lastTransitionTime`.
 pub fn set_conditions(status: &mut Value, conditions: &[Condition], now: &str) {
     let old = ApplicationStatus::new(status).parse_conditions();
     let new: Vec<Condition> = conditions

@@ -1,5 +1,6 @@
-//! The few fields of an object that an overview shows, in their usual places; of an Application, a row of cells. The rest of the text is
-//! passed over, not parsed.
+//! Extracts the few fields of an object that list views need, and skips over the rest of its JSON.
+//!
+//! An Application is summarized as a flat row. Other kinds keep their structure.
 
 pub mod application;
 
@@ -9,7 +10,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use windlass_protocol::resource::{Kind, WITHHELD_ANNOTATION};
 
-/// The fields of a map that are taken whole, and those of which a part is.
+/// A selection of JSON fields: those that are copied whole, and those that are filtered by a nested selection.
 #[derive(Clone, Copy)]
 struct Pick(&'static [&'static str], &'static [(&'static str, Self)]);
 
@@ -20,7 +21,7 @@ const fn only(fields: &'static [&'static str]) -> Pick {
 const USUAL_BYTES: usize = 512;
 const NAMES: &[&str] = &["name", "namespace", "labels", "resourceVersion", "creationTimestamp", "deletionTimestamp"];
 const METADATA: (&str, Pick) = ("metadata", only(NAMES));
-/// The Kubernetes version, and the facts by which an agent reports a problem.
+/// The Cluster facts in a summary: the Kubernetes version and the problems that an agent reports.
 const CLUSTER_FACTS: Pick =
     only(&["kubernetesVersion", "apiServerError", "diskError", "writesBlocked", "leaseWarning", "clockSkewSeconds"]);
 const CLUSTER_STATUS: Pick =
@@ -30,19 +31,20 @@ const ROLLOUT: Pick = Pick(&["status"], &[METADATA, ("spec", only(&["ownerKind",
 const SET_METADATA: Pick = Pick(NAMES, &[("annotations", only(&[WITHHELD_ANNOTATION]))]);
 const SET: Pick = Pick(&[], &[("metadata", SET_METADATA), ("status", only(&["conditions"]))]);
 
-/// Whether objects of a kind have a summary.
+/// Returns whether objects of this kind have a summary.
 #[must_use]
 pub const fn exists_for(kind: Kind) -> bool {
     matches!(kind, Kind::Application) || pick_of(kind).is_some()
 }
 
-/// The summary of an object's JSON text; `None` for a kind that has none, and for a text that is no object.
+/// Returns the summary of an object's JSON, or `None` if the kind has no summary or the JSON is not an object.
 #[must_use]
 pub fn of(kind: Kind, object: &str) -> Option<String> {
     if kind == Kind::Application {
         return application::cells(object);
     }
-    // What was stored before it was checked may have anything where a map belongs, and must not break the list of all others.
+    // Fall back to the metadata, so that one malformed object that was stored without validation does not break the
+    // list.
     pick_of(kind)?.copy(object).or_else(|| Pick(&[], &[METADATA]).copy(object))
 }
 
@@ -70,7 +72,7 @@ impl Pick {
     }
 }
 
-/// Writes what is picked as it stands in the stored text.
+/// A serde visitor that copies the selected fields verbatim from the stored JSON.
 struct Copier<'a> {
     pick: Pick,
     text: &'a mut String,
@@ -100,7 +102,7 @@ impl<'de> Visitor<'de> for Copier<'_> {
         let (Self { pick: Pick(whole, parts), text }, mut between) = (self, "");
         text.push('{');
         while let Some(quoted) = map.next_key::<&RawValue>()?.map(RawValue::get) {
-            // No name that is picked needs an escape.
+            // None of the selected field names contains an escape sequence.
             let key = quoted.trim_matches('"');
             let part = parts.iter().find(|(name, _)| *name == key);
             if part.is_none() && !whole.contains(&key) {

@@ -1,7 +1,7 @@
-//! Whether an object may be stored: structure and names, with every problem reported at once. Semantics (does the project
-//! allow it, does the repository exist) become conditions later, as in Argo CD.
+//! Validates the structure and names of an API object, and reports all problems at once.
 //!
-//! Everything here runs before a write is proposed: what is already stored, and what an older hub accepted, is never judged.
+//! As in Argo CD, semantic problems such as a project violation or a missing repository become conditions later.
+//! Validation runs only before a write is proposed, so stored objects are never rejected afterwards.
 
 mod structure;
 
@@ -18,17 +18,17 @@ use crate::state::ObjectKey;
 
 pub use windlass_protocol::schema::prune::{OBJECT_BYTES_MAX, Scope, prune};
 
-/// RFC 1123 subdomain.
+/// The maximum length of an object name (an RFC 1123 subdomain).
 const NAME_MAX: usize = 253;
-/// RFC 1123 label, for namespaces and the values of labels.
+/// The maximum length of a namespace name or a label value (an RFC 1123 label).
 const LABEL_MAX: usize = 63;
-/// All annotations of one object together, as Kubernetes.
+/// The maximum total size of an object's annotations, as in Kubernetes.
 const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 
-/// Checks an object of the API; fields that its kind does not have are no error: [`prune`] finds them.
+/// Validates an API object. Unknown fields are not errors here; [`prune`] finds them.
 ///
 /// # Errors
-/// Every problem that was found, with the path of its field.
+/// Returns every problem that was found, with the path of its field.
 pub fn validate(key: &ObjectKey, scope: Scope, value: &Value) -> Result<(), Vec<FieldError>> {
     let mut errors = Vec::new();
     check_identity(key, value, &mut errors);
@@ -50,7 +50,7 @@ pub fn validate(key: &ObjectKey, scope: Scope, value: &Value) -> Result<(), Vec<
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
-/// Whether a write of a scope stores a field at the top.
+/// Returns whether a write with this scope stores the top-level `field`.
 fn is_written(kind: Kind, scope: Scope, field: &str) -> bool {
     match scope {
         Scope::Main => field != "status" || !kind.info().status,
@@ -58,7 +58,7 @@ fn is_written(kind: Kind, scope: Scope, field: &str) -> bool {
     }
 }
 
-/// What the typed views refuse and schemas do not say, such as the operators of selectors.
+/// Checks the rules that the schemas cannot express, such as valid selector operators, by parsing the typed spec.
 fn check_views(kind: Kind, value: &Value, errors: &mut Vec<FieldError>) {
     match kind {
         Kind::Application => {
@@ -71,9 +71,10 @@ fn check_views(kind: Kind, value: &Value, errors: &mut Vec<FieldError>) {
         }
         Kind::AppProject => lens::<AppProjectSpec>(value, "spec", errors),
         Kind::Cluster => lens::<ClusterSpec>(value, "spec", errors),
-        // One that makes no sense holds changes: what people wrote before it had a meaning is still taken.
+        // An invalid RolloutPolicy is stored and blocks rollouts, so that policies written for earlier versions are
+        // still accepted.
         Kind::Namespace | Kind::Secret | Kind::ConfigMap | Kind::Event | Kind::Rollout | Kind::RolloutPolicy => {}
-        // Its schema says all that holds of it.
+        // The schema validates this kind completely.
         Kind::PlacementDecision => {}
     }
 }
@@ -89,15 +90,18 @@ fn check_identity(key: &ObjectKey, value: &Value, errors: &mut Vec<FieldError>) 
     let info = key.kind.info();
     if json::text(value, &["kind"]) != info.name || json::text(value, &["apiVersion"]) != info.api_version() {
         let (kind, version) = (info.name, info.api_version());
-        errors.push(FieldError::new("kind", format!("must be {kind} of {version} at this address")));
+        errors.push(FieldError::new(
+            "kind",
+            format!("must be {kind} with apiVersion {version} to match the request URL"),
+        ));
     }
     let name = key.name.name.as_str();
     let is_label = matches!(key.kind, Kind::Namespace | Kind::Cluster);
     let limit = if is_label { LABEL_MAX } else { NAME_MAX };
     if !is_subdomain(name) || name.len() > limit || (is_label && name.contains('.')) {
         let message = format!(
-            "Invalid value: {name:?}: lower-case letters, digits and '-'{}, begins and ends with a letter or digit, at \
-             most {limit} characters",
+            "Invalid value: {name:?}: must consist of lower-case letters, digits and '-'{}, start and end with a \
+             letter or digit, and have at most {limit} characters",
             if is_label { "" } else { " or '.'" }
         );
         errors.push(FieldError::new("metadata.name", message));
@@ -118,19 +122,19 @@ fn check_labels(value: &Value, errors: &mut Vec<FieldError>) {
     for (key, value) in labels {
         let name = key.rsplit('/').next().unwrap_or_default();
         if name.len() > LABEL_MAX || !is_label_text(name) || name.is_empty() {
-            errors.push(FieldError::new("metadata.labels", format!("Invalid value: {key:?} is no label key")));
+            errors.push(FieldError::new("metadata.labels", format!("Invalid value: {key:?} is not a valid label key")));
         }
         if let Some(text) = value.as_str().filter(|text| text.len() > LABEL_MAX || !is_label_text(text)) {
             let message = format!(
-                "Invalid value: {text:?}: letters, digits, '-', '_' and '.', begins and ends with a letter or digit, at \
-                 most {LABEL_MAX} characters"
+                "Invalid value: {text:?}: must consist of letters, digits, '-', '_' and '.', start and end with a \
+                 letter or digit, and have at most {LABEL_MAX} characters"
             );
             errors.push(FieldError::new(format!("metadata.labels.{key}"), message));
         }
     }
 }
 
-/// RFC 1123 subdomain.
+/// Returns whether `name` has the syntax of an RFC 1123 subdomain. The length is not checked.
 #[must_use]
 pub fn is_subdomain(name: &str) -> bool {
     !name.is_empty()

@@ -1,12 +1,12 @@
-//! Sync windows of projects: when an Application may be synced, by Argo CD's rules.
+//! Evaluates the sync windows of projects, following Argo CD's rules.
 //!
-//! | what is open now | syncs |
+//! | Active windows | Allowed syncs |
 //! |---|---|
-//! | a `deny` window | none; by hand, if every such window has `manualSync` |
-//! | otherwise: no `allow` window of several that there are | none; by hand, if every one of them has `manualSync` |
-//! | otherwise | all |
+//! | a `deny` window | only manual syncs, and only if every active `deny` window has `manualSync` |
+//! | none, but `allow` windows exist | only manual syncs, and only if every `allow` window has `manualSync` |
+//! | any other case | all |
 //!
-//! Pure: when a schedule opens in its time zone, a [`Calendar`] says.
+//! The caller supplies a [`Calendar`], which evaluates cron schedules and time zones.
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -21,38 +21,38 @@ use windlass_protocol::{
 
 use crate::state::{ObjectKey, ObjectRecord, State};
 
-/// Kind of a window outside of which syncs are held.
+/// The kind of window that blocks syncs while it is inactive.
 const ALLOW: &str = "allow";
-/// Kind of a window that holds syncs while it is open.
+/// The kind of window that blocks syncs while it is active.
 const DENY: &str = "deny";
 
-/// How far ahead windows are looked at: an agent without a hub goes by them for so long.
+/// How far ahead sync windows are computed. A disconnected agent can follow them for this long.
 pub const HORIZON: Millis = Millis::from_secs(7 * 86_400);
-/// Times at which something opens or closes within the horizon; what comes after as many is not known yet.
+/// The maximum number of window openings and closings in a timetable. The timetable ends early if there are more.
 pub const CHANGES_MAX: usize = 1_000;
-/// Openings of one window that are looked at.
+/// The maximum number of active periods that are computed for one window.
 const SPANS_MAX: usize = 1_000;
 
-/// Knows when schedules open.
+/// An evaluator of the cron schedules and time zones of sync windows.
 pub trait Calendar {
-    /// The first opening after a time.
+    /// Returns the first time after `after` at which the window opens.
     ///
     /// # Errors
-    /// What is wrong with the schedule or its time zone.
+    /// Returns a message if the schedule or the time zone is invalid.
     fn next(&self, window: &SyncWindow, after: Millis) -> Result<Option<Millis>, String>;
 
-    /// The last opening before a time.
+    /// Returns the last time before `before` at which the window opened.
     ///
     /// # Errors
-    /// As [`Self::next`].
+    /// Returns a message if the schedule or the time zone is invalid.
     fn last(&self, window: &SyncWindow, before: Millis) -> Result<Option<Millis>, String>;
 }
 
-/// The windows of a project that concern one Application.
+/// The sync windows of a project that apply to one Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Windows(Vec<SyncWindow>);
 
-/// What windows are judged by.
+/// The current time and the calendar that are needed to evaluate sync windows.
 #[derive(Clone, Copy)]
 pub struct Moment<'a> {
     pub calendar: &'a dyn Calendar,
@@ -65,9 +65,9 @@ impl std::fmt::Debug for Moment<'_> {
     }
 }
 
-/// A window that cannot be read holds everything that it concerns: nobody knows what its author wanted.
+/// An invalid sync window. It blocks all syncs of the matching Applications, because its intent is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the window {kind} {schedule:?} for {duration:?} of the project cannot be used: {problem}")]
+#[error("the project's sync window {kind} {schedule:?} with duration {duration:?} is invalid: {problem}")]
 pub struct BadWindow {
     kind: String,
     schedule: String,
@@ -76,7 +76,8 @@ pub struct BadWindow {
 }
 
 impl Windows {
-    /// Those of a project that name an Application, its namespace or its cluster, as its destination is written.
+    /// Selects the project's windows that match an Application's name, or the namespace or cluster as written in its
+    /// destination.
     #[must_use]
     pub fn of(project: &AppProjectSpec, application: &str, destination: &Destination) -> Self {
         let is_one = |patterns: &[String], texts: &[&str]| {
@@ -97,7 +98,7 @@ impl Windows {
         Self(project.sync_windows.iter().map(|window| read(window)).filter(concerns).collect())
     }
 
-    /// Whether nothing is ever held.
+    /// Returns whether no sync window applies.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -107,7 +108,8 @@ impl Windows {
         self.0.iter()
     }
 
-    /// When syncs are held between two times, up to so many changes. A window that cannot be read holds everything.
+    /// Returns the periods between `from` and `until` in which syncs are blocked, with at most `changes` boundaries. An
+    /// invalid window blocks all syncs.
     #[must_use]
     pub fn timetable(&self, calendar: &dyn Calendar, from: Millis, until: Millis, changes: usize) -> Timetable {
         let table = self.try_timetable(calendar, from, until, changes);
@@ -147,7 +149,8 @@ impl Windows {
         Ok(Timetable { closed, until: edges.last().copied().unwrap_or(until), problem: String::new() })
     }
 
-    /// The windows that hold syncs while these are open: those that deny, or all that would allow; `None` where nothing is held.
+    /// Returns the windows that block syncs while `active` are open: the active `deny` windows, or all `allow` windows
+    /// if none is active. Returns `None` if syncs are allowed.
     fn holding<'a>(&'a self, active: &[&'a SyncWindow]) -> Option<Vec<&'a SyncWindow>> {
         let of_kind = |windows: &[&'a SyncWindow], kind: &str| -> Vec<&'a SyncWindow> {
             windows.iter().copied().filter(|window| window.kind == kind).collect()
@@ -161,7 +164,7 @@ impl Windows {
     }
 }
 
-/// The windows that concern an Application, by its project and destination.
+/// Returns the sync windows that apply to an Application, based on its project and destination.
 #[must_use]
 pub fn of_application(state: &State, application: &ObjectRecord, name: &str) -> Windows {
     let value = application.value();
@@ -174,14 +177,13 @@ pub fn of_application(state: &State, application: &ObjectRecord, name: &str) -> 
     Windows::of(&spec, name, &serde_json::from_value(destination).unwrap_or_default())
 }
 
-/// Whether a project may have windows: a look at the text, which spares parsing the object.
+/// Returns whether a project may have sync windows. It is a substring search that avoids parsing the object.
 #[must_use]
 pub fn has_any(project: &ObjectRecord) -> bool {
     project.body.contains("syncWindows")
 }
 
-/// A window as its author wrote it. What has another type than it should, is as if it was not there: then its schedule or kind is
-/// empty, which says so.
+/// Parses a sync window. A malformed window becomes the default value, whose empty kind is later reported as invalid.
 #[must_use]
 pub fn read(window: &Value) -> SyncWindow {
     let mut window = window.clone();
@@ -191,16 +193,16 @@ pub fn read(window: &Value) -> SyncWindow {
     SyncWindow::deserialize(window).unwrap_or_default()
 }
 
-/// Whether one window is open.
+/// Returns whether a window is active at the given moment.
 ///
 /// # Errors
-/// [`BadWindow`] that cannot be read.
+/// Returns [`BadWindow`] if the window is invalid.
 pub fn is_open(window: &SyncWindow, moment: Moment<'_>) -> Result<bool, BadWindow> {
     let spans = spans(window, moment.calendar, moment.now, moment.now.plus(Millis(1)))?;
     Ok(spans.iter().any(|(begins, ends)| *begins <= moment.now && moment.now < *ends))
 }
 
-/// When a window is open between two times, one span for openings that overlap.
+/// Returns the periods between `from` and `until` in which a window is active. Overlapping periods are merged.
 fn spans(
     window: &SyncWindow,
     calendar: &dyn Calendar,
@@ -214,16 +216,16 @@ fn spans(
         problem,
     };
     if ![ALLOW, DENY].contains(&window.kind.as_str()) {
-        return Err(bad(format!("its kind is {ALLOW} or {DENY}")));
+        return Err(bad(format!("kind must be {ALLOW} or {DENY}")));
     }
     let duration = Millis::parse_duration(&window.duration).filter(|duration| duration.0 > 0);
-    let duration = duration.ok_or_else(|| bad("write its duration as 1h30m".to_owned()))?;
+    let duration = duration.ok_or_else(|| bad("duration must be a positive duration such as 1h30m".to_owned()))?;
     let mut spans = Vec::new();
     let mut after = Millis(from.0.saturating_sub(duration.0));
     while spans.len() < SPANS_MAX {
         let Some(begins) = calendar.next(window, after).map_err(bad)?.filter(|begins| *begins < until) else { break };
         let (mut newest, mut ends) = (begins, begins.plus(duration));
-        // It may open again before it closes.
+        // The window may open again before it closes.
         while ends < until
             && let Some(again) = calendar.last(window, ends).map_err(bad)?.filter(|again| *again > newest)
         {
@@ -239,7 +241,7 @@ fn spans(
 pub(crate) mod tests {
     use super::*;
 
-    /// Schedules of tests name the hours of a day: `9,17`.
+    /// A test calendar whose schedules list hours of the day, such as `9,17`.
     pub(crate) struct Hours;
 
     const HOUR: u64 = 3_600_000;
@@ -277,7 +279,8 @@ pub(crate) mod tests {
         json::Json(serde_json::to_value(window).unwrap())
     }
 
-    /// The hours of the second day in which syncs are held: `x` for all, `m` but by hand, `e` but what runs.
+    /// Returns one character for each hour of the second day: `.` if syncs are allowed, `x` if they are blocked, `m` if
+    /// only manual syncs are allowed, and `e` if running syncs may finish.
     fn day(windows: &[&str]) -> String {
         let sync_windows = windows.iter().map(|text| written(&window(text))).collect();
         let project = AppProjectSpec { sync_windows, ..AppProjectSpec::default() };
@@ -293,18 +296,18 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn windows_hold_as_in_argo_cd() {
+    fn windows_block_syncs_as_in_argo_cd() {
         for (windows, expected) in [
             (&[][..], "........................"),
             (&["deny 22 4h"], "xx....................xx"),
             (&["allow 9 2h"], "xxxxxxxxx..xxxxxxxxxxxxx"),
             (&["allow 9 2h manual"], "mmmmmmmmm..mmmmmmmmmmmmm"),
-            // An open window that denies wins, and every one that holds must permit the exception.
+            // An active deny window wins, and an exception applies only if every blocking window permits it.
             (&["allow 9 4h", "deny 10 1h manual"], "xxxxxxxxx.m..xxxxxxxxxxx"),
             (&["deny 1 3h manual", "deny 2 1h"], ".mxm...................."),
             (&["allow 1 1h manual", "allow 3 1h"], "x.x.xxxxxxxxxxxxxxxxxxxx"),
             (&["deny 1 1h overrun", "deny 4 1h"], ".e..x..................."),
-            // Openings that overlap are one.
+            // Overlapping periods are merged.
             (&["deny 1,2,3 90m"], ".xxxx..................."),
             (&["deny 0 240h"], "xxxxxxxxxxxxxxxxxxxxxxxx"),
         ] {
@@ -313,7 +316,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn windows_concern_whom_they_name() {
+    fn windows_apply_to_the_applications_they_select() {
         let destination =
             Destination { server: "https://eu".to_owned(), namespace: "shop-1".to_owned(), ..Destination::default() };
         let list = |text: &str| -> Vec<String> { text.split_whitespace().map(str::to_owned).collect() };
@@ -334,7 +337,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_next_opening_is_told_as_far_as_it_is_known() {
+    fn the_next_opening_is_known_only_within_the_timetable() {
         let sync_windows = ["deny 1 1h", "deny 2 1h manual", "deny 23 1h"].map(|text| written(&window(text))).to_vec();
         let project = AppProjectSpec { sync_windows, ..AppProjectSpec::default() };
         let windows = Windows::of(&project, "web", &Destination::default());
@@ -342,13 +345,17 @@ pub(crate) mod tests {
         assert_eq!(table.opens_at(Millis(HOUR + 5)), Some(Millis(3 * HOUR)));
         assert_eq!(table.opens_at(Millis(5 * HOUR)), Some(Millis(5 * HOUR)));
         assert_eq!(table.opens_at(Millis(23 * HOUR)), None);
-        assert_eq!(table.at(Millis(24 * HOUR)).map(|closed| closed.by_hand), Some(false), "afterwards closed");
+        assert_eq!(
+            table.at(Millis(24 * HOUR)).map(|closed| closed.by_hand),
+            Some(false),
+            "syncs are blocked after the timetable ends"
+        );
 
         let sync_windows = vec![written(&window("deny soon 1h"))];
         let project = AppProjectSpec { sync_windows, ..AppProjectSpec::default() };
         let windows = Windows::of(&project, "web", &Destination::default());
         let table = windows.timetable(&Hours, Millis(0), HORIZON, CHANGES_MAX);
         assert!(table.sentence(Millis(1)).contains("deny \"soon\""), "{table:?}");
-        assert!(table.at(Millis(1)).is_some(), "nobody knows what its author wanted");
+        assert!(table.at(Millis(1)).is_some(), "an invalid window blocks all syncs");
     }
 }

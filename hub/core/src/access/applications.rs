@@ -1,4 +1,5 @@
-//! What may be asked of an Application without the right to update it: a refresh, an operation, a change of what it has deployed.
+//! The permissions for actions on an Application other than updating it: refreshing, syncing, and changing its live
+//! resources.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -24,7 +25,7 @@ use crate::{
 };
 
 impl Guarded<'_> {
-    /// For changing or deleting an object in the cluster of an Application.
+    /// Returns the permission to update or delete one of an Application's live resources.
     #[must_use]
     pub fn on_deployed(&self, verb: Verb, application: &NamespacedName, object: &ResourceKey) -> Permission {
         let ResourceKey { group, kind, namespace, name } = object;
@@ -33,7 +34,7 @@ impl Guarded<'_> {
         if self.policy.switches.objects_inherit { own.or(to(verb.action())) } else { own }
     }
 
-    /// For a sync that names nothing special.
+    /// Returns the permission to sync an Application with default options.
     #[must_use]
     pub fn on_sync(&self, application: &NamespacedName) -> Permission {
         let key = ObjectKey::application(application);
@@ -45,7 +46,8 @@ impl Guarded<'_> {
         self.on_operation(&key, &old, &new)
     }
 
-    /// For going back to an entry of its history; without a name, of some Application.
+    /// Returns the permission to roll back an Application to a history entry. Without an existing Application, it is
+    /// the permission to roll back at least one in `namespace`.
     #[must_use]
     pub fn on_going_back(&self, application: Option<&NamespacedName>, namespace: Option<&str>) -> Permission {
         let some = |action| Permission::Somewhere(Resource::Applications, action, namespace.map(str::to_owned));
@@ -56,11 +58,13 @@ impl Guarded<'_> {
         }
     }
 
-    /// For anything that the agent of an Application is asked.
+    /// Returns the extra permission for any request to an Application's agent. Only administrators may make one if the
+    /// project no longer permits the destination.
     #[must_use]
     pub fn on_its_cluster(&self, application: &NamespacedName) -> Permission {
         if crate::rules::endings::is_expelled(self.state, &ObjectKey::application(application)) {
-            return Permission::administrators().because("it runs at a destination that its project does not permit");
+            return Permission::administrators()
+                .because("the Application runs at a destination that its project does not permit");
         }
         Permission::NONE
     }
@@ -82,9 +86,9 @@ impl Guarded<'_> {
         }
     }
 
-    /// For the operation in `new`, or for the end of the one that there is.
+    /// Returns the permission to start the operation in `new`, or to terminate the current one if `new` has none.
     pub(super) fn on_operation(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
-        // It runs in the project that the Application has afterwards.
+        // The operation runs in the project that the Application has after the write.
         let after = if new.is_null() { old } else { new };
         let need =
             |action| Need::new(Resource::Applications, action, qualified(application::project(after), &key.name));
@@ -92,7 +96,7 @@ impl Guarded<'_> {
         let Some(operation) = new.get("operation").filter(|operation| operation.is_object()) else { return to("sync") };
         let sync = operation.get("sync").unwrap_or(&Value::Null);
         if items(sync.get("syncOptions")).any(|option| option == OVERRIDE_OPTION) {
-            return to("sync").and(to("override").because("the sync may deploy what a rollout went back from"));
+            return to("sync").and(to("override").because("the sync may deploy a revision that a rollout rolled back"));
         }
         if is_rollback(old, sync) {
             return self.policy.on_rollback(&need("rollback").object);
@@ -100,13 +104,13 @@ impl Guarded<'_> {
         let is_other =
             |field: &str| given(sync, field).is_some_and(|asked| Some(asked) != json::at(after, &["spec", field]));
         let why = if ["source", "sources", "manifests"].into_iter().any(is_other) {
-            "the sync names another source than the Application".to_owned()
+            "the sync uses a different source than the Application".to_owned()
         } else if sync.get("dryRun") == Some(&Value::Bool(true)) {
             return to("sync");
         } else if names_revision(old, sync) && (self.policy.switches.revisions_override || syncs_itself(old)) {
-            "the sync names another revision than the Application".to_owned()
+            "the sync uses a different revision than the Application".to_owned()
         } else if let Some(policy) = self.rollout_policy(key, after) {
-            format!("a sync by hand passes the gates of RolloutPolicy {policy}")
+            format!("a manual sync bypasses RolloutPolicy {policy}")
         } else {
             return to("sync");
         };

@@ -14,7 +14,7 @@ use crate::{
     state::{ObjectKey, State},
 };
 
-/// What decides for everybody: who signs in, whom the hub trusts, how clusters are compared.
+/// The ConfigMaps and Secrets with hub-wide settings, such as accounts, RBAC and trusted keys.
 const HUB_SETTINGS: [&str; 7] = [
     "argocd-cm",
     "argocd-gpg-keys-cm",
@@ -25,69 +25,72 @@ const HUB_SETTINGS: [&str; 7] = [
     "windlass-accounts",
 ];
 
-/// How the Secrets begin that hold sessions and tokens.
+/// The name prefixes of the Secrets that store sessions and tokens.
 const CREDENTIALS: [&str; 2] = ["windlass-session-", "windlass-tokens-"];
 
-/// Why a parent may not make an object of the hub's own API. Kinds and namespaces are the engine's to check.
+/// The reason why an app-of-apps parent may not write an object in the hub's API. The sync engine checks kinds and
+/// namespaces separately.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAllowed {
-    /// It would contain itself.
+    /// The Application would be its own child or descendant.
     #[error("application {0} cannot contain itself")]
     Itself(NamespacedName),
-    /// Too many Applications above one another.
-    #[error("{child} would be more than {DEPTH_MAX} Applications deep: {path}")]
+    /// The nesting of Applications would exceed [`DEPTH_MAX`].
+    #[error("{child} would be nested more than {DEPTH_MAX} Applications deep: {path}")]
     TooDeep {
-        /// What was to be made.
+        /// The child Application or ApplicationSet.
         child: NamespacedName,
-        /// From the topmost Application down to it.
+        /// The chain of parents, starting with the topmost Application.
         path: String,
     },
-    /// The parent's project does not name the child's.
+    /// The parent's project does not list the child's project as permitted.
     #[error(
-        "{object} belongs to project '{theirs}', the parent to '{ours}': list it in that one's annotation {CHILD_PROJECTS}"
+        "{object} belongs to project '{theirs}', but its parent Application belongs to '{ours}': add the child's \
+         project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
     )]
     Project {
-        /// What was to be made.
+        /// The object that the parent tried to write.
         object: ObjectKey,
         theirs: String,
         /// The parent's project.
         ours: String,
     },
-    /// A setting of the hub, or somebody else's.
+    /// The object is a hub setting, or was not created by the parent's project.
     #[error(
         "{object} {why}: an administrator can allow it by listing '{name}' in the annotation {HUB_OBJECTS} of AppProject '{project}'",
         name = object.name.name
     )]
     Setting {
-        /// What was to be written.
+        /// The object that the parent tried to write.
         object: ObjectKey,
-        /// Whose it is.
+        /// The reason why the object is protected, as a phrase for the message.
         why: &'static str,
         /// The parent's project.
         project: String,
     },
-    /// A project that would have more power than the parent's.
+    /// An AppProject would gain a privilege that the parent's project lacks.
     #[error(
-        "{object} would gain '{pattern}' in {annotation}: list that in the same annotation of the parent's AppProject '{ours}' first"
+        "{object} would gain '{pattern}' in the annotation {annotation}: first add that value to the same \
+         annotation of the parent's AppProject '{ours}'"
     )]
     Raise {
-        /// What was to be written.
+        /// The AppProject that the parent tried to write.
         object: ObjectKey,
         annotation: &'static str,
         pattern: String,
         /// The parent's project.
         ours: String,
     },
-    /// A set of a tenant that reads beyond its project and its namespace.
-    #[error("{0} cannot be made by an Application outside of the control namespace: {1}")]
+    /// A tenant's ApplicationSet would read data outside its project and namespace.
+    #[error("{0} cannot be created by an Application outside the control namespace: {1}")]
     Reach(ObjectKey, String),
 }
 
-/// Whether an Application may make, change or take over an object of the hub's own API. The object that is there counts as well as the
-/// one that is wanted: nobody takes an Application out of somebody else's project.
+/// Checks that a parent Application may create, change or adopt an object in the hub's API. The existing object is
+/// checked as well as the desired one, so that no Application can be taken from another project.
 ///
 /// # Errors
-/// [`NotAllowed`] with the first rule that denies.
+/// Returns [`NotAllowed`] for the first rule that denies the write.
 pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted: &Value) -> Result<(), NotAllowed> {
     let parent_key = ObjectKey::application(parent);
     let Some(record) = state.object(&parent_key) else { return Ok(()) };
@@ -100,7 +103,7 @@ pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted
         if above.contains(&key.name) && key.kind == Kind::Application {
             return Err(NotAllowed::Itself(key.name.clone()));
         }
-        // An Application of a set is one deeper than the set, as one that is made directly.
+        // An ApplicationSet does not add a level: its Applications are as deep as direct children.
         if above.len() + 2 > DEPTH_MAX {
             let path: Vec<String> = above.iter().rev().chain([parent]).map(ToString::to_string).collect();
             return Err(NotAllowed::TooDeep { child: key.name.clone(), path: path.join(" > ") });
@@ -109,15 +112,17 @@ pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted
     let live = state.object(key).map(|record| record.value());
     if matches!(key.kind, Kind::ConfigMap | Kind::Secret) {
         let why = match &live {
-            // What it manages already stays its own, settings included.
+            // An object that the parent or its project already manages stays writable, even a hub setting.
             Some(live)
                 if tracker(live).is_some_and(|by| by == *parent || project_named(state, &by) == Some(ours.clone())) =>
             {
                 return Ok(());
             }
-            Some(_) => "was made by somebody else",
-            None if HUB_SETTINGS.contains(&key.name.name.as_str()) => "is a setting of the hub",
-            None if CREDENTIALS.iter().any(|start| key.name.name.starts_with(start)) => "is the hub's own",
+            Some(_) => "already exists and is not managed by this project",
+            None if HUB_SETTINGS.contains(&key.name.name.as_str()) => "contains hub settings",
+            None if CREDENTIALS.iter().any(|start| key.name.name.starts_with(start)) => {
+                "is reserved for the hub's sessions and tokens"
+            }
             None => return Ok(()),
         };
         let listed = listed(state, &ours, HUB_OBJECTS);
@@ -141,7 +146,7 @@ pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted
     if key.kind == Kind::AppProject { hands_on(state, ours, key, wanted) } else { Ok(()) }
 }
 
-/// A project keeps the power that it has, and gains only what the parent's project has.
+/// Checks that an AppProject gains no privilege, through its annotations, that the parent's project lacks.
 fn hands_on(state: &State, ours: String, key: &ObjectKey, wanted: &Value) -> Result<(), NotAllowed> {
     for annotation in [CHILD_PROJECTS, HUB_OBJECTS] {
         let held = [listed(state, &ours, annotation), listed(state, &key.name.name, annotation)].concat();
@@ -154,8 +159,8 @@ fn hands_on(state: &State, ours: String, key: &ObjectKey, wanted: &Value) -> Res
     Ok(())
 }
 
-/// The settings of the hub that an Application manages although its project does not list them, and which Application: what one manages
-/// already stays its own.
+/// Returns the hub settings that an Application manages although its project does not list them, each with that
+/// Application. Such existing access is kept.
 #[must_use]
 pub fn managed_settings(state: &State) -> Vec<(ObjectKey, NamespacedName)> {
     let kinds = [Kind::ConfigMap, Kind::Secret].into_iter();
@@ -169,7 +174,7 @@ pub fn managed_settings(state: &State) -> Vec<(ObjectKey, NamespacedName)> {
     managed.collect()
 }
 
-/// The projects whose power an object hands out.
+/// Returns the projects whose privileges an object uses or defines.
 fn projects(key: &ObjectKey, object: &Value) -> Vec<String> {
     match key.kind {
         Kind::Application => vec![application::project(object).to_owned()],
@@ -179,7 +184,7 @@ fn projects(key: &ObjectKey, object: &Value) -> Vec<String> {
     }
 }
 
-/// The project of an Application that is there.
+/// Returns the project of an Application, or `None` if the Application does not exist.
 fn project_named(state: &State, application: &NamespacedName) -> Option<String> {
     let record = state.object(&ObjectKey::application(application))?;
     Some(application::project(&record.value()).to_owned())

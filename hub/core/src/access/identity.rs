@@ -1,37 +1,39 @@
-//! Who asks, once a credential has proven it.
+//! The identity of an authenticated caller.
 
-/// The account that may do everything, whatever a policy says.
+/// The built-in account that has every permission, regardless of the RBAC policy.
 pub const ADMIN_ACCOUNT: &str = "admin";
 
-/// Somebody whose credential was good.
+/// An authenticated user, token or client certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
     pub origin: Origin,
-    /// What policies call them: an account, `proj:PROJECT:ROLE`, a certificate's common name, or a provider's `sub`.
+    /// The name that RBAC policies use: an account, `proj:PROJECT:ROLE`, a certificate's common name, or an SSO `sub`
+    /// claim.
     pub subject: String,
-    /// What people call them, such as an e-mail address.
+    /// The display name, such as an email address.
     pub name: String,
     pub groups: Vec<String>,
 }
 
-/// Who vouches for an identity.
+/// The way in which an identity was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     Account,
     ProjectRole,
     Certificate,
-    /// Single sign-on.
+    /// A single sign-on provider.
     Provider,
 }
 
 impl Identity {
-    /// A local account.
+    /// Returns the identity of a local account.
     #[must_use]
     pub fn account(name: &str) -> Self {
         Self { origin: Origin::Account, subject: name.to_owned(), name: name.to_owned(), groups: Vec::new() }
     }
 
-    /// The name in records: nobody passes there for a local account by being called like it.
+    /// Returns the name for audit records. External identities get a prefix, so that they cannot pass for a local
+    /// account.
     #[must_use]
     pub fn label(&self) -> String {
         match self.origin {
@@ -41,14 +43,14 @@ impl Identity {
         }
     }
 
-    /// Whoever a question about permissions names.
+    /// Returns the identity for a subject that a permission query names. No credentials are involved.
     #[must_use]
     pub fn named(subject: &str, groups: Vec<String>) -> Self {
         let origin = if subject.starts_with("proj:") { Origin::ProjectRole } else { Origin::Account };
         Self { origin, groups, ..Self::account(subject) }
     }
 
-    /// Whether this is the local account `admin`: nobody becomes it by a name that somebody else gives out.
+    /// Returns whether this is the local account `admin`. An SSO user or certificate with the same name is not.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.origin == Origin::Account && self.subject == ADMIN_ACCOUNT

@@ -1,7 +1,7 @@
-//! The lines of a policy: `p, subject, resource, action, object, effect` and `g, member, role`.
+//! Parses RBAC policy lines: `p, subject, resource, action, object, effect` and `g, member, role`.
 //!
-//! A line that cannot be read gives nothing. Since it may have been meant to take something away, whoever it seems to be about is denied
-//! everything, unless it ends in `allow`.
+//! An invalid line grants nothing. It may have been meant as a denial, so its apparent subject is denied everything
+//! unless the line contains `allow` and not `deny`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ pub(super) struct Rule {
     pub(super) effect: Effect,
 }
 
-/// Lines that were read, by their subjects.
+/// Parsed policy lines: the rules and the roles of each subject.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     pub(super) rules: BTreeMap<String, Vec<Arc<Rule>>>,
@@ -35,7 +35,8 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// Takes a line of the common policy, or of the role of a project that is given; says what is wrong with it.
+    /// Adds one line of the global policy, or of the project role `role`. Returns a warning if the line is invalid or
+    /// has no effect.
     pub(super) fn read(&mut self, line: &str, mode: MatchMode, role: Option<&str>) -> Option<String> {
         let line = line.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.starts_with('#') {
@@ -49,17 +50,17 @@ impl Lines {
         let words = || bare.split([',', ';', ' ', '\t', '"', '\'']).filter(|word| !word.is_empty());
         let says = |effect: &str| words().any(|word| word.eq_ignore_ascii_case(effect));
         if says("allow") && !says("deny") {
-            return Some(format!("{problem}: the line allows nothing"));
+            return Some(format!("{problem}: the line grants nothing"));
         }
         let quoted = bare.split('"').skip(1).take(1);
-        // Lines may have run together.
+        // Several lines may have been joined by mistake.
         let later = words().zip(words().skip(1)).filter(|(word, _)| *word == "p").map(|(_, subject)| subject);
         let meant = words().take(2).chain(bare.split(',').take(2).map(str::trim)).chain(quoted).chain(later);
         for subject in role.map_or_else(|| meant.collect(), |role| vec![role]) {
             let (action, object) = (Pattern::anything(), Pattern::anything());
             self.add(subject, Rule { resources: Resource::ALL.to_vec(), action, object, effect: Effect::Deny });
         }
-        Some(format!("{problem}: until that is mended, its subject is denied everything"))
+        Some(format!("{problem}: the line's subject is denied everything until the line is fixed"))
     }
 
     pub(super) fn add(&mut self, subject: &str, rule: Rule) {
@@ -70,7 +71,8 @@ impl Lines {
         self.roles.entry(member.to_owned()).or_default().push(role.to_owned());
     }
 
-    /// What looks like a slip in the name of a role: one is given and no line says anything of it, or it only denies and nobody has it.
+    /// Returns warnings about role names that are probably misspelt: roles that are assigned but have no rules, and
+    /// deny-only roles that are never assigned.
     pub(super) fn idle_roles(&self, default: &String) -> Vec<String> {
         let is_role = |name: &&String| name.starts_with("role:");
         let given: BTreeSet<&String> = self.roles.values().flatten().chain([default]).filter(is_role).collect();
@@ -80,18 +82,22 @@ impl Lines {
             .rules
             .iter()
             .filter(|(role, rules)| is_role(role) && !given.contains(role) && rules.iter().all(denies));
-        let empty = empty.map(|role| format!("{role} is given to somebody, and no line says what it may do"));
-        empty.chain(unused.map(|(role, _)| format!("{role} only denies, and nobody has it"))).collect()
+        let empty = empty.map(|role| format!("{role} is assigned, but no policy line defines its permissions"));
+        empty
+            .chain(
+                unused.map(|(role, _)| format!("{role} has only deny rules and is not assigned to any user or group")),
+            )
+            .collect()
     }
 
-    /// `Ok` may tell why a line that was taken has no effect.
+    /// Parses and adds a line. `Ok` contains a warning if the line is valid but can never match.
     fn take(&mut self, line: &str, mode: MatchMode, role: Option<&str>) -> Result<Option<String>, String> {
         let fields = fields(line)?;
         if let Some(field) = fields.iter().find(|field| field.is_empty() || field.ends_with(char::is_whitespace)) {
-            return Err(format!("the field {field:?} is empty, or has a blank before its comma"));
+            return Err(format!("the field {field:?} is empty or has a space before its comma"));
         }
         match (fields.iter().map(String::as_str).collect::<Vec<_>>().as_slice(), role) {
-            (["g", _, role], None) if role.contains(" #") => Err("a comment needs a line of its own".to_owned()),
+            (["g", _, role], None) if role.contains(" #") => Err("a comment must be on its own line".to_owned()),
             (["g", member, role], None) => {
                 self.join(member, role);
                 Ok(None)
@@ -103,8 +109,8 @@ impl Lines {
                 self.add(subject, rule);
                 Ok(doubt)
             }
-            (["g", ..], None) => Err("it must be `g, MEMBER, ROLE`".to_owned()),
-            _ => Err("it must be `p, SUBJECT, RESOURCE, ACTION, OBJECT, allow|deny`".to_owned()),
+            (["g", ..], None) => Err("the format must be `g, MEMBER, ROLE`".to_owned()),
+            _ => Err("the format must be `p, SUBJECT, RESOURCE, ACTION, OBJECT, allow|deny`".to_owned()),
         }
     }
 }
@@ -132,19 +138,19 @@ impl Rule {
         })
     }
 
-    /// Why it can never match.
+    /// Returns a warning if the rule can never match.
     fn doubt(&self, resource: &str, mode: MatchMode) -> Option<String> {
         let (action, object) = (&self.action.text, &self.object.text);
         let mut actions = self.resources.iter().flat_map(|resource| resource.actions());
         let is_word = |text: &str| mode == MatchMode::Glob && !text.contains(['/', '*', '?', '[', '{']);
         let why = if self.resources.is_empty() {
-            format!("there is no resource {resource:?}")
+            format!("unknown resource {resource:?}")
         } else if is_word(action) && !actions.any(|known| known == action) {
-            format!("{resource} have no action {action:?}")
+            format!("the resource {resource} has no action {action:?}")
         } else if is_word(object) && self.resources.iter().all(|resource| resource.is_always_in_project()) {
-            format!("the object {object:?} is not PROJECT/NAME")
+            format!("the object {object:?} does not have the form PROJECT/NAME")
         } else if object.contains(['\'', '‘', '’', '“', '”']) {
-            format!("the quotation marks are a part of the object {object}")
+            format!("the quotation marks are treated as part of the object {object}")
         } else {
             return None;
         };
@@ -152,9 +158,9 @@ impl Rule {
     }
 }
 
-/// One line of CSV as Go reads it when it drops blanks before fields, quoted ones included.
+/// Splits a CSV line as Go's `encoding/csv` does with `TrimLeadingSpace`, including quoted fields.
 fn fields(mut rest: &str) -> Result<Vec<String>, String> {
-    let misplaced = || "a quotation mark is missing, or stands inside of a field".to_owned();
+    let misplaced = || "a quotation mark is missing or is in the middle of a field".to_owned();
     let mut fields = Vec::new();
     loop {
         rest = rest.trim_start();

@@ -1,8 +1,8 @@
-//! What a request has to be allowed, in the words of Argo CD's policies.
+//! The permissions that a request requires, as the resources, actions and objects of Argo CD's RBAC.
 
 use std::fmt;
 
-/// What policies speak of.
+/// A resource type in an RBAC policy, such as `applications` or `clusters`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     Accounts,
@@ -18,9 +18,9 @@ pub enum Resource {
     Repositories,
     WriteRepositories,
     Audit,
-    /// The hubs themselves: who may update them can give themselves everything else.
+    /// The hubs themselves. `update` on this resource is equivalent to full administrator access.
     Hubs,
-    /// Secrets, ConfigMaps and the like in a tenant's namespace.
+    /// The Secrets, ConfigMaps and similar objects in a tenant's namespace.
     Namespaces,
 }
 
@@ -64,7 +64,8 @@ impl Resource {
         }
     }
 
-    /// Its actions; one that ends in a slash goes on with the object in the cluster that it is about.
+    /// Returns the valid actions. An action that ends in a slash is a prefix, followed by the live resource that it
+    /// targets.
     #[must_use]
     pub const fn actions(self) -> &'static [&'static str] {
         match self {
@@ -86,17 +87,18 @@ impl Resource {
         }
     }
 
-    /// Argo CD has no such resource: a `*` that was written for Argo CD does not give it.
+    /// Returns whether only Windlass has this resource. A wildcard does not grant it, because the policy may have been
+    /// written for Argo CD.
     pub(super) const fn is_our_own(self) -> bool {
         matches!(self, Self::Audit | Self::Hubs | Self::Namespaces)
     }
 
-    /// Every object of it is `PROJECT/NAME`.
+    /// Returns whether every object of this resource is named `PROJECT/NAME`.
     pub(super) const fn is_always_in_project(self) -> bool {
         matches!(self, Self::Applications | Self::ApplicationSets | Self::Logs | Self::Exec)
     }
 
-    /// The project whose roles have a say about an object.
+    /// Returns the project whose roles apply to `object`, if any.
     pub(super) fn project_of(self, object: &str) -> Option<&str> {
         if self == Self::Projects {
             return Some(object);
@@ -106,16 +108,16 @@ impl Resource {
     }
 }
 
-/// A question that no policy could be about.
+/// An unknown resource or action in a permission query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownNeed {
-    #[error("there is no resource {:?}; there are {}", .0, Resource::ALL.map(Resource::name).join(", "))]
+    #[error("unknown resource {:?}; the valid resources are {}", .0, Resource::ALL.map(Resource::name).join(", "))]
     Resource(String),
-    #[error("{} have no action {:?}; they have {}", .0.name(), .1, .0.actions().join(", "))]
+    #[error("the resource {} has no action {:?}; its actions are {}", .0.name(), .1, .0.actions().join(", "))]
     Action(Resource, String),
 }
 
-/// An action on an object.
+/// One RBAC requirement: an action on an object of a resource type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Need {
     pub resource: Resource,
@@ -129,10 +131,10 @@ impl Need {
         Self { resource, action: action.to_owned(), object: object.into() }
     }
 
-    /// As people ask for it, with the short names that `argocd` takes.
+    /// Parses a permission query, accepting the same resource abbreviations as the `argocd` CLI.
     ///
     /// # Errors
-    /// [`UnknownNeed`] with what there is.
+    /// Returns [`UnknownNeed`], which lists the valid values.
     pub fn parse(resource: &str, action: &str, object: &str) -> Result<Self, UnknownNeed> {
         let plural = match resource {
             "app" | "apps" => "applications",
@@ -160,7 +162,7 @@ impl Need {
         Ok(Self::new(resource, action, object))
     }
 
-    /// What only administrators have.
+    /// Returns the requirement that identifies administrators: `hubs, update, *`.
     #[must_use]
     pub fn everything() -> Self {
         Self::new(Resource::Hubs, "update", "*")
@@ -173,27 +175,27 @@ impl fmt::Display for Need {
     }
 }
 
-/// Everything that one request needs.
+/// The complete authorization requirement of a request, as a tree of conditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permission {
     Need(Need),
-    /// No rule of the caller denies it.
+    /// None of the caller's rules denies this action.
     NotDenied(Need),
-    /// The action on some object: what a list needs. Applications and sets of one namespace, if it is given.
+    /// The action is allowed on at least one object, optionally within a namespace. List requests need this.
     Somewhere(Resource, &'static str, Option<String>),
-    /// The action on every object that there may ever be.
+    /// The action is allowed on every object, including future ones.
     Everywhere(Resource, &'static str),
     All(Vec<Self>),
-    /// One of them; a refusal names the first.
+    /// At least one of these permissions is granted. A denial names the first.
     Any(Vec<Self>),
-    /// With a sentence for whoever lacks it.
+    /// A permission with an explanation that is appended to a denial.
     Because(Box<Self>, String),
-    /// With nothing but a sentence: what it is made of may be news to whoever lacks it.
+    /// A permission whose denial shows only this explanation, because its details could leak information.
     Concealed(Box<Self>, String),
 }
 
 impl Permission {
-    /// What everybody has who has signed in.
+    /// The empty requirement, which every authenticated caller meets.
     pub const NONE: Self = Self::All(Vec::new());
 
     #[must_use]

@@ -1,4 +1,4 @@
-//! What each kind of the hub's API is in the words of policies.
+//! Maps the objects of the hub's API to RBAC resources and object names.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -21,7 +21,7 @@ use crate::{
 
 pub(super) use crate::changes::sync_request::items;
 
-/// What is done to an object as a whole.
+/// An action on a whole API object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     Get,
@@ -42,12 +42,12 @@ impl Verb {
     }
 }
 
-/// The objects of one state, asked for what they need.
+/// The context for computing which permissions a request on the hub's objects requires.
 #[derive(Clone, Copy)]
 pub struct Guarded<'a> {
     pub state: &'a State,
     pub policy: &'a Policy,
-    /// A Secret with its content as `stringData`: whose it is, is sealed.
+    /// Decrypts a Secret and returns it with `stringData`. The Secret's project and URL are among the encrypted fields.
     pub unseal: &'a dyn Fn(&ObjectRecord) -> Value,
 }
 
@@ -58,7 +58,7 @@ impl std::fmt::Debug for Guarded<'_> {
 }
 
 impl Guarded<'_> {
-    /// Whether a list shows an object.
+    /// Returns whether a caller with these rights may see an object in a list.
     #[must_use]
     pub fn is_shown(&self, rights: &Rights, key: &ObjectKey, record: &ObjectRecord) -> bool {
         if key.kind == Kind::Application {
@@ -74,7 +74,8 @@ impl Guarded<'_> {
         rights.have(&self.on_record(Verb::Get, key, record))
     }
 
-    /// For the object of a name. Where there is none, only those learn that who could have one there.
+    /// Returns the permission for `verb` on a named object. Only callers who could access such an object learn that it
+    /// does not exist.
     #[must_use]
     pub fn on_name(&self, verb: Verb, key: &ObjectKey) -> Permission {
         match self.state.object(key) {
@@ -91,7 +92,8 @@ impl Guarded<'_> {
         self.on(verb, key, &self.content(key, record))
     }
 
-    /// For some object of a kind: what a list needs, and a creation until its content is known.
+    /// Returns the permission for `verb` on at least one object of a kind. It applies to lists, and to creation before
+    /// the body is known.
     #[must_use]
     pub fn on_some(&self, verb: Verb, kind: Kind, namespace: Option<&str>) -> Permission {
         let some = |resource| Permission::Somewhere(resource, verb.action(), None);
@@ -122,7 +124,7 @@ impl Guarded<'_> {
         own.or(Permission::administrators())
     }
 
-    /// Who has this gets every object of a kind: a list need not look at each.
+    /// Returns the permission to read every object of a kind. With it, a list need not check each object.
     #[must_use]
     pub fn on_all(kind: Kind) -> Permission {
         let all = |resource| Permission::Everywhere(resource, "get");
@@ -136,7 +138,7 @@ impl Guarded<'_> {
         }
     }
 
-    /// An action on an Application, or on its logs.
+    /// Returns the permission for an action on an Application or on its logs.
     #[must_use]
     pub fn on_application(&self, resource: Resource, action: &str, name: &NamespacedName) -> Permission {
         match self.state.object(&ObjectKey::application(name)) {
@@ -145,7 +147,7 @@ impl Guarded<'_> {
         }
     }
 
-    /// An action on every Application of a Rollout.
+    /// Returns the permission for an action on every Application in a Rollout.
     #[must_use]
     pub fn on_rollout(&self, action: &'static str, name: &NamespacedName) -> Permission {
         let record = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
@@ -153,7 +155,8 @@ impl Guarded<'_> {
         on_members(action, label.map(String::as_str), self.members(name))
     }
 
-    /// Who may add a cluster may let its first agent in; a later token takes the cluster over.
+    /// Returns the permission to create a join token. `create` on the cluster suffices for the first agent; a later
+    /// token needs `update`, because it can take over the cluster.
     #[must_use]
     pub fn on_join_token(&self, cluster: &str) -> Permission {
         let key = ObjectKey::new(Kind::Cluster, "", cluster);
@@ -166,7 +169,8 @@ impl Guarded<'_> {
         }
     }
 
-    /// For trying a repository with the credentials of its `project`. With options, such as a proxy, they could be sent elsewhere.
+    /// Returns the permission to test a repository connection with its project's credentials. Extra options need write
+    /// access, because a proxy, for example, could leak the credentials.
     #[must_use]
     pub fn on_repository_check(&self, spec: &Value) -> Permission {
         let (project, url) = (json::text(spec, &["project"]).trim(), json::text(spec, &["url"]));
@@ -180,7 +184,8 @@ impl Guarded<'_> {
         Permission::Any([to("create"), to("update")].into_iter().chain(as_registered).collect())
     }
 
-    /// For the values of a Secret. Whoever may change a repository could send its password anywhere; who may only get it, must not.
+    /// Returns the permission to read a Secret's values. In the control namespace this is `update`, because a user who
+    /// may edit a repository could send its password anywhere.
     #[must_use]
     pub fn on_values(&self, key: &ObjectKey, record: &ObjectRecord) -> Permission {
         self.on_record(if key.name.namespace == CONTROL_NAMESPACE { Verb::Update } else { Verb::Get }, key, record)
@@ -208,7 +213,7 @@ impl Guarded<'_> {
                 to(Resource::Clusters, scoped(project, &server))
             }
             (Kind::Rollout, Verb::Get) => {
-                // Of one that was just deleted, only its text is left.
+                // A Rollout that was just deleted has no record left, so also read the members from its JSON.
                 let members = items(object.pointer("/spec/steps")).flat_map(|step| items(step.get("members")));
                 let names =
                     members.filter_map(|member| serde_json::from_value(member.get("application")?.clone()).ok());
@@ -229,7 +234,8 @@ impl Guarded<'_> {
         }
     }
 
-    /// Whoever may have to follow a RolloutPolicy reads it. It is changed by who may change every project that can follow it.
+    /// Returns the permission for `verb` on RolloutPolicies. Users who can see Applications in the namespace may read
+    /// them. Changing one requires access to the namespace, or to every project that can use it.
     fn on_policies(&self, verb: Verb, namespace: Option<&str>) -> Permission {
         let all = Permission::Everywhere(Resource::Projects, verb.action());
         let mut any = Vec::new();
@@ -244,7 +250,7 @@ impl Guarded<'_> {
         Permission::Any(any)
     }
 
-    /// An Event belongs to what it is about.
+    /// Returns the permission to read an Event, which is that to read its involved object.
     fn on_event(&self, event: &Value) -> Permission {
         let text = |field| json::text(event, &["involvedObject", field]);
         let Some(kind) = Kind::of(text("apiVersion"), text("kind")).filter(|kind| *kind != Kind::Event) else {
@@ -258,7 +264,7 @@ impl Guarded<'_> {
         }
     }
 
-    /// Those that are still there, each with its project.
+    /// Returns the project and name of each of a Rollout's Applications that still exists.
     fn members(&self, rollout: &NamespacedName) -> impl Iterator<Item = (&str, &NamespacedName)> {
         let steps = self.state.rollout(rollout).into_iter().flat_map(|rollout| &rollout.spec.steps);
         steps.flat_map(|step| &step.members).filter_map(|member| self.member(&member.application))
@@ -269,17 +275,17 @@ impl Guarded<'_> {
     }
 }
 
-/// How policies name an Application or an ApplicationSet.
+/// Returns the RBAC object name of an Application or ApplicationSet: `PROJECT/NAME` or `PROJECT/NAMESPACE/NAME`.
 #[must_use]
 pub fn qualified(project: &str, NamespacedName { namespace, name }: &NamespacedName) -> String {
     if namespace == CONTROL_NAMESPACE { [project, name].join("/") } else { [project, namespace, name].join("/") }
 }
 
-/// How policies name a repository or a cluster.
+/// Returns the RBAC object name of a repository or cluster: its URL, prefixed with its project if it has one.
 pub(super) fn scoped(project: &str, url: &str) -> String {
     let url = without_password(url.trim());
     match project.trim() {
-        // Without a scheme, the beginning of a registry's URL must not be taken for a project.
+        // In a URL without a scheme, the first segment must not be mistaken for a project.
         "" if !url.split('/').next().is_some_and(|first| first.contains(['.', ':'])) => format!("/{url}"),
         "" => url,
         project => format!("{project}/{url}"),
@@ -305,17 +311,20 @@ fn on_members<'a>(
     Permission::All(each.collect())
 }
 
-/// They say where Applications go, as the labels of clusters do.
+/// Returns the permission for PlacementDecisions. They select destinations as cluster labels do, so they need access to
+/// all clusters.
 const fn on_decisions(verb: Verb) -> Permission {
     Permission::Everywhere(Resource::Clusters, if matches!(verb, Verb::Get) { "get" } else { "update" })
 }
 
-/// The name counts before the label, which anybody can choose.
+/// Returns the permission for a Secret in the control namespace. Reserved names take precedence over the type label,
+/// which any writer can set.
 fn on_secret(verb: Verb, name: &str, secret: &Value) -> Permission {
     let text = |key| json::text(secret, &["stringData", key]);
     let to = |resource, url| Permission::to(resource, verb.action(), scoped(text("project"), text(url)));
     match (name, manifest::label(secret, SECRET_TYPE_LABEL)) {
-        // Whoever writes these can become `admin`: single accounts have routes of their own.
+        // Write access to these Secrets would allow becoming `admin`. Single accounts are managed through other API
+        // routes.
         ("argocd-secret" | "windlass-accounts", _) if verb == Verb::Get => {
             Permission::Everywhere(Resource::Accounts, "get")
         }
@@ -328,7 +337,8 @@ fn on_secret(verb: Verb, name: &str, secret: &Value) -> Permission {
     }
 }
 
-/// Each of these holds all entries of its resource: a change may add some and remove others.
+/// Returns the permission for a ConfigMap in the control namespace. One ConfigMap lists all certificates or GPG keys,
+/// so an update needs both `create` and `delete`.
 fn on_config_map(verb: Verb, name: &str) -> Permission {
     let resource = match name {
         "argocd-ssh-known-hosts-cm" | "argocd-tls-certs-cm" => Resource::Certificates,

@@ -1,14 +1,15 @@
-//! One field of a rule. Most are a word, or a word and a star: those are compared as texts, and can be judged for a whole project at once.
+//! The glob or regex pattern in one field of an RBAC rule. Most are a literal or a prefix with `*`; those use string
+//! comparison and can be evaluated for a whole project at once.
 
 use regex::{Regex, RegexBuilder};
 use windlass_protocol::glob::{Dialect, Glob};
 
-/// Bytes of one compiled expression: a policy has thousands, and the owners of projects write some of them.
+/// The size limit of one compiled regex. A policy can have thousands, and project owners write some of them.
 const REGEX_BYTES_MAX: usize = 256 * 1024;
 
 const SPECIAL: [char; 5] = ['*', '?', '[', '{', '\\'];
 
-/// `policy.matchMode`
+/// The pattern syntax that `policy.matchMode` selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum MatchMode {
     #[default]
@@ -16,11 +17,11 @@ pub(super) enum MatchMode {
     Regex,
 }
 
-/// For how many objects of some group something holds.
+/// How many objects of a group a pattern or rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Extent {
     None,
-    /// Each has to be looked at.
+    /// Some objects may match, so each must be checked.
     Some,
     All,
 }
@@ -28,7 +29,7 @@ pub(super) enum Extent {
 #[derive(Debug)]
 pub(super) struct Pattern {
     pub(super) text: String,
-    /// What every match begins with.
+    /// The literal prefix that every match starts with.
     start: String,
     rest: Rest,
 }
@@ -37,9 +38,9 @@ pub(super) struct Pattern {
 enum Rest {
     Nothing,
     Anything,
-    /// `*/*`
+    /// The pattern `*/*`, which matches any string with a slash.
     Path,
-    /// One star and this text, which in Argo CD may overlap the start: `a/*/web` matches `a/web`.
+    /// One `*` followed by this suffix. As in Argo CD, the suffix may overlap the prefix: `a/*/web` matches `a/web`.
     End(String),
     Glob(Glob),
     Regex(Regex),
@@ -52,7 +53,12 @@ impl Pattern {
             MatchMode::Regex if text == ".*/.*" => ("", Rest::Path),
             MatchMode::Regex => {
                 let regex = RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build();
-                ("", Rest::Regex(regex.map_err(|_| format!("{text:?} is no regular expression (policy.matchMode)"))?))
+                (
+                    "",
+                    Rest::Regex(regex.map_err(|_| {
+                        format!("{text:?} is not a valid regular expression (policy.matchMode is regex)")
+                    })?),
+                )
             }
             MatchMode::Glob => {
                 let (start, rest) = text.split_at(text.find(SPECIAL).unwrap_or(text.len()));
@@ -78,7 +84,7 @@ impl Pattern {
         Self { text: "*".to_owned(), start: String::new(), rest: Rest::Anything }
     }
 
-    /// What every match begins with.
+    /// Returns the literal prefix that every match starts with.
     pub(super) fn start(&self) -> &str {
         &self.start
     }
@@ -94,7 +100,7 @@ impl Pattern {
         })
     }
 
-    /// Which of the texts that begin so it matches.
+    /// Returns whether the pattern matches all, some or none of the strings that start with `prefix`.
     pub(super) fn covers(&self, prefix: &str) -> Extent {
         match (prefix.strip_prefix(&self.start), &self.rest) {
             (Some(_), Rest::Anything) => Extent::All,
@@ -105,7 +111,7 @@ impl Pattern {
         }
     }
 
-    /// Whether it matches every text with a slash.
+    /// Returns whether the pattern matches every string that contains a slash.
     pub(super) fn covers_paths(&self) -> bool {
         self.start.is_empty() && matches!(self.rest, Rest::Path)
     }

@@ -1,4 +1,4 @@
-//! Everything that gives rights, read once: the built-in roles, `argocd-rbac-cm`, the roles of projects, and switches of `argocd-cm`.
+//! The complete RBAC policy: the built-in roles, `argocd-rbac-cm`, project roles and the RBAC options in `argocd-cm`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::{ObjectKey, State, audit::POLICY_CONFIG_MAP, projects::is_app_namespa
 #[derive(Debug, Default)]
 pub struct Policy {
     pub(super) common: Lines,
-    /// `policy.default`
+    /// The role that every authenticated user has (`policy.default`).
     pub(super) default_role: String,
     pub(super) projects: BTreeMap<String, Project>,
     pub(super) switches: Switches,
@@ -32,7 +32,7 @@ pub struct Policy {
 #[derive(Debug)]
 pub(super) struct Project {
     pub(super) spec: AppProjectSpec,
-    /// They count for objects of this project alone.
+    /// The lines of the project's roles, which apply only to objects in this project.
     pub(super) lines: Lines,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Project {
 pub(super) struct Switches {
     pub(super) rollback_is_apart: bool,
     pub(super) revisions_override: bool,
-    /// Who may update or delete an Application may do that to what it has deployed.
+    /// Whether `update` and `delete` on an Application also apply to its live resources.
     pub(super) objects_inherit: bool,
 }
 
@@ -59,7 +59,7 @@ impl Policy {
         Self { switches, ..Self::new(&config(POLICY_CONFIG_MAP), projects) }
     }
 
-    /// Equal for two states of a group whose policies are.
+    /// Returns a cache key that changes whenever an object that the policy is built from changes.
     #[must_use]
     pub fn version(state: &State) -> (usize, StateRevision) {
         let configs = [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].map(|name| state.object(&config_map(name)));
@@ -68,7 +68,7 @@ impl Policy {
         records.fold((0, StateRevision::ZERO), |(count, newest), record| (count + 1, newest.max(record.revision)))
     }
 
-    /// Whether a change of an object may change the policy.
+    /// Returns whether the policy is built from this object, so that a change to it may change the policy.
     #[must_use]
     pub fn is_read_from(key: &ObjectKey) -> bool {
         let is_config = || [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].contains(&key.name.name.as_str());
@@ -76,7 +76,7 @@ impl Policy {
             && (key.kind == Kind::AppProject || key.kind == Kind::ConfigMap && is_config())
     }
 
-    /// Of the ConfigMap `argocd-rbac-cm` and AppProjects.
+    /// Builds the policy from the ConfigMap `argocd-rbac-cm` and the AppProjects.
     #[must_use]
     pub fn new(config: &Value, projects: impl IntoIterator<Item = Value>) -> Self {
         let setting = |key| json::text(config, &["data", key]).trim();
@@ -87,7 +87,7 @@ impl Policy {
             "regex" => MatchMode::Regex,
             "" | "glob" => MatchMode::Glob,
             other => {
-                problems.push(format!("policy.matchMode: {other:?} is neither glob nor regex: glob is used"));
+                problems.push(format!("policy.matchMode: {other:?} must be glob or regex; using glob"));
                 MatchMode::Glob
             }
         };
@@ -100,25 +100,28 @@ impl Policy {
             } else if key.contains("csv")
                 || key.starts_with("policy.") && !["policy.default", "policy.matchMode"].contains(&key.as_str())
             {
-                problems.push(format!("{key}: is not read: the key must be policy.csv, policy.NAME.csv, policy.default or policy.matchMode"));
+                problems.push(format!(
+                    "{key}: is ignored: the key must be policy.csv, policy.NAME.csv, policy.default or \
+                     policy.matchMode"
+                ));
             }
         }
         problems.extend(policy.common.idle_roles(&policy.default_role));
         if !setting("scopes").is_empty() && !yaml::value(setting("scopes")).is_ok_and(|scopes| scopes.is_array()) {
-            problems.push("scopes: write a list, such as [groups, email]".to_owned());
+            problems.push("scopes: must be a list, such as [groups, email]".to_owned());
         }
         policy.problems.extend(problems.into_iter().map(|problem| (config_map(POLICY_CONFIG_MAP), problem)));
         projects.into_iter().for_each(|project| policy.add_project(&project, mode));
         Self { mode, ..policy }
     }
 
-    /// What is wrong, and in which object.
+    /// Returns the warnings about the policy, each with the object that causes it.
     #[must_use]
     pub fn problems(&self) -> &[(ObjectKey, String)] {
         &self.problems
     }
 
-    /// What is wrong with the lines of an object, were it written.
+    /// Returns the RBAC warnings that `object` would cause if it were stored.
     #[must_use]
     pub fn problems_of(&self, key: &ObjectKey, object: &Value) -> Vec<String> {
         let mut read = if *key == config_map(POLICY_CONFIG_MAP) { Self::new(object, []) } else { Self::default() };
@@ -128,13 +131,13 @@ impl Policy {
         read.problems.into_iter().map(|(_, problem)| problem).collect()
     }
 
-    /// Whether Applications of a namespace may belong to a project.
+    /// Returns whether Applications in a namespace may belong to a project.
     pub(super) fn admits(&self, project: &str, namespace: &str) -> bool {
         let admits = |project: &Project| is_app_namespace_permitted(&project.spec, namespace, CONTROL_NAMESPACE);
         namespace == CONTROL_NAMESPACE || self.projects.get(project).is_some_and(admits)
     }
 
-    /// The projects that Applications of a namespace may belong to.
+    /// Returns the projects that Applications in a namespace may belong to.
     pub(super) fn projects_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a str> {
         self.projects.keys().map(String::as_str).filter(move |project| self.admits(project, namespace))
     }
@@ -149,7 +152,7 @@ impl Policy {
                 json::at(role, &[field]).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
             };
             lines.add(&subject, allow(vec![Resource::Projects], Pattern::word("get")));
-            // A group with a comma is written in quotes for Argo CD.
+            // Argo CD requires quotes around a group name that contains a comma.
             texts("groups").for_each(|group| lines.join(group.trim().trim_matches('"'), &subject));
             for (index, line) in texts("policies").enumerate() {
                 if let Some(problem) = lines.read(line, mode, Some(&subject)) {
@@ -170,7 +173,7 @@ fn allow(resources: Vec<Resource>, action: Pattern) -> Rule {
     Rule { resources, action, object: Pattern::anything(), effect: Effect::Allow }
 }
 
-/// They hold in either mode of matching.
+/// Returns the built-in roles `role:readonly` and `role:admin`, which do not depend on `policy.matchMode`.
 fn built_in() -> Lines {
     let hidden = [Resource::Audit, Resource::Exec, Resource::Extensions, Resource::Namespaces];
     let shown = Resource::ALL.into_iter().filter(|resource| !hidden.contains(resource));

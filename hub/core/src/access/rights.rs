@@ -1,7 +1,8 @@
-//! What a policy gives one identity.
+//! Evaluates the RBAC policy for one identity.
 //!
-//! As in Argo CD, the default role, the subject and each group are asked one by one, each with all roles that it has. One of them
-//! must be allowed and not denied: a `deny` wins over what the same one is allowed, not over what another one is.
+//! As in Argo CD, the default role, the subject and each group are evaluated separately, each with its roles. Access is
+//! granted if any of them allows it and does not deny it. A `deny` on one group therefore does not override an `allow`
+//! on another.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,14 +21,15 @@ use super::{
     sieve::Sieve,
 };
 
-/// Roles of roles that are followed, as by casbin.
+/// The maximum depth of role inheritance, as in Casbin.
 const CHAIN_MAX: usize = 10;
 
 #[derive(Debug)]
 pub struct Rights {
     policy: Arc<Policy>,
     given: Given,
-    /// For lists: the rules that decide who gets the Applications of each project, by the [`fingerprint`] of its name.
+    /// A cache for list requests: each project's `applications, get` rules, sorted by the [`fingerprint`] of the
+    /// project's name.
     lists: OnceLock<Vec<(u64, Box<str>, Sieve)>>,
 }
 
@@ -36,13 +38,13 @@ struct Given {
     is_admin: bool,
     by_default: Grant,
     common: Vec<Grant>,
-    /// Instead of `common`, where the roles of a project add something.
+    /// The grants that replace `common` in projects where the identity has a project role.
     in_projects: BTreeMap<String, Vec<Grant>>,
-    /// The token of a project's role does nothing in other projects.
+    /// The project of a project role's token, which has no rights of its own in other projects.
     confined_to: Option<String>,
 }
 
-/// The rules of one subject or group, and of its roles.
+/// The rules of one subject or group, including those of its roles.
 #[derive(Debug, Default, PartialEq)]
 struct Grant(Vec<Arc<Rule>>);
 
@@ -54,7 +56,7 @@ impl Rights {
         Self { policy, given, lists: OnceLock::new() }
     }
 
-    /// For what the hub does itself, and has decided before.
+    /// Returns unrestricted rights, for the hub's own actions that were authorized earlier.
     #[must_use]
     pub fn unlimited() -> Self {
         Self::new(Arc::default(), &Identity::account(ADMIN_ACCOUNT))
@@ -65,13 +67,13 @@ impl Rights {
         &self.policy
     }
 
-    /// Those of the account `admin`: nothing has to be looked at.
+    /// Returns whether these are the rights of the `admin` account, which need no checks.
     #[must_use]
     pub const fn are_unlimited(&self) -> bool {
         self.given.is_admin
     }
 
-    /// Whether no line speaks of the identity.
+    /// Returns whether no policy rule applies to the identity.
     #[must_use]
     pub fn are_none(&self) -> bool {
         !self.given.is_admin
@@ -80,7 +82,7 @@ impl Rights {
             && self.given.in_projects.is_empty()
     }
 
-    /// Whether both are made of the same lines.
+    /// Returns whether both have the same rules.
     #[must_use]
     pub fn are_same(&self, other: &Self) -> bool {
         self.given == other.given
@@ -91,7 +93,8 @@ impl Rights {
         self.given.is_admin || self.grants(need.resource.project_of(&need.object)).any(|grant| grant.allows(need))
     }
 
-    /// What somebody wants to know who asks: a rollback may come with `sync`, and what is asked of an Application takes `get`.
+    /// Answers a `can-i` query. Unlike [`Self::allow`], it considers that `sync` can imply `rollback`, and that most
+    /// actions on an Application also need `get`.
     #[must_use]
     pub fn suffice(&self, need: &Need) -> bool {
         let to = |action: &str| self.allow(&Need::new(Resource::Applications, action, need.object.as_str()));
@@ -126,14 +129,14 @@ impl Rights {
             }
     }
 
-    /// What is lacking, as a line of a policy would say it; `None` where nothing is.
+    /// Describes the missing permission in policy syntax, or returns `None` if the permission is granted.
     #[must_use]
     pub fn lack(&self, permission: &Permission) -> Option<String> {
         if self.have(permission) {
             return None;
         }
         Some(match permission {
-            Permission::Need(need) if *need == Need::everything() => "that is for administrators".to_owned(),
+            Permission::Need(need) if *need == Need::everything() => "administrator access is required".to_owned(),
             Permission::Need(need) | Permission::NotDenied(need) => need.to_string(),
             Permission::Somewhere(resource, action, _) => format!("{}, {action}", resource.name()),
             Permission::Everywhere(resource, action) => format!("{}, {action}, *", resource.name()),
@@ -145,7 +148,8 @@ impl Rights {
         })
     }
 
-    /// `applications, get`, for each of a long list.
+    /// Returns whether the identity has `applications, get` for an Application. It is optimized for filtering long
+    /// lists.
     #[must_use]
     pub fn show_application(&self, project: &str, name: &NamespacedName) -> bool {
         if self.given.is_admin {
@@ -174,7 +178,7 @@ impl Rights {
     fn somewhere(&self, resource: Resource, action: &str, namespace: Option<&str>) -> bool {
         if let Some(namespace) = namespace {
             let start = NamespacedName::new(namespace, "");
-            // The project without a name stands for those that do not exist yet.
+            // The empty name represents projects that do not exist yet.
             let mut projects = self.policy.projects_in(namespace).chain([""]);
             return projects.any(|project| {
                 self.extent(Some(project), resource, action, &qualified(project, &start)) != Extent::None
@@ -191,7 +195,7 @@ impl Rights {
                 && self.in_roles(resource, action).all(|extent| extent == Extent::All)
     }
 
-    /// How far an action goes in each project where the identity has a role.
+    /// Returns, for each project in which the identity has a role, on how many of its objects the action is allowed.
     fn in_roles(&self, resource: Resource, action: &str) -> impl Iterator<Item = Extent> {
         self.given.in_projects.keys().map(move |project| {
             if resource == Resource::Projects {
@@ -222,14 +226,14 @@ impl Rights {
 
 impl Given {
     fn new(policy: &Policy, who: &Identity) -> Self {
-        // Providers and certificate authorities choose names freely: nobody has a role by being called like it.
+        // SSO providers and CAs choose names freely, so a name that looks like a role must not grant that role.
         let is_role = |name: &str| name.starts_with("role:") || name.starts_with("proj:");
         let is_ours = matches!(who.origin, Origin::Account | Origin::ProjectRole);
         let subject = Some(who.subject.as_str()).filter(|subject| is_ours || !is_role(subject));
         let groups = || who.groups.iter().map(String::as_str).filter(|group| !is_role(group));
         let default_role = policy.default_role.as_str();
         let grants = |lines: &[&Lines], more: Option<&str>| -> Vec<Grant> {
-            // Argo CD asks only for groups that a `g` line names.
+            // Argo CD considers only groups that appear in a `g` line.
             let groups = groups().filter(|group| lines.iter().any(|lines| lines.roles.contains_key(*group)));
             let grants = subject.into_iter().chain(groups).map(|name| Grant::of(name, lines));
             grants.chain(more.map(|name| Grant::of(name, lines))).filter(|grant| !grant.0.is_empty()).collect()
@@ -280,7 +284,7 @@ impl Grant {
         self.says(Effect::Allow, need) && !self.says(Effect::Deny, need)
     }
 
-    /// On which of the objects whose names begin so it allows an action.
+    /// Returns whether the action is allowed on all, some or none of the objects whose names start with `prefix`.
     fn extent(&self, resource: Resource, action: &str, prefix: &str) -> Extent {
         let covers = |rule: &Arc<Rule>| {
             if resource.is_always_in_project() && rule.object.covers_paths() {
@@ -300,12 +304,13 @@ impl Grant {
     }
 }
 
-/// Numbers are searched faster than names that begin alike. Two names may have the same.
+/// Returns a cheap hash of a project name, which is faster to search than names with common prefixes. Collisions are
+/// possible.
 fn fingerprint(project: &str) -> u64 {
     project.bytes().fold(0, |sum: u64, byte| sum.rotate_left(7) ^ u64::from(byte))
 }
 
-/// A name, its roles, and theirs. The empty name is nobody's.
+/// Returns `name` with all its direct and inherited roles. An empty name yields nothing.
 fn with_roles<'a>(name: &'a str, lines: &[&'a Lines]) -> BTreeSet<&'a str> {
     let mut newest: Vec<&str> = Some(name).filter(|name| !name.is_empty()).into_iter().collect();
     let mut all: BTreeSet<&str> = newest.iter().copied().collect();

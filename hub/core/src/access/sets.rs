@@ -1,5 +1,5 @@
-//! What the author of an ApplicationSet needs. Generators read with the hub's rights, and templates print what they have read: a set may
-//! name only what its author could read without it.
+//! The permissions for writing an ApplicationSet. Generators read with the hub's access and templates can reveal the
+//! result, so an ApplicationSet may refer only to data that its author could read directly.
 
 use serde_json::{Value, json};
 use windlass_generate::ClusterView;
@@ -19,16 +19,18 @@ use crate::{
     projects::{self, ResolvedDestination, normalize_url},
 };
 
-/// Asks for a fresh run of the generators of a set; removed once done. Argo CD's webhook server sets it.
+/// The annotation that requests a new run of an ApplicationSet's generators, as Argo CD's webhook server sets it. The
+/// hub removes it afterwards.
 pub const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/application-set-refresh";
-/// With `true`, the generators of a set see only clusters that its project may deploy to.
+/// The path of the annotation that limits an ApplicationSet's generators to the clusters that its project may deploy
+/// to.
 pub const OWN_CLUSTERS: [&str; 3] = ["metadata", "annotations", "windlass.io/project-clusters-only"];
-/// With `true`, they have only the credentials that its project has.
+/// The path of the annotation that limits an ApplicationSet's generators to its project's repository credentials.
 pub const OWN_REPOSITORIES: [&str; 3] = ["metadata", "annotations", "windlass.io/project-repositories-only"];
-/// What confines the set of a tenant.
+/// The paths of the annotations that restrict a tenant's ApplicationSet.
 pub const MARKS: [[&str; 3]; 2] = [OWN_CLUSTERS, OWN_REPOSITORIES];
 
-/// The projects that the templates of a set name.
+/// Returns the projects in an ApplicationSet's template and in the templates of its generators.
 #[must_use]
 pub fn projects(set: &Value) -> Vec<String> {
     let named = |owner| json::text(owner, &["template", "spec", "project"]);
@@ -41,19 +43,19 @@ pub fn projects(set: &Value) -> Vec<String> {
     all
 }
 
-/// Whether it has a generator of this kind, however deep.
+/// Returns whether an ApplicationSet has a generator of this kind, at any nesting depth.
 #[must_use]
 pub fn has_generator(set: &Value, kind: &str) -> bool {
     generators(set).iter().any(|(known, _)| *known == kind)
 }
 
-/// Which of [`MARKS`] it has.
+/// Returns whether each annotation in [`MARKS`] is set to `true`.
 #[must_use]
 pub fn marks(set: &Value) -> [bool; 2] {
     MARKS.map(|mark| json::text(set, &mark) == "true")
 }
 
-/// The clusters that a set with [`OWN_CLUSTERS`] sees; `None` for one that sees all.
+/// Returns the clusters that an ApplicationSet with [`OWN_CLUSTERS`] may see, or `None` if it may see all.
 #[must_use]
 pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<Vec<ClusterView>> {
     if json::text(set, &OWN_CLUSTERS) != "true" {
@@ -72,7 +74,8 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
     Some(all.iter().filter(is_own).cloned().collect())
 }
 
-/// What a change of a set needs that somebody lacks who has nothing but a namespace.
+/// Returns the permission that a tenant with read access to only `namespace` would lack for this change to an
+/// ApplicationSet.
 pub(crate) fn beyond_tenant(
     state: &State,
     namespace: &str,
@@ -92,18 +95,23 @@ impl Guarded<'_> {
         }
         let projects = projects(new);
         if projects.iter().any(|project| is_template(project)) {
-            return Permission::administrators().because("the project is a template, and could come out as any");
+            return Permission::administrators()
+                .because("the project is templated, so it could resolve to any project");
         }
         let each = generators(new).into_iter().map(|(kind, generator)| match kind {
             "list" | "matrix" | "merge" | "selector" => Permission::NONE,
             "clusters" if json::text(new, &OWN_CLUSTERS) == "true" => Permission::NONE,
             "clusters" => Permission::Everywhere(Resource::Clusters, "get").because(
-                "the generator sees all clusters without the annotation windlass.io/project-clusters-only: \"true\"",
+                "the generator can list all clusters unless the annotation windlass.io/project-clusters-only is \
+                 \"true\"",
             ),
             "git" if json::text(new, &OWN_REPOSITORIES) == "true" => Permission::NONE,
-            "git" => Permission::administrators().because("the generator reads any repository without the annotation windlass.io/project-repositories-only: \"true\""),
+            "git" => Permission::administrators().because(
+                "the generator can read any repository unless the annotation \
+                 windlass.io/project-repositories-only is \"true\"",
+            ),
             "scmProvider" | "pullRequest" => self.on_references(&name.namespace, generator),
-            _ => Permission::administrators().because(format!("the generator {kind} reads settings of the hub")),
+            _ => Permission::administrators().because(format!("the {kind} generator reads hub settings")),
         });
         Permission::All(each.collect())
     }
@@ -118,16 +126,17 @@ impl Guarded<'_> {
         })
     }
 
-    /// For the Secrets and ConfigMaps that a generator names: it sends them to a server of its author's choice.
+    /// Returns the permission to read the Secrets and ConfigMaps that a generator refers to, because it sends them to a
+    /// server that its author chooses.
     fn on_references(&self, namespace: &str, generator: &Value) -> Permission {
         let secret = |namespace: &str, name: &str| {
             let key = ObjectKey::new(Kind::Secret, namespace, name);
-            // It may be made later, by anybody.
+            // Another user could create the Secret later.
             let absent = || self.on(Verb::Get, &ObjectKey::new(Kind::Secret, namespace, ""), &Value::Null);
             self.state
                 .object(&key)
                 .map_or_else(absent, |record| self.on_values(&key, record))
-                .concealed(format!("a generator names {key}, whose values its author may not read"))
+                .concealed(format!("a generator refers to {key}, and you may not read its values"))
         };
         let (mut all, mut rest) = (Vec::new(), vec![generator]);
         while let Some(value) = rest.pop() {
@@ -140,7 +149,7 @@ impl Guarded<'_> {
                         all.push(self.on_name(Verb::Get, &ObjectKey::new(Kind::ConfigMap, namespace, name)))
                     }
                     _ if is_template(field) => {
-                        all.push(Permission::administrators().because("the name of a field is a template"))
+                        all.push(Permission::administrators().because("a field name in the generator is templated"))
                     }
                     _ => rest.push(value),
                 }
@@ -150,7 +159,7 @@ impl Guarded<'_> {
     }
 }
 
-/// Every generator with its kind, nested ones included.
+/// Returns every generator of an ApplicationSet with its kind, including nested ones.
 fn generators(set: &Value) -> Vec<(&str, &Value)> {
     let (mut found, mut rest) = (Vec::new(), Vec::from_iter(set.get("spec")));
     while let Some(owner) = rest.pop() {

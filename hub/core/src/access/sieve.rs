@@ -1,5 +1,5 @@
-//! Which Applications of one project somebody gets: what is left of a policy once resource, action and project are known. Long lists ask
-//! for each row, so that most answers need neither a search nor a new text.
+//! A fast filter for the Applications of one project that an identity may list. The rules are narrowed in advance, so
+//! most checks need no search or allocation.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use super::{
     pattern::Extent,
 };
 
-/// The rules of the default role, the subject and each group: one of them has to allow an Application, and not deny it.
+/// The `applications, get` rules of one identity for one project. An Application is visible if the default role, the
+/// subject or a group allows it and does not deny it.
 #[derive(Debug)]
 pub(super) struct Sieve(Vec<Grant>);
 
@@ -21,11 +22,11 @@ struct Grant {
     denies: Vec<Names>,
 }
 
-/// The Applications of the project that one rule is about.
+/// The Applications in the project that one rule matches.
 #[derive(Debug)]
 enum Names {
     All,
-    /// Only what begins so, after the project, is looked at.
+    /// The rule must be evaluated for names that begin with `start` after the project prefix.
     Some {
         start: Box<str>,
         rule: Arc<Rule>,
@@ -33,7 +34,7 @@ enum Names {
 }
 
 impl Sieve {
-    /// `grants` hold only rules about getting Applications.
+    /// Builds the filter for a project. `grants` must contain only `applications, get` rules.
     pub(super) fn new<'a>(project: &str, grants: impl Iterator<Item = impl Iterator<Item = &'a Arc<Rule>>>) -> Self {
         let prefix = format!("{project}/");
         let narrowed = grants.map(|rules| {

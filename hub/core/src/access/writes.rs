@@ -1,4 +1,5 @@
-//! What a write needs, by what it changes: Kubernetes' API has one verb for a refresh, a sync and another destination.
+//! Computes the permission for a write from the fields that it changes. In the Kubernetes API, a refresh, a sync and a
+//! spec change are all updates.
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -43,7 +44,7 @@ impl Guarded<'_> {
         }
     }
 
-    /// For seeing what would become of an object that is not stored: it is read with the credentials of its project.
+    /// Returns the permission to preview an unsaved object, which is rendered with its project's credentials.
     #[must_use]
     pub fn on_preview(&self, key: &ObjectKey, object: &Value) -> Permission {
         let Some(known) = self.state.object(key) else { return self.on_creation(key, object) };
@@ -78,7 +79,7 @@ impl Guarded<'_> {
         }
         if is_update {
             all.push(self.on(Verb::Update, key, old));
-            // Another project, or another URL: to policies that is a new object.
+            // With another project or URL, RBAC treats it as a new object.
             let as_new = self.on(Verb::Create, key, new);
             if as_new != self.on(Verb::Create, key, old) {
                 all.extend([as_new, self.on_place(key, new)]);
@@ -88,13 +89,14 @@ impl Guarded<'_> {
         if all.is_empty() { self.on(Verb::Update, key, old) } else { Permission::All(all) }
     }
 
-    /// For a field that asks for something; `None` for one that is a plain update.
+    /// Returns the permission for a field that has its own rule, such as a sync request, or `None` for an ordinary
+    /// update.
     fn on_field(&self, key: &ObjectKey, change: &FieldChange<'_>, old: &Value, new: &Value) -> Option<Permission> {
         match (key.kind, change.path.as_slice()) {
             (Kind::Application, application_status::path::OPERATION_PHASE) if change.new == "Terminating" => {
                 Some(self.on_operation(key, old, &Value::Null))
             }
-            (_, ["status", ..]) => Some(Permission::administrators().because("the hub writes the status")),
+            (_, ["status", ..]) => Some(Permission::administrators().because("only the hub writes the status")),
             (_, ["metadata", "finalizers"]) => {
                 Some(self.on(Verb::Update, key, old).or(self.on(Verb::Delete, key, old)))
             }
@@ -121,7 +123,8 @@ impl Guarded<'_> {
         }
     }
 
-    /// Nobody puts anything into the namespace of another tenant, not even what would never be deployed.
+    /// Requires administrator access if the object's project does not permit its namespace, even though it would never
+    /// be deployed.
     fn on_place(&self, key: &ObjectKey, new: &Value) -> Permission {
         let projects = match key.kind {
             Kind::Application => vec![application::project(new).to_owned()],
@@ -130,11 +133,12 @@ impl Guarded<'_> {
         };
         let namespace = &key.name.namespace;
         let strangers = projects.into_iter().filter(|project| !self.policy.admits(project, namespace));
-        let why = |project| format!("the sourceNamespaces of project {project} do not list {namespace}");
+        let why = |project| format!("the sourceNamespaces of project {project} do not include {namespace}");
         Permission::All(strangers.map(|project| Permission::administrators().because(why(project))).collect())
     }
 
-    /// Destinations ignore a slash at the end: with two clusters at one URL, neither gets anything.
+    /// Requires administrator access to use another cluster's URL, ignoring trailing slashes. A duplicate URL would
+    /// break deployments to both.
     fn on_taken(&self, cluster: &str, server: &str) -> Permission {
         let url = server.trim_end_matches('/');
         let is_taken = self.state.objects(Kind::Cluster, None).any(|(key, record)| {
@@ -143,13 +147,13 @@ impl Guarded<'_> {
                 && servers(&record.value()).any(|known| known.trim_end_matches('/') == url)
         });
         if is_taken {
-            Permission::administrators().because(format!("{url} is that of another cluster"))
+            Permission::administrators().because(format!("another cluster already has the URL {url}"))
         } else {
             Permission::NONE
         }
     }
 
-    /// For what an object newly names beyond itself.
+    /// Returns the extra permissions for a write's new references, such as owners, generators and cluster URLs.
     fn on_reach(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
         let owners =
             |object| items(json::at(object, &["metadata", "ownerReferences"])).map(|owner| json::text(owner, &["uid"]));
@@ -162,15 +166,20 @@ impl Guarded<'_> {
         let mut all: Vec<_> = named
             .map(|(key, record)| {
                 self.on_record(Verb::Update, key, record)
-                    .concealed("metadata.ownerReferences: the owner is somebody else's")
+                    .concealed("metadata.ownerReferences: you may not update the owner")
             })
             .collect();
         if !added.is_empty() && !old.is_null() {
-            all.push(self.on(Verb::Delete, key, old).because("metadata.ownerReferences: it goes with its owner"));
+            all.push(
+                self.on(Verb::Delete, key, old)
+                    .because("metadata.ownerReferences: deleting the owner would delete this object"),
+            );
         }
         for annotation in [CHILD_PROJECTS, HUB_OBJECTS, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION] {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
-                all.push(Permission::administrators().because(format!("the annotation {annotation}")));
+                all.push(
+                    Permission::administrators().because(format!("the write changes the annotation {annotation}")),
+                );
             }
         }
         all.push(match key.kind {
@@ -193,11 +202,12 @@ impl Guarded<'_> {
                 let text = |key| json::text(new, &["stringData", key]).trim();
                 let named = ObjectKey::new(Kind::Cluster, "", text("name"));
                 let named = self.state.object(&named).map(|record| {
-                    self.on_record(Verb::Update, &named, record).concealed("the name is that of another cluster")
+                    self.on_record(Verb::Update, &named, record).concealed("another cluster already has this name")
                 });
                 let taken = named.into_iter().chain([self.on_taken(text("name"), text("server"))]);
                 let is_alias = normalize(text("name")).replace('.', "-") != text("name");
-                let alias = is_alias.then(|| Permission::administrators().because("the name is not that of an object"));
+                let alias = is_alias
+                    .then(|| Permission::administrators().because("the cluster name is not a valid object name"));
                 Permission::All(
                     ["name", "server"].map(text).map(on_claim).into_iter().chain(alias).chain(taken).collect(),
                 )
@@ -208,7 +218,7 @@ impl Guarded<'_> {
     }
 }
 
-/// Who may change a project chooses what it deploys, and where; not how far it reaches into the hub.
+/// Requires administrator access if a project gains source namespaces or its access to `in-cluster` changes.
 fn on_widening(name: &str, old: &Value, new: &Value) -> Permission {
     let [old, new] = [old, new].map(|project| {
         let spec = project.get("spec").and_then(|spec| AppProjectSpec::deserialize(spec).ok()).unwrap_or_default();
@@ -218,17 +228,17 @@ fn on_widening(name: &str, old: &Value, new: &Value) -> Permission {
         (spec.source_namespaces, is_open.then_some((at_hub, kinds)))
     });
     if new.0.iter().any(|namespace| !old.0.contains(namespace)) {
-        Permission::administrators().because("spec.sourceNamespaces gives out namespaces of the hub")
+        Permission::administrators().because("spec.sourceNamespaces grants access to namespaces of the hub")
     } else if new.1.is_some() && new.1 != old.1 {
         Permission::administrators().because(
-            "the destination in-cluster is the hub itself: leave it out, or exclude it with name: '!in-cluster'",
+            "the destination in-cluster includes the hub's own API: remove it, or exclude it with name: '!in-cluster'",
         )
     } else {
         Permission::NONE
     }
 }
 
-/// Some names and URLs stand for other clusters, or for the hub's own API.
+/// Requires administrator access for reserved cluster names and URLs, which refer to `in-cluster` or to other clusters.
 fn on_claim(claimed: &str) -> Permission {
     let is_reserved = [IN_CLUSTER_NAME, IN_CLUSTER_SERVER].contains(&claimed.trim_end_matches('/'))
         || claimed.starts_with(OWN_SCHEME);

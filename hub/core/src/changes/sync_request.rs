@@ -12,8 +12,8 @@ pub(crate) fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
         .filter(|value| !value.is_null() && **value != "" && value.as_array().is_none_or(|list| !list.is_empty()))
 }
 
-/// Whether it deploys exactly what the history says was deployed before, and in no other way than the Application does: with force,
-/// or options of its own, it could delete anything.
+/// Returns whether a sync request is a plain rollback to an entry in the Application's history. A sync with force,
+/// selected resources or extra options is not, because it could delete arbitrary resources.
 pub(crate) fn is_rollback(application: &Value, sync: &Value) -> bool {
     let is_it = |entry: &Value| {
         ["revision", "revisions"].into_iter().all(|field| given(sync, field) == given(entry, field))
@@ -35,7 +35,7 @@ fn is_forced(sync: &Value) -> bool {
         .any(|way| json::at(sync, &["syncStrategy", way, "force"]).is_some_and(|it| *it != false))
 }
 
-/// Whether it names a revision that is neither the target nor the commit that the target is at.
+/// Returns whether a sync request names a revision other than `targetRevision` or the commit that it resolves to.
 pub(crate) fn names_revision(application: &Value, sync: &Value) -> bool {
     let is_other = |asked: &Value, source: &str, known: Option<&Value>| {
         let target = application.pointer(source).and_then(|source| given(source, "targetRevision")?.as_str());

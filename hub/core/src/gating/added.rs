@@ -1,11 +1,13 @@
-//! A policy that is named below another one: it adds gates to the steps of that, and takes none away.
+//! Combines nested policies. A policy on an Application or ApplicationSet adds gates to the steps of the outer policy
+//! and never removes any.
 
 use std::collections::BTreeSet;
 
 use super::{Member, Policy, StepRules};
 
 impl Policy {
-    /// Gives each step the gates that this policy has for those of its members that name it; `named` are their numbers.
+    /// Adds this policy's gates to each step in `cohorts` that contains an Application that refers to it. `named` are
+    /// the indices of those Applications in `members`.
     pub(crate) fn add_to(&self, cohorts: &mut [(StepRules, Vec<usize>)], members: &[Member<'_>], named: &[usize]) {
         let own: Vec<Member<'_>> = named.iter().filter_map(|index| members.get(*index).copied()).collect();
         for (gates, taken) in self.cohorts(&own, |_| true) {
@@ -18,7 +20,7 @@ impl Policy {
 
 impl StepRules {
     fn add(&mut self, other: &Self) {
-        // A step has one window: between two, a person decides.
+        // A step can have only one window, so two different windows require an approval instead.
         let has_two = self.window.is_some() && other.window.is_some() && self.window != other.window;
         self.approval |= other.approval || has_two;
         self.window = self.window.take().or_else(|| other.window.clone());
@@ -27,7 +29,7 @@ impl StepRules {
         self.skips_unreachable &= other.skips_unreachable;
         for check in &other.checks {
             let mut check = check.clone();
-            // Answers are told apart by names.
+            // Check results are identified by name, so names must be unique.
             while self.checks.iter().any(|known| known.question.name == check.question.name && *known != check) {
                 check.question.name.push('+');
             }

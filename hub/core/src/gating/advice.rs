@@ -1,4 +1,4 @@
-//! What a policy says that is taken as it is, and does something else than it seems to.
+//! Warnings about RolloutPolicy settings that are valid but probably do not have the intended effect.
 
 use std::collections::BTreeMap;
 
@@ -8,40 +8,40 @@ use windlass_protocol::{checks::CHECK_INTERVAL, resource::FieldError};
 use super::{Policy, Step, window};
 use crate::{brake::Budget, explain};
 
-/// An endpoint that is restarted misses as many answers.
+/// The number of check results that are typically missed while a metrics endpoint restarts.
 const MISSED: u64 = 3;
 
-/// One thing that its author should know, at the field that says it.
+/// A warning about one field of a valid RolloutPolicy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advice {
     pub topic: Topic,
     pub at: FieldError,
 }
 
-/// What it is about.
+/// The category of a warning about a RolloutPolicy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
-    /// Two steps have one name.
+    /// Two steps have the same name.
     SameName,
-    /// A step gets no members.
+    /// A step can never have members.
     EmptyStep,
     /// A step soaks for longer than its window is open.
     ShortWindow,
-    /// A few answers of checks that do not come stop the rollout.
+    /// The deadline is so short that a few missed check results pause the rollout.
     ShortDeadline,
-    /// The last step leaves a few, or only seems to.
+    /// The `take` of the last step is redundant, or leaves a few members for an extra step.
     LastTake,
 }
 
 impl Policy {
-    /// What to know of `spec`; nothing as long as it has [`Self::problems`].
+    /// Returns the warnings about a policy's `spec`. There are none while it has errors ([`Self::problems`]).
     #[must_use]
     pub fn advice(spec: &Value) -> Vec<Advice> {
         let Ok(policy) = Self::read(spec) else { return Vec::new() };
         let (mut found, mut names) = (Vec::new(), BTreeMap::new());
         let mut add = |topic: Topic, path: String, message: Option<String>| {
             let advice = message.map(|message| Advice { topic, at: FieldError::new(path, message) });
-            // What stands beside the steps is said once for all of them.
+            // Report a setting that all steps inherit only once.
             if let Some(advice) = advice.filter(|advice| !found.contains(advice)) {
                 found.push(advice);
             }
@@ -51,7 +51,7 @@ impl Policy {
             let earlier = policy.steps.get(..index).unwrap_or_default();
             let empty = step.why_empty(earlier);
             if index == written && empty.is_some() {
-                // Nobody is left for it, as it should be.
+                // The implicit final step is expected to be empty.
                 break;
             }
             let name = step.rules.name.as_str();
@@ -73,28 +73,28 @@ impl Policy {
     }
 }
 
-/// Where a field of a step is written: in the step, or beside all of them.
+/// Returns the path at which a step's field is set: in the step itself, or as a default in `spec`.
 fn source(spec: &Value, index: usize, field: &str) -> String {
     let own = spec.get("steps").and_then(|steps| steps.get(index)?.get(field)).is_some_and(|value| !value.is_null());
     if own { format!("spec.steps[{index}].{field}") } else { format!("spec.{field}") }
 }
 
 fn same_name(name: &str, first: usize, index: usize, written: usize) -> String {
-    let other = if index < written { format!("step {}", index + 1) } else { "what no step takes".to_owned() };
-    format!("{name:?} is the name of step {} and of {other}: nobody can tell them apart in messages", first + 1)
+    let other = if index < written { format!("step {}", index + 1) } else { "the implicit final step".to_owned() };
+    format!("{name:?} is the name of both step {} and {other}, so messages cannot distinguish them", first + 1)
 }
 
 impl Step {
-    /// Why it never has members after these steps, if that is so.
+    /// Returns the reason why this step can never have members after the `earlier` steps, if that is the case.
     pub(super) fn why_empty(&self, earlier: &[Self]) -> Option<String> {
         if self.take.is_some_and(|share| share.of(u64::MAX) == 0) {
-            return Some("takes nobody, and so is left out".to_owned());
+            return Some("takes no Applications, so the step is skipped".to_owned());
         }
         let before = earlier.iter().find(|earlier| earlier.leaves_nothing_for(self))?;
-        Some(format!("is always empty: step {:?} takes everybody before", before.rules.name))
+        Some(format!("is always empty, because the earlier step {:?} takes all of its Applications", before.rules.name))
     }
 
-    /// Whether it takes everybody that a later step could take.
+    /// Returns whether this step takes every Application that `later` could select.
     fn leaves_nothing_for(&self, later: &Self) -> bool {
         let takes_all = self.take.is_none_or(|share| share == Budget::Percent(100));
         takes_all
@@ -102,38 +102,41 @@ impl Step {
             && (self.applications.is_none() || self.applications == later.applications)
     }
 
-    /// Whether labels decide who is in it.
+    /// Returns whether the step has a cluster or Application selector.
     pub(super) const fn selects(&self) -> bool {
         self.clusters.is_some() || self.applications.is_some()
     }
 }
 
-/// A window holds the start of a step only.
+/// Returns a warning if the soak outlasts the step's window, which restricts only the start of the step.
 fn short_window(step: &Step) -> Option<String> {
     let (soak, open) = (step.rules.soak, window::duration(step.rules.window.as_ref()?)?);
     (soak > open).then(|| {
         let [open, soak] = [open, soak].map(explain::duration);
-        format!("is open for {open}, but the step soaks for {soak}: it goes on, and may go back, after its window has closed")
+        format!(
+            "is open for {open}, but the step soaks for {soak}: the step continues, and may roll back, after the \
+             window has closed"
+        )
     })
 }
 
-/// A check without an answer stops the rollout at the deadline.
+/// Returns a warning if a few missed check results would exceed the step's deadline.
 fn short_deadline(step: &Step) -> Option<String> {
     let deadline = step.rules.deadline;
     (!step.rules.checks.is_empty() && deadline.0 <= CHECK_INTERVAL.0.saturating_mul(MISSED)).then(|| {
         let [deadline, interval] = [deadline, CHECK_INTERVAL].map(explain::duration);
         format!(
-            "{deadline} is short for checks, which are asked every {interval}: where a few answers do not come, the rollout stops \
-             and asks a person"
+            "{deadline} is short for checks, which run every {interval}: a few missed results pause the rollout \
+             until a user intervenes"
         )
     })
 }
 
-/// What stands last is mostly meant to take all that is left.
+/// Returns a warning about a percentage in the last step, which is usually meant to take all remaining Applications.
 fn last_take(step: &Step, earlier: &[Step]) -> Option<String> {
     let Some(Budget::Percent(share)) = step.take else { return None };
     if share == 100 {
-        return Some("takes all that is left, as it does without `take`".to_owned());
+        return Some("is redundant: the step takes all remaining Applications without `take` too".to_owned());
     }
     if step.selects() || earlier.iter().any(Step::selects) {
         return None;
@@ -141,11 +144,13 @@ fn last_take(step: &Step, earlier: &[Step]) -> Option<String> {
     let taken = earlier.iter().map(|step| if let Some(Budget::Percent(share)) = step.take { share } else { 0 });
     let left = 100_u64.saturating_sub(taken.sum());
     match left.saturating_sub(share) {
-        0 => {
-            Some("is all that is left, but shares are rounded down: who remains follows as the step `rest`".to_owned())
-        }
+        0 => Some(
+            "may not take all remaining Applications, because percentages are rounded down: any that are left \
+                 form an extra step `rest`"
+                .to_owned(),
+        ),
         rest if rest < share => Some(format!(
-            "leaves {rest} % of the fleet, which follow as the step `rest`; without `take`, it takes them, too"
+            "leaves {rest} % of the Applications for an extra step `rest`; remove `take` to include them in this step"
         )),
         _ => None,
     }

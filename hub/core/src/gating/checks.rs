@@ -1,4 +1,4 @@
-//! Checks of a step: how people write them, and what an answer means.
+//! Parses the metric and HTTP checks of a rollout step, and evaluates their results.
 
 use std::collections::BTreeSet;
 
@@ -11,36 +11,36 @@ use windlass_protocol::{
 
 use super::promql;
 
-/// Checks of one step: each agent of it asks all of them every 15 s.
+/// The maximum number of checks per step. Each agent in the step runs all of them every 15 seconds.
 const CHECKS_MAX: usize = 10;
-/// Of a name, as long as that of a port or a container.
+/// The maximum length of a check or endpoint name.
 const NAME_MAX: usize = 63;
-/// Characters of a query or path: agents hold those of all their Applications in memory.
+/// The maximum length of a query or path. Agents keep these in memory for all their Applications.
 const TEXT_MAX: usize = 2_048;
 
-/// One check, frozen with its step.
+/// One check of a rollout step, copied from the policy when the Rollout is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckRules {
     pub question: Question,
-    /// As written; no value may be below.
+    /// The inclusive lower limit for the query's values, as written in the policy.
     pub min: Option<String>,
-    /// As written; no value may be above.
+    /// The inclusive upper limit for the query's values, as written in the policy.
     pub max: Option<String>,
-    /// A query without a value is as good as one within the limits.
+    /// Whether the check passes if the query returns no data.
     pub passes_without_data: bool,
 }
 
-/// What an answer says of a check.
+/// The outcome of evaluating one check result against its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     Within,
     Outside,
-    /// Nobody knows.
+    /// The result is inconclusive: the request failed or returned no usable value.
     Open,
 }
 
 impl CheckRules {
-    /// Reads the checks of a step; what makes no sense is noted.
+    /// Parses the checks of a step and appends validation errors to `problems`.
     pub(super) fn read(path: &str, checks: &[PolicyCheck], problems: &mut Vec<FieldError>) -> Vec<Self> {
         let path = format!("{path}.checks");
         if checks.len() > CHECKS_MAX {
@@ -108,7 +108,7 @@ impl CheckRules {
         Self { question, min: least, max: most, passes_without_data: *no_data == Some(NoData::Pass) }
     }
 
-    /// What an answer says.
+    /// Evaluates an agent's result against the check's limits.
     #[must_use]
     pub fn judge(&self, answer: &CheckAnswer) -> Verdict {
         match answer {
@@ -127,7 +127,7 @@ impl CheckRules {
         }
     }
 
-    /// For people: what has to hold.
+    /// Describes the passing range for messages, such as `at most 0.01`.
     #[must_use]
     pub fn limits(&self) -> String {
         match (&self.min, &self.max) {
@@ -139,7 +139,7 @@ impl CheckRules {
     }
 }
 
-/// A limit, as a number or its text.
+/// Parses a `min` or `max` limit, which may be written as a number or a string.
 fn bound(path: &str, field: &str, value: &Value, problems: &mut Vec<FieldError>) -> Option<String> {
     let text = match value {
         Value::Null => return None,
@@ -154,7 +154,7 @@ fn bound(path: &str, field: &str, value: &Value, problems: &mut Vec<FieldError>)
     Some(text)
 }
 
-/// Infinity is one, as in a quotient without a denominator; what is no number is none.
+/// Parses a number. Infinity, which a division by zero produces, is accepted; NaN is not.
 fn number(text: Option<&String>) -> Option<f64> {
     text?.parse().ok().filter(|number: &f64| !number.is_nan())
 }
@@ -173,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn values_are_held_against_limits() {
+    fn values_are_compared_with_limits() {
         let judge = |check: Value, lowest: &str, highest: &str| {
             let answer = CheckAnswer::Values { lowest: lowest.to_owned(), highest: highest.to_owned() };
             read(json!([check])).unwrap()[0].judge(&answer)
         };
         let errors = json!({"name": "errors", "query": "errors", "max": 0.01});
         assert_eq!(judge(errors.clone(), "0", "0.01"), Verdict::Within);
-        assert_eq!(judge(errors.clone(), "0", "0.0101"), Verdict::Outside, "the worst of several counts");
+        assert_eq!(judge(errors.clone(), "0", "0.0101"), Verdict::Outside, "the worst of several values decides");
         assert_eq!(judge(errors.clone(), "0", "+Inf"), Verdict::Outside);
         assert_eq!(judge(errors, "NaN", "NaN"), Verdict::Open);
         let both = json!({"name": "load", "query": "load", "min": "1", "max": 4});
@@ -196,11 +196,15 @@ mod tests {
             (waits[0].judge(&CheckAnswer::NoData), passes[0].judge(&CheckAnswer::NoData)),
             (Verdict::Open, Verdict::Within)
         );
-        assert_eq!(passes[0].judge(&CheckAnswer::unanswered("refused")), Verdict::Open, "silence is not no data");
+        assert_eq!(
+            passes[0].judge(&CheckAnswer::unanswered("refused")),
+            Verdict::Open,
+            "a failed request is not the same as no data"
+        );
     }
 
     #[test]
-    fn a_path_has_to_answer_2xx() {
+    fn an_http_check_needs_a_2xx_status() {
         let check = &read(json!([{"name": "smoke", "endpoint": "shop", "path": "/healthz?full=1"}])).unwrap()[0];
         assert_eq!(
             [204, 302, 503].map(|status| check.judge(&CheckAnswer::Status(status))),
@@ -209,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_named() {
+    fn invalid_checks_name_the_field() {
         let check = |checks: Value, field: &str| {
             let error = read(checks).unwrap_err();
             assert_eq!(error.path, format!("spec.checks{field}"), "{error}");

@@ -1,4 +1,4 @@
-//! Whose changes follow a policy or the steps of their ApplicationSet, and which.
+//! Determines which RolloutPolicy or RollingSync steps apply to an Application's changes.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,13 @@ use windlass_protocol::{
 use super::{Policy, Rolling, rolling::STEPS};
 use crate::state::{ObjectKey, ObjectRecord, Origin, Owner, State, Wait, is_shared};
 
-/// Whose changes follow something, read once for many of them.
+/// An index of the policies that ApplicationSets and projects refer to. Build it once and reuse it for many
+/// Applications.
 #[derive(Clone, Debug, Default)]
 pub struct Governed {
-    /// ApplicationSets by uid.
+    /// The ApplicationSets, keyed by UID.
     sets: BTreeMap<String, Set>,
-    /// Projects that name a policy.
+    /// The RolloutPolicy of each project that refers to one.
     projects: BTreeMap<String, NamespacedName>,
 }
 
@@ -25,7 +26,7 @@ pub struct Governed {
 struct Set {
     key: ObjectKey,
     policy: Option<NamespacedName>,
-    /// It says the order of changes itself.
+    /// Whether the ApplicationSet uses RollingSync.
     is_rolling: bool,
 }
 
@@ -45,8 +46,11 @@ impl Governed {
         Self { sets: sets.collect(), projects }
     }
 
-    /// Whose Rollouts release an Application on a cluster, and the policy that they follow, if there is one beside the steps of its set.
-    /// A project's holds for all in it: those that people write are released together.
+    /// Returns the owner whose Rollouts deploy an Application, and the RolloutPolicy that they follow, if any. Returns
+    /// `None` if neither a policy nor RollingSync applies.
+    ///
+    /// A project's policy applies to all its Applications. Those that no ApplicationSet generates are rolled out
+    /// together.
     #[must_use]
     pub fn follows(
         &self,
@@ -67,23 +71,23 @@ impl Governed {
             return Some((owner, Some(policy)));
         }
         let Some(set) = set else { return named_by(key, record).map(|policy| (key.clone().into(), Some(policy))) };
-        // The template of the set may name it.
+        // The ApplicationSet's template may put the annotation on the Application.
         let policy = set.policy.clone().or_else(|| named_by(key, record));
         (policy.is_some() || set.is_rolling).then(|| (set.key.clone().into(), policy))
     }
 
-    /// The policy that an Application follows by now; without one, everything is one step without gates.
+    /// Returns the policy that currently applies to an Application, or a single ungated step if there is none.
     ///
     /// # Errors
-    /// Why nothing can follow it, and what ends that.
+    /// Returns the reason and the fix if the policy is missing or invalid.
     pub fn policy_for(&self, state: &State, application: &NamespacedName) -> Result<Policy, Wait> {
         let Some((owner, policy)) = self.of_application(state, application) else { return Ok(Policy::open()) };
         let policy = policy_of(state, &owner.key, policy.as_ref(), || self.named_in(state, application, &owner))?;
         self.added(state, std::slice::from_ref(application)).map(|_| policy)
     }
 
-    /// The policies that the members of a Rollout, or their set, name beside the one that it follows; each with the numbers of those
-    /// members. One that nobody can follow holds them all.
+    /// Returns the additional policies that `applications` or their ApplicationSet refer to, each with the indices of
+    /// the Applications it applies to. Fails if any of them is missing or invalid.
     pub(crate) fn added(
         &self,
         state: &State,
@@ -112,7 +116,8 @@ impl Governed {
         named.into_iter().map(read).collect()
     }
 
-    /// The object whose annotation names the policy of an Application: its project, its set, or itself.
+    /// Returns the object whose annotation selects an Application's policy: its project, its ApplicationSet or the
+    /// Application itself.
     fn named_in(&self, state: &State, application: &NamespacedName, owner: &Owner) -> ObjectKey {
         let project = state.origin(application).map(|origin| origin.project).unwrap_or_default();
         if self.projects.contains_key(&project) {
@@ -122,7 +127,7 @@ impl Governed {
         }
     }
 
-    /// The same as [`Self::follows`] for an Application as it is assigned.
+    /// Calls [`Self::follows`] for a stored Application and the cluster that it is assigned to.
     #[must_use]
     pub fn of_application(
         &self,
@@ -135,7 +140,7 @@ impl Governed {
     }
 }
 
-/// The policy that an object names; a look at the text spares parsing those that name none.
+/// Returns the RolloutPolicy in an object's annotation. A substring search avoids parsing objects without one.
 fn named_by(key: &ObjectKey, record: &ObjectRecord) -> Option<NamespacedName> {
     if !record.body.contains(ROLLOUT_POLICY_ANNOTATION) {
         return None;
@@ -145,15 +150,16 @@ fn named_by(key: &ObjectKey, record: &ObjectRecord) -> Option<NamespacedName> {
     (!name.is_empty()).then(|| NamespacedName::new(key.name.namespace.as_str(), name))
 }
 
-/// The policy that a set names itself, why nothing can follow it, and what ends that.
+/// Returns the policy that an ApplicationSet refers to, with the problem and its fix, if that policy is missing or
+/// invalid.
 pub(crate) fn obstacle_of_set(state: &State, key: &ObjectKey, set: &ObjectRecord) -> Option<(NamespacedName, Wait)> {
     let policy = named_by(key, set)?;
     let obstacle = policy_of(state, key, Some(&policy), || key.clone()).err()?;
     Some((policy, obstacle))
 }
 
-/// What the changes of an owner follow: the steps of a policy, or those of the set with the gates of the policy. `named_in` is the object
-/// whose annotation names the policy.
+/// Builds an owner's effective policy: the steps of its RolloutPolicy, or its RollingSync steps with that policy's
+/// gates. `named_in` returns the object whose annotation refers to the policy.
 fn policy_of(
     state: &State,
     owner: &ObjectKey,
@@ -176,7 +182,7 @@ fn policy_of(
     let Some(record) = state.object(&key) else {
         let place = named_in();
         if state.object(&place).is_some_and(|record| named_by(&place, record).is_none()) {
-            // It stands in the template.
+            // The annotation is in the ApplicationSet's template.
             return Err(mended_in(missing(name), &place));
         }
         let ObjectKey { kind, name: NamespacedName { namespace, name: object } } = place;
@@ -203,7 +209,7 @@ fn missing(name: &NamespacedName) -> String {
     format!("RolloutPolicy {name} is not there, and the rollout begins once it is")
 }
 
-/// Something that a person has to change in an object.
+/// Returns a blocking reason whose suggested fix is to edit the given object.
 fn mended_in(why: String, ObjectKey { kind, name }: &ObjectKey) -> Wait {
     let NamespacedName { namespace, name } = name;
     Wait::new(why).or(format!("kubectl edit {} {name} -n {namespace}", kind.info().singular), "mends it")

@@ -1,8 +1,9 @@
-//! Who goes first with a commit that still has a part of what others went back from.
+//! Adds a single-member canary step for a revision that still contains part of a rolled-back change.
 
 use super::{Member, Role, StepRules};
 
-/// Has one member prove a change, as a step of its own, before the others of the first step get it.
+/// Splits one Application, preferably a healthy one, out of the first step, so that it verifies the change before the
+/// others get it.
 pub fn lead(cohorts: &mut Vec<(StepRules, Vec<usize>)>, members: &[Member<'_>]) {
     let member = |index: &usize| members.get(*index);
     let changes = |index: &usize| member(index).is_some_and(|member| member.role == Role::Changes);
@@ -11,9 +12,9 @@ pub fn lead(cohorts: &mut Vec<(StepRules, Vec<usize>)>, members: &[Member<'_>]) 
     let changing: Vec<usize> = taken.iter().copied().filter(changes).collect();
     let is_healthy = |index: &&usize| member(index).is_some_and(|member| member.is_healthy);
     let first = changing.iter().find(is_healthy).or_else(|| changing.first()).copied();
-    // Whom only people release is alone anyway.
+    // With `maxUpdate: 0`, users sync the members one by one anyway.
     let Some(first) = first.filter(|_| changing.len() > 1 && rules.max_update != Some(0)) else { return };
-    // Who has to prove what it runs does so before any other.
+    // Members that failed at their current revision also go into the new first step.
     let (lead, rest) = taken.iter().copied().partition(|index| *index == first || !changes(index));
     let own = StepRules {
         name: format!("{}-first", rules.name),
@@ -22,7 +23,7 @@ pub fn lead(cohorts: &mut Vec<(StepRules, Vec<usize>)>, members: &[Member<'_>]) 
         blocked_by: String::new(),
         ..rules.clone()
     };
-    // It is one step to whoever approves it, and to its window.
+    // The approval and the window apply only once, to the new first step.
     (rules.approval, rules.window) = (false, None);
     *taken = rest;
     cohorts.insert(place, (own, lead));
@@ -56,10 +57,14 @@ mod tests {
         assert_eq!(
             steps(json!({"approval": true})),
             [step("all-first", true, &[1, 3]), step("all", false, &[0, 2])],
-            "a healthy one, and who has to prove what it runs"
+            "the first step has one healthy member and the previously failed one"
         );
         let canary = json!({"steps": [{"name": "canary", "take": 2}]});
-        assert_eq!(steps(canary), [step("canary", false, &[1, 3]), step("rest", false, &[0, 2])], "it is alone");
+        assert_eq!(
+            steps(canary),
+            [step("canary", false, &[1, 3]), step("rest", false, &[0, 2])],
+            "the canary step already has only one changing member"
+        );
         let people = json!({"maxUpdate": 0});
         assert_eq!(steps(people), [step("all", false, &[0, 1, 2, 3])]);
     }

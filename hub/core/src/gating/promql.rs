@@ -1,12 +1,12 @@
-//! Mistakes in the query of a check that nobody who answers PromQL would take. Functions and operators are left to whoever answers: their
-//! dialects differ.
+//! Finds basic syntax errors in a check's PromQL query. Functions and operators are not validated, because they differ
+//! between backends.
 
 use std::{iter::Peekable, str::Chars};
 
-/// A template of Helm, ApplicationSets or Grafana: nobody fills one in for a policy.
+/// The start of a Helm, ApplicationSet or Grafana template. Templates are not expanded in a policy.
 const TEMPLATE: &str = "{{";
 
-/// What is plainly wrong with a query, in words.
+/// Returns a description of an obvious syntax error in `query`, if it has one.
 pub(super) fn mistake(query: &str) -> Option<String> {
     if query.contains(TEMPLATE) {
         return Some(format!("nobody fills in the template that begins with {TEMPLATE}"));
@@ -15,7 +15,7 @@ pub(super) fn mistake(query: &str) -> Option<String> {
     while let Some(character) = characters.next() {
         match character {
             '#' => {
-                // A comment goes to the end of its line.
+                // A comment extends to the end of its line.
                 while characters.next_if(|next| *next != '\n').is_some() {}
                 continue;
             }
@@ -49,7 +49,7 @@ pub(super) fn mistake(query: &str) -> Option<String> {
     }
 }
 
-/// Reads on to the end of a text; says whether there is one.
+/// Consumes a quoted string and returns whether its closing quote was found.
 fn ends(characters: &mut Peekable<Chars<'_>>, quote: char) -> bool {
     while let Some(character) = characters.next() {
         match character {
@@ -75,7 +75,7 @@ mod tests {
     use super::mistake;
 
     #[test]
-    fn what_answers_is_taken() {
+    fn valid_queries_are_accepted() {
         for query in [
             "up",
             r#"sum(rate(http_requests_total{code=~"5..",path!="/a)"}[5m])) or vector(0)"#,
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_answer_is_named() {
+    fn syntax_errors_are_described() {
         for (query, expected) in [
             ("sum(rate(errors[5m])", "( is not closed"),
             ("rate(errors[5m)]", ") stands where ] has to close ["),

@@ -1,49 +1,49 @@
-//! How far a commit that fails gets before its Rollout stops, at worst.
+//! Computes the worst-case blast radius of a bad commit under a rollout policy.
 //!
-//! Two commits are told apart. With one, nobody of a step becomes healthy: the step releases what `maxUpdate` allows at once, and one
-//! more for each of `maxFailures`. With the other, everybody reports once that it is healthy, and fails soon after: that gets as far
-//! as the first step that soaks, has checks, or is followed by one that a person starts.
+//! There are two cases. If no member becomes healthy, a step updates `maxUpdate` members plus one for each of
+//! `maxFailures`. If members report healthy once and fail soon after, the commit spreads up to the first step that
+//! soaks, has checks, or is followed by a manually started step.
 
 use std::{fmt, iter::Sum};
 
 use super::{Member, Policy, Step, StepRules};
 use crate::brake::Budget;
 
-/// How many members, as far as the fleet is known.
+/// A number of Applications. If the fleet is unknown, it is a sum of a count and percentages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
     members: u64,
-    /// A share of the fleet.
+    /// A percentage of all Applications in the rollout.
     percent: u64,
-    /// Shares of what labels decide.
+    /// Percentages of groups whose size depends on labels, each with a description of the group.
     others: Vec<(u64, String)>,
 }
 
-/// What one step lets through.
+/// The worst-case blast radius of a bad commit that first fails in one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reach {
-    /// Name of the step.
+    /// The name of the step.
     pub step: String,
     pub members: Extent,
-    /// Who has a commit with which nobody of this step becomes healthy.
+    /// The Applications that get a commit with which no member of this step becomes healthy.
     pub never_healthy: Extent,
-    /// Who has, from this step on, a commit with which everybody is healthy for a moment.
+    /// The Applications, from this step onwards, that get a commit that is healthy at first and fails soon after.
     pub healthy_at_first: Extent,
 }
 
-/// A step with its size.
+/// A step with its size, as input for the blast radius.
 struct Sized {
     name: String,
     members: Extent,
     never_healthy: Extent,
-    /// What fails soon after it was healthy does not get past it.
+    /// Whether a soak or a check stops a commit that fails soon after becoming healthy.
     holds: bool,
-    /// A person starts it.
+    /// Whether a user must start the step.
     is_manual: bool,
 }
 
 impl Policy {
-    /// What each step lets through where nothing is known of the fleet: numbers and shares, as they are written.
+    /// Returns each step's blast radius for an unknown fleet, in the counts and percentages that the policy uses.
     #[must_use]
     pub fn reach(&self) -> Vec<Reach> {
         let steps = self.steps.iter().enumerate();
@@ -60,7 +60,7 @@ impl Policy {
         reach(sized.collect())
     }
 
-    /// The same for these members.
+    /// Returns each step's blast radius as exact counts for these members.
     #[must_use]
     pub fn reach_among(&self, members: &[Member<'_>]) -> Vec<Reach> {
         let sized = self.cohorts(members, |_| true).into_iter().filter(|(_, taken)| !taken.is_empty());
@@ -82,26 +82,26 @@ impl Policy {
         reach(sized.collect())
     }
 
-    /// Whether the labels of Clusters decide who is in which step.
+    /// Returns whether any step selects or groups by Cluster labels.
     #[must_use]
     pub fn reads_clusters(&self) -> bool {
         self.steps.iter().any(|step| step.clusters.is_some() || !step.group_by.is_empty())
     }
 
-    /// Whether those of Applications do.
+    /// Returns whether any step selects by Application labels.
     #[must_use]
     pub fn reads_applications(&self) -> bool {
         self.steps.iter().any(|step| step.applications.is_some())
     }
 }
 
-/// What gets past a step reaches the next one, too.
+/// Computes the blast radius of each step, including the later steps that a commit reaches if it passes this one.
 fn reach(steps: Vec<Sized>) -> Vec<Reach> {
     let (mut found, mut later, mut is_held) = (Vec::new(), Extent::default(), true);
     for step in steps.into_iter().rev() {
         let Sized { name, members, never_healthy, holds, is_manual } = step;
         let next = if holds || is_held { Extent::default() } else { later };
-        // Where a person releases each member, none gets it by itself.
+        // With `maxUpdate: 0`, no member gets the commit automatically.
         let own = if never_healthy == Extent::default() { Extent::default() } else { members.clone() };
         let healthy_at_first: Extent = [own, next].into_iter().sum();
         later = healthy_at_first.clone();
@@ -119,7 +119,7 @@ impl StepRules {
 }
 
 impl Step {
-    /// Who is in it, without knowing anybody.
+    /// Returns the size of this step as far as the policy alone determines it.
     fn extent(&self, earlier: &[Self]) -> Extent {
         let name = &self.rules.name;
         match self.take {
@@ -147,13 +147,13 @@ impl Extent {
         Self { others: vec![(100, whole)], ..Self::default() }
     }
 
-    /// The number of members; `None` where the fleet is not known.
+    /// Returns the exact number of Applications, or `None` if it depends on the size of the fleet.
     #[must_use]
     pub fn number(&self) -> Option<u64> {
         (self.percent == 0 && self.others.is_empty()).then_some(self.members)
     }
 
-    /// Who of a step of this size has a commit when more have failed than may.
+    /// Returns how many members of a step of this size have been updated when `maxFailures` is exceeded.
     fn part(&self, at_once: Budget, rules: &StepRules) -> Self {
         let failures = u64::try_from(rules.max_failures).unwrap_or(u64::MAX);
         match (at_once, self.number()) {

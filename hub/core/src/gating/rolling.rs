@@ -1,4 +1,4 @@
-//! `spec.strategy` of an ApplicationSet: the steps of Argo CD's RollingSync as those of a policy.
+//! Converts Argo CD's RollingSync strategy of an ApplicationSet into a rollout policy.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use crate::{
     state::{ObjectRecord, State},
 };
 
-/// The only type that has steps.
+/// The only `spec.strategy.type` that has steps.
 const ROLLING: &str = "RollingSync";
 pub(super) const STEPS: &str = "spec.strategy.rollingSync.steps";
 
-/// A RollingSync that was read whole.
+/// A parsed and validated RollingSync strategy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rolling {
     steps: Vec<PolicyStep>,
@@ -25,10 +25,10 @@ pub struct Rolling {
 }
 
 impl Rolling {
-    /// That of an ApplicationSet; `None` where all its Applications change at once.
+    /// Returns an ApplicationSet's RollingSync strategy, or `None` if it has none.
     ///
     /// # Errors
-    /// The first field that makes no sense.
+    /// Returns the first invalid field.
     pub fn of(set: &ObjectRecord) -> Result<Option<Self>, FieldError> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
@@ -40,7 +40,7 @@ impl Rolling {
         struct Spec {
             strategy: Value,
         }
-        // A look at the text spares parsing those that have none; thousands of elements beside it are skipped.
+        // Avoid parsing most ApplicationSets. The structs above also skip generators, which can be very large.
         if !set.body.contains(ROLLING) {
             return Ok(None);
         }
@@ -48,16 +48,17 @@ impl Rolling {
         Self::read(&set.spec.strategy)
     }
 
-    /// Whether steps sync the Applications of a set, also where they make no sense; not while older hubs are among the members.
+    /// Returns whether RollingSync controls the syncs of an ApplicationSet's Applications, even if its steps are
+    /// invalid. This is false until every hub supports policies.
     #[must_use]
     pub fn governs(state: &State, set: &ObjectRecord) -> bool {
         state.has(Feature::Policies) && !matches!(Self::of(set), Ok(None))
     }
 
-    /// Reads `spec.strategy`.
+    /// Parses `spec.strategy`, and returns `None` unless it defines a RollingSync.
     ///
     /// # Errors
-    /// The first field that makes no sense.
+    /// Returns the first invalid field.
     pub fn read(strategy: &Value) -> Result<Option<Self>, FieldError> {
         if strategy.get("type").and_then(Value::as_str) != Some(ROLLING) {
             return Ok(None);
@@ -82,7 +83,7 @@ impl Rolling {
         Ok(Some(Self { steps, is_reversed: deletion_order.eq_ignore_ascii_case("Reverse") }))
     }
 
-    /// The number of the step that takes an Application with these labels, from 0: the first that matches.
+    /// Returns the zero-based index of the first step that matches an Application with these labels.
     #[must_use]
     pub fn step(&self, labels: &BTreeMap<String, String>) -> Option<usize> {
         let takes = |step: &PolicyStep| {
@@ -97,16 +98,17 @@ impl Rolling {
         !self.steps.is_empty()
     }
 
-    /// Whether the Applications of the last step go first when the set is deleted.
+    /// Returns whether deleting the ApplicationSet deletes its Applications step by step, last step first.
     #[must_use]
     pub const fn deletes_in_reverse(&self) -> bool {
         self.is_reversed && self.has_steps()
     }
 
-    /// These steps with the gates that `spec` of a RolloutPolicy has for all steps; without one, with those of Argo CD.
+    /// Builds a policy from these steps and the default gates in `gates`, the `spec` of a RolloutPolicy. Without one,
+    /// the steps behave as in Argo CD.
     ///
     /// # Errors
-    /// The first field of `spec` that makes no sense.
+    /// Returns the first invalid field of `gates`.
     pub fn policy(&self, gates: Option<&Value>) -> Result<Policy, FieldError> {
         let mut problems = Vec::new();
         let defaults = gates.map_or_else(Step::plain, |spec| Policy::split(spec, &mut problems).0);
@@ -123,8 +125,8 @@ impl Rolling {
 }
 
 impl Policy {
-    /// With numbers instead of shares in the steps of an ApplicationSet: Argo CD counts all Applications of a step, not only those that
-    /// change. `applications` are the labels of each.
+    /// Converts the `maxUpdate` percentages of RollingSync steps to counts. As in Argo CD, they refer to all
+    /// Applications of a step, not only the changed ones. `applications` yields each Application's labels.
     #[must_use]
     pub fn sized<'a>(mut self, applications: impl Iterator<Item = &'a BTreeMap<String, String>>) -> Self {
         if !self.is_rolling {
@@ -140,7 +142,7 @@ impl Policy {
             let Some(most) = step.max_update.map(|share| share.of(size)) else { continue };
             step.max_update = Some(Budget::Count(most));
             if step.rules.failure == Failure::Wait && most > 0 {
-                // Argo CD would wait for these for ever, without a place for anybody else.
+                // With this many failures, Argo CD would wait forever with no slot left for another Application.
                 step.rules.max_failures = usize::try_from(most - 1).unwrap_or(usize::MAX);
             }
         }

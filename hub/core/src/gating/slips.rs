@@ -1,9 +1,9 @@
-//! What was meant to gate changes, and is written so that it does not.
+//! Detects settings that were meant to gate rollouts but have no effect, such as a misspelt annotation.
 
 use serde_json::Value;
 use windlass_protocol::{json, resource::ROLLOUT_POLICY_ANNOTATION};
 
-/// Those of an Application, an ApplicationSet or a project, one sentence each.
+/// Returns a warning for each ineffective rollout setting of an Application, ApplicationSet or AppProject.
 pub(crate) fn sentences(object: &Value) -> Vec<String> {
     let mut said = Vec::new();
     for metadata in [&["metadata"][..], &["spec", "template", "metadata"]] {
@@ -14,7 +14,8 @@ pub(crate) fn sentences(object: &Value) -> Vec<String> {
             said.extend(wrong.map(|key| {
                 let path = metadata.join(".");
                 format!(
-                    "{path}.{field}.{key}: gates nothing: the annotation {ROLLOUT_POLICY_ANNOTATION} names a policy"
+                    "{path}.{field}.{key}: has no effect: use the annotation {ROLLOUT_POLICY_ANNOTATION} to \
+                     select a RolloutPolicy"
                 )
             }));
         }
@@ -23,7 +24,7 @@ pub(crate) fn sentences(object: &Value) -> Vec<String> {
     said
 }
 
-/// Why the strategy of a set has no steps, although it seems to.
+/// Returns a warning if an ApplicationSet's strategy seems to define steps but does not.
 fn strategy(set: &Value) -> Option<String> {
     let has_steps = json::at(set, &["spec", "strategy", "rollingSync"]).is_some_and(Value::is_object);
     let why = match (json::text(set, &["spec", "strategy", "type"]), has_steps) {
@@ -31,7 +32,10 @@ fn strategy(set: &Value) -> Option<String> {
         ("RollingSync", false) => "spec.strategy.rollingSync: is missing".to_owned(),
         (other, _) => format!("spec.strategy.type: is {other:?} instead of \"RollingSync\""),
     };
-    Some(format!("{why}, so the set has no steps: without a policy everybody gets a change at once"))
+    Some(format!(
+        "{why}, so the ApplicationSet has no steps: without a RolloutPolicy, all its Applications are updated at \
+         once"
+    ))
 }
 
 fn is_alike(key: &str) -> bool {

@@ -1,4 +1,4 @@
-//! `spec` of a RolloutPolicy as people write it: what it says, and every field that makes no sense.
+//! Parses and validates the `spec` of a RolloutPolicy.
 
 use std::collections::BTreeSet;
 
@@ -12,31 +12,32 @@ use windlass_protocol::{
 use super::{CheckRules, DEADLINE, Failure, Opening, Policy, STEPS_MAX, Step, StepRules, window};
 use crate::{brake::Budget, windows::Calendar};
 
-/// Problems that one policy is told of; whoever makes more mistakes mends these first.
+/// The maximum number of errors that are reported for one policy.
 const PROBLEMS_MAX: usize = 100;
 const UNKNOWN: &str = "Invalid value: a RolloutPolicy has no such field";
-/// Name of the step for what no other one takes.
+/// The name of the implicit final step, which takes all remaining Applications.
 const REST: &str = "rest";
-/// The same where there is no other one.
+/// The name of the only step of a policy that lists none.
 pub(super) const ALL: &str = "all";
 
 impl Policy {
-    /// Reads `spec` of a RolloutPolicy.
+    /// Parses the `spec` of a RolloutPolicy.
     ///
     /// # Errors
-    /// The first of [`Self::problems`].
+    /// Returns the first of [`Self::problems`].
     pub fn read(spec: &Value) -> Result<Self, FieldError> {
         let mut problems = Vec::new();
         let policy = Self::examine(spec, &mut problems);
         problems.into_iter().next().map_or(Ok(policy), Err)
     }
 
-    /// Every field of `spec` that is unknown or makes no sense. One is enough to hold the changes that follow the policy.
+    /// Returns an error for each unknown or invalid field in `spec`. Any error blocks the changes that follow the
+    /// policy.
     #[must_use]
     pub fn problems(spec: &Value) -> Vec<FieldError> {
         let mut problems = Vec::new();
         Self::examine(spec, &mut problems);
-        // What is misspelt is missing, too: that is one mistake.
+        // A misspelt required field is also missing; report it only once.
         let misspelt: BTreeSet<String> =
             problems.iter().filter(|it| it.message == UNKNOWN).map(|it| parent(&it.path).to_owned()).collect();
         problems.retain(|it| !it.message.starts_with("Required value") || !misspelt.contains(parent(&it.path)));
@@ -53,13 +54,13 @@ impl Policy {
             selects(&path, &step, problems);
             steps.push(Step::read(&path, index, step, &defaults, problems));
         }
-        // What no step takes is released last.
+        // Applications that no step selects are updated last.
         let name = if steps.is_empty() { ALL } else { REST };
         steps.push(Step { rules: StepRules { name: name.to_owned(), ..defaults.rules }, ..defaults });
         Self { steps, is_rolling: false }
     }
 
-    /// What holds for all steps of a policy unless they say otherwise, and the steps as they are written.
+    /// Splits `spec` into the defaults for all steps and the list of unparsed steps.
     pub(super) fn split(spec: &Value, problems: &mut Vec<FieldError>) -> (Step, Vec<Value>) {
         let mut top = spec.as_object().cloned().unwrap_or_default();
         let steps = match top.remove("steps") {
@@ -100,7 +101,8 @@ impl Policy {
         (Step::read("spec", 0, defaults, &Step::plain(), problems), steps)
     }
 
-    /// What a calendar cannot make out of the windows of `spec`, by their fields: such a step would never start.
+    /// Returns an error for each window in `spec` whose schedule or time zone is invalid or that never opens. Such a
+    /// step would never start.
     #[must_use]
     pub fn unusable_windows(spec: &Value, calendar: &dyn Calendar, now: Millis) -> Vec<FieldError> {
         let steps = spec.get("steps").and_then(Value::as_array).into_iter().flatten();
@@ -119,7 +121,7 @@ impl Policy {
 }
 
 impl Step {
-    /// What holds where a policy says nothing.
+    /// Returns a step with the default settings.
     pub(super) const fn plain() -> Self {
         Self::of_all(StepRules {
             name: String::new(),
@@ -136,7 +138,8 @@ impl Step {
         })
     }
 
-    /// Reads a step. What makes no sense is noted, and its default taken.
+    /// Builds a step, inheriting unset fields from `defaults`. An invalid field is appended to `problems` and replaced
+    /// by its default.
     pub(super) fn read(
         path: &str,
         index: usize,
@@ -196,7 +199,8 @@ fn duration(path: &str, text: Option<&String>, problems: &mut Vec<FieldError>) -
     duration
 }
 
-/// Nobody is healthy at once: without any time, each good commit would go back.
+/// Parses a deadline. Zero is rejected, because no Application is healthy immediately and every commit would be rolled
+/// back.
 fn deadline(path: &str, text: Option<&String>, problems: &mut Vec<FieldError>) -> Option<Millis> {
     let found = duration(path, text, problems)?;
     if found == Millis::default() {
@@ -219,7 +223,7 @@ fn share(path: &str, value: &Value, problems: &mut Vec<FieldError>) -> Option<Bu
     share
 }
 
-/// A selector without labels, as a field that is misspelt leaves it, would take everything.
+/// Reports empty selectors, which would select everything. They usually result from a misspelt field.
 fn selects(path: &str, step: &PolicyStep, problems: &mut Vec<FieldError>) {
     let selectors = [("clusters", &step.clusters), ("applications", &step.applications)];
     let is_empty = |selector: &Option<LabelSelector>| *selector == Some(LabelSelector::default());
@@ -229,7 +233,8 @@ fn selects(path: &str, step: &PolicyStep, problems: &mut Vec<FieldError>) {
     }
 }
 
-/// Reads a step in which every field has to be known. One that cannot be read is left out, so that the others are judged, too.
+/// Parses a step and reports unknown fields. A field with the wrong type is reported and skipped, so that the others
+/// are still validated.
 fn strict(path: &str, value: &Value, problems: &mut Vec<FieldError>) -> PolicyStep {
     let parsed = parse::<PolicyStep>(path, value).or_else(|error| {
         let Some(fields) = value.as_object() else { return Err(error) };
@@ -254,12 +259,12 @@ fn strict(path: &str, value: &Value, problems: &mut Vec<FieldError>) -> PolicySt
     }
 }
 
-/// The object that a field is in.
+/// Returns a field path without its last part.
 fn parent(path: &str) -> &str {
     path.rsplit_once('.').map_or("", |(parent, _)| parent)
 }
 
-/// `checks.0.maximum` as people count in lists: `checks[0].maximum`.
+/// Rewrites list indices in a path, for example `checks.0.maximum` to `checks[0].maximum`.
 fn indexed(path: &str) -> String {
     let parts = path.split('.').enumerate().map(|(index, part)| match part.parse::<usize>() {
         Ok(number) => format!("[{number}]"),

@@ -1,7 +1,7 @@
-//! When a step may start, by the schedule of its policy.
+//! Computes when the window of a rollout step is open.
 //!
-//! What a schedule means depends on the time zones that a hub knows, and two hubs may know different ones. So the leader reads the
-//! schedule and proposes when it opens, as a pair of times; whether a step starts follows from these and the group's clock.
+//! Hubs may have different time zone data, so only the leader evaluates the schedule. It proposes the opening and
+//! closing times, and `apply` compares them with the replicated clock.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
@@ -11,21 +11,21 @@ use windlass_protocol::{
 
 use crate::windows::Calendar;
 
-/// How long a schedule that cannot be read is left alone before it is looked at again, perhaps by another hub.
+/// How long to wait before evaluating an unusable schedule again, possibly on a new leader.
 const AGAIN: Millis = Millis::from_secs(3_600);
 
-/// When a window is open next, or is open now.
+/// The current or next period in which a step's window is open.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opening {
     pub from: Millis,
-    /// From then on, this says nothing any more.
+    /// The time at which the window closes, after which the schedule must be evaluated again.
     pub until: Millis,
-    /// Why nobody can tell; empty when it is known.
+    /// The reason why the schedule could not be evaluated, or empty if it could.
     pub problem: String,
 }
 
 impl Opening {
-    /// Reads a schedule.
+    /// Returns the opening of `window` that contains `now`, or else the next one.
     #[must_use]
     pub fn of(window: &StepWindow, calendar: &dyn Calendar, now: Millis) -> Self {
         let found = find(window, calendar, now);
@@ -40,22 +40,22 @@ impl Opening {
 
 fn find(window: &StepWindow, calendar: &dyn Calendar, now: Millis) -> Result<Opening, String> {
     let StepWindow { schedule, time_zone, .. } = window.clone();
-    let duration = duration(window).ok_or_else(|| "its duration cannot be read".to_owned())?;
+    let duration = duration(window).ok_or_else(|| "the duration is invalid".to_owned())?;
     let rule = SyncWindow { schedule, time_zone, ..SyncWindow::default() };
     let opening = |from: Millis| Opening { from, until: from.plus(duration), problem: String::new() };
     let last = calendar.last(&rule, now.plus(Millis(1)))?.map(opening);
     if let Some(open) = last.filter(|last| last.is_open(now)) {
         return Ok(open);
     }
-    calendar.next(&rule, now)?.map(opening).ok_or_else(|| "it never opens".to_owned())
+    calendar.next(&rule, now)?.map(opening).ok_or_else(|| "the window never opens".to_owned())
 }
 
 pub(super) fn duration(window: &StepWindow) -> Option<Millis> {
     Millis::parse_duration(&window.duration).filter(|duration| duration.0 > 0)
 }
 
-/// The window that holds a step; `None` for an empty one, which takes back the default of all steps. Whether its schedule can be read, a
-/// calendar says.
+/// Validates a step's window. Returns `None` for an empty one, which cancels the policy's default window. The cron
+/// schedule is checked later, with a calendar.
 pub(super) fn read(path: &str, window: &StepWindow, problems: &mut Vec<FieldError>) -> Option<StepWindow> {
     if *window == StepWindow::default() {
         return None;

@@ -1,4 +1,5 @@
-//! From an Application to its assignment: project, destination, source, policy; then what rendering found.
+//! Turns an Application into an assignment: checks its project, destination and sources, then adds the rendering
+//! result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,46 +32,46 @@ use crate::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Characters of one condition: enough for every file and line, short enough for an entry.
+/// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
 const CONDITION_CHARS_MAX: usize = 4_000;
 
-/// What planning needs to know of projects and clusters, read once per pass.
+/// The projects and clusters that are needed to plan Applications, read once per planning pass.
 #[derive(Debug)]
 pub struct Applications {
     destinations: Destinations,
     uids: BTreeMap<String, String>,
     projects: BTreeMap<String, Result<AppProjectSpec, String>>,
     rules: BTreeMap<String, Arc<SourceRules>>,
-    /// Other projects that Applications of a project may make Applications in; only where there are any.
+    /// For each project that has any, the other projects in which its Applications may create child Applications.
     child_projects: BTreeMap<String, Vec<String>>,
-    /// What the hub syncs itself.
+    /// The app-of-apps parents, which the hub syncs itself.
     by_hub: BTreeSet<NamespacedName>,
-    /// ApplicationSets, by uid, whose steps sync what they made.
+    /// The UIDs of the ApplicationSets that use RollingSync.
     rolling: BTreeSet<String>,
     build_options: Arc<str>,
-    /// Of the state.
+    /// The state version.
     version: u32,
 }
 
-/// What planning found before rendering.
+/// The result of checking an Application before it is rendered.
 #[derive(Clone, Debug)]
 pub enum Prepared {
-    /// Nothing can be rendered; the conditions say why.
+    /// The Application cannot be rendered. The change's conditions give the reasons.
     Blocked(Box<TargetChange>),
-    /// Resolve and render the source, then [`ToRender::finish`].
+    /// The caller should resolve and render the sources, then call [`ToRender::finish`].
     Render(Box<ToRender>),
 }
 
-/// An Application that is allowed where it wants to go.
+/// An Application that has passed the project and destination checks and is ready to be rendered.
 #[derive(Clone, Debug)]
 pub struct ToRender {
-    /// At least one.
+    /// The Application's sources; never empty.
     pub sources: Vec<ApplicationSource>,
-    /// Name of the project.
+    /// The name of the Application's project.
     pub project: String,
-    /// How Argo CD would call `kustomize build`: see [`build_options`].
+    /// The `kustomize.buildOptions` setting; see [`build_options`].
     pub build_options: Arc<str>,
-    /// What the project says of repositories and signatures.
+    /// The project's rules for repositories and commit signatures.
     pub rules: Arc<SourceRules>,
     /// The state version, which selects the rendering corrections.
     pub state_version: u32,
@@ -79,38 +80,38 @@ pub struct ToRender {
     /// Whether the Application has the annotation that permits ciphertext and placeholders.
     pub allows_unresolved_secrets: bool,
     change: TargetChange,
-    /// Set when the hub's own API is part of the destination.
+    /// Set if the destination is `in-cluster`, where some manifests may be for the hub's own API.
     in_cluster: Option<InCluster>,
 }
 
-/// What decides whether the hub takes part in a sync to `in-cluster`.
+/// The extra planning inputs for an Application whose destination is `in-cluster`.
 #[derive(Clone, Debug)]
 struct InCluster {
-    /// Why there is no agent to share with.
+    /// The error to report if a manifest needs an agent and `in-cluster` is not registered.
     no_agent: Option<String>,
-    /// `policy.parameters` of a sync by the hub.
+    /// The value of `policy.parameters` if the hub syncs the Application itself.
     parameters: u64,
 }
 
-/// What rendering found.
+/// The result of successfully rendering an Application's sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
-    /// The bundle, already stored as blobs.
+    /// The rendered manifests, already stored as blobs.
     pub bundle: BundleRef,
-    /// `Directory`, `Kustomize`, ...; of several sources joined as their revisions are.
+    /// The source type, such as `Directory` or `Kustomize`. The types of multiple sources are joined with commas.
     pub source_type: String,
-    /// Images of the bundle, sorted.
+    /// The container images in the manifests, sorted.
     pub images: Vec<String>,
-    /// Group, kind and namespace of each manifest.
+    /// The group, kind and namespace of each manifest.
     pub kinds: Vec<(String, String, String)>,
-    /// Who applies them where they go to `in-cluster`.
+    /// Whether the hub or the agent applies the manifests, if the destination is `in-cluster`.
     pub shares: Shares,
-    /// What was accepted but its author should know.
+    /// Problems that did not prevent rendering. They become `SourceWarning` conditions.
     pub warnings: Vec<String>,
 }
 
 impl Applications {
-    /// Reads projects and clusters of a state.
+    /// Reads the projects and clusters from the state.
     #[must_use]
     pub fn new(state: &State) -> Self {
         let mut uids = BTreeMap::new();
@@ -152,14 +153,15 @@ impl Applications {
         }
     }
 
-    /// Makes a repository of its own a source of a project. Only its name is permitted so: it gets no common credentials by that.
+    /// Adds a project-scoped repository to the project's permitted sources. This does not grant access to shared
+    /// credentials.
     pub fn permit(&mut self, project: &str, url: &str) {
         if let Some(Ok(project)) = self.projects.get_mut(project).filter(|_| !url.contains(['*', '?', '{', '!'])) {
             project.source_repos.push(url.to_owned());
         }
     }
 
-    /// Checks an Application before its source is read.
+    /// Checks an Application's spec, project and destination before its sources are fetched.
     #[must_use]
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> Prepared {
         let value = record.value();
@@ -194,7 +196,9 @@ impl Applications {
         if sources.is_empty() {
             problems.push(invalid("spec.source: a source is required".to_owned()));
         } else if sources.len() > 1 && !Feature::SeveralSources.is_in(self.version) {
-            problems.push(invalid("spec.sources: several sources are rendered once every hub is upgraded".to_owned()));
+            problems.push(invalid(
+                "spec.sources: multiple sources are not supported until every hub is upgraded".to_owned(),
+            ));
         }
         let (Some(project), true) = (project, problems.is_empty()) else {
             return blocked(change, problems);
@@ -221,13 +225,14 @@ impl Applications {
             in_cluster,
         };
         if self.by_hub.contains(name) {
-            // Once the hub syncs it, it goes on: somebody has to prune the last child.
+            // The hub keeps syncing it even if no child is left in Git, because the last child must be pruned.
             render.by_hub();
         }
         Prepared::Render(Box::new(render))
     }
 
-    /// Where a destination is, and what is wrong with it: altogether, or only for what needs an agent there.
+    /// Resolves a destination. Also returns an error that blocks the Application, or one that applies only if it needs
+    /// an agent.
     fn place(&self, written: &Destination) -> (ResolvedDestination, Option<DestinationError>, Option<String>) {
         let error = match self.destinations.resolve(written) {
             Ok(destination) => return (destination, None, None),
@@ -236,7 +241,7 @@ impl Applications {
         let destination = ResolvedDestination::as_written(written);
         let unknown = matches!(error, DestinationError::UnknownName(_) | DestinationError::UnknownServer(_));
         if unknown && destination.is_in_cluster() {
-            // The hub's own API is there without an agent.
+            // The hub's own API is available without an agent.
             let message = format!(
                 "{error}. Windlass does not register in-cluster automatically: run `windlass cluster add in-cluster` and start an \
                  agent in that cluster"
@@ -246,7 +251,7 @@ impl Applications {
         (destination, Some(error), None)
     }
 
-    /// The Cluster that an Application's destination names, by uid.
+    /// Returns the UID of an Application's destination Cluster.
     #[must_use]
     pub fn cluster_of(&self, application: &ObjectRecord) -> Option<String> {
         let spec = application.value().get("spec").cloned().unwrap_or_default();
@@ -254,15 +259,16 @@ impl Applications {
         self.uids.get(&self.destinations.resolve(&spec.destination).ok()?.name).cloned()
     }
 
-    /// Returns whether an Application is assigned to a paused cluster and still has that destination. It is not planned then, so that
-    /// no rollout waits for it. An Application that moves to or from a paused cluster is planned once, to move its assignment.
+    /// Returns whether an Application is assigned to a paused cluster and still has that destination. It is then not
+    /// planned, so that no rollout waits for it. An Application that moves to or from a paused cluster is planned once,
+    /// to move its assignment.
     #[must_use]
     pub fn stays_paused(&self, state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
         let paused = crate::rules::pause::PausedCluster::of_application(state, name);
         paused.is_some_and(|paused| self.cluster_of(record).is_some_and(|destination| destination == paused.uid))
     }
 
-    /// The clusters, as the cluster generator sees them.
+    /// Returns the registered clusters as input for the cluster generator.
     #[must_use]
     pub fn cluster_views(state: &State) -> Vec<ClusterView> {
         state.objects(Kind::Cluster, None).map(|(_, record)| ClusterView::of_cluster(&record.value())).collect()
@@ -270,7 +276,7 @@ impl Applications {
 }
 
 impl ToRender {
-    /// Which Application this is.
+    /// Returns the Application's namespace and name.
     #[must_use]
     pub const fn application(&self) -> &NamespacedName {
         &self.change.application
@@ -281,7 +287,7 @@ impl ToRender {
         &self.change.namespace
     }
 
-    /// The destination's Cluster, by uid.
+    /// Returns the UID of the destination Cluster.
     #[must_use]
     pub fn cluster(&self) -> Option<&str> {
         self.change.cluster.as_deref()
@@ -298,7 +304,8 @@ impl ToRender {
         }
     }
 
-    /// What to propose after rendering; `Err` holds what is wrong with the source, and what there is stays.
+    /// Builds the change to propose from the rendering result. Errors become `ComparisonError` conditions, and the
+    /// current target is kept.
     #[must_use]
     pub fn finish(mut self, outcome: Result<Observed, Vec<String>>) -> TargetChange {
         if outcome.as_ref().is_ok_and(|observed| observed.shares.hub) {
@@ -341,17 +348,18 @@ pub fn allows_unresolved_secrets(record: &ObjectRecord) -> bool {
     record.body.contains(ALLOW_UNRESOLVED_SECRETS_ANNOTATION) && resource::allows_unresolved_secrets(&record.value())
 }
 
-/// `kustomize.buildOptions` of the ConfigMap `argocd-cm`.
+/// Returns the `kustomize.buildOptions` setting from `argocd-cm`.
 #[must_use]
 pub fn build_options(state: &State) -> String {
     const KEY: &str = "kustomize.buildOptions";
     let settings = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP));
-    // Most do not have it, and some are large.
+    // Avoid parsing the ConfigMap, which can be large and usually lacks this key.
     let settings = settings.filter(|record| record.body.contains(KEY)).map(|record| record.value());
     settings.map(|settings| json::text(&settings, &["data", KEY]).to_owned()).unwrap_or_default()
 }
 
-/// What to propose for an Application that is left alone: where it has no status yet, that nothing is known of it.
+/// Returns a change that initializes the status of an Application with `skip-reconcile`, or `None` if it already has a
+/// status.
 #[must_use]
 pub fn left_alone(name: &NamespacedName, record: &ObjectRecord) -> Option<TargetChange> {
     let value = record.value();
@@ -377,8 +385,8 @@ fn unplanned(name: &NamespacedName, record: &ObjectRecord, value: &Value) -> Tar
     }
 }
 
-/// An Application as if its spec had the sources that an operation names: what that is checked and rendered by. `None` when it names
-/// none, or those that it has.
+/// Returns a copy of an Application with the sources from a sync operation, for checking and rendering that operation.
+/// Returns `None` if the operation does not override the sources.
 #[must_use]
 pub fn with_sources(record: &ObjectRecord, sync: &SyncOperation) -> Option<ObjectRecord> {
     let sources =
@@ -398,8 +406,8 @@ pub fn with_sources(record: &ObjectRecord, sync: &SyncOperation) -> Option<Objec
     Some(ObjectRecord { body: value.to_string(), ..record.clone() })
 }
 
-/// A change as it is proposed: of the Application `record`, which was planned in `state`. `None` where it says nothing that the
-/// state does not hold: what is unchanged causes no Raft entry.
+/// Wraps a change for proposal, or returns `None` if the state already reflects it. Unchanged Applications therefore
+/// cause no Raft entries.
 #[must_use]
 pub fn news(state: &State, record: &ObjectRecord, mut change: TargetChange) -> Option<Planned> {
     let was_manual = || state.assignment(&change.application).is_some_and(|known| known.policy.automated.is_none());
@@ -408,7 +416,7 @@ pub fn news(state: &State, record: &ObjectRecord, mut change: TargetChange) -> O
         && was_manual()
         && SourceRules::named(state, json::text(&record.value(), &["spec", "project"])).has_demands()
     {
-        // It would deploy the target that it has, which may be older than the project's keys.
+        // Enabling automated sync would deploy the existing target, which may predate the project's signature keys.
         change.policy.automated = None;
     }
     let target = state.assignment(&change.application).and_then(|assignment| assignment.target.as_ref());
@@ -424,7 +432,7 @@ fn is_news(state: &State, change: &TargetChange) -> bool {
     if let Some(cluster) = &change.cluster {
         let Some(assignment) = state.assignment(&change.application) else { return true };
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
-        // An approval belongs to the assignment, no plan gives or takes it.
+        // The planner neither grants nor revokes prune approvals, so ignore them here.
         let policy = AssignmentPolicy { prune_approval: None, ..assignment.policy.clone() };
         if assignment.cluster != *cluster
             || assignment.uid != change.uid
@@ -454,8 +462,8 @@ fn is_news(state: &State, change: &TargetChange) -> bool {
     change.target.is_some() && images != change.images
 }
 
-/// Applications that steps sync are shown as if they did not sync themselves. What is released to them is healed and pruned all the same,
-/// as the template of their set says.
+/// Re-enables the automated sync policy of a RollingSync Application for planning. Its spec shows `enabled: false`, but
+/// the revision that a step rolls out is still pruned and self-healed as the template specifies.
 fn heal_what_steps_release(spec: &mut ApplicationSpec) {
     let automated = spec.sync_policy.as_mut().and_then(|policy| policy.automated.as_mut());
     if let Some(automated) = automated.filter(|it| it.prune || it.self_heal || it.allow_empty) {
@@ -480,12 +488,13 @@ fn condition(kind: &str, message: String) -> Condition {
     Condition::new(kind, message)
 }
 
-/// `destination`: the namespace of objects that name none.
+/// Returns an error for each kind or namespace that the project does not permit. `destination` is the default
+/// namespace.
 fn denied_kinds(policy: &AssignmentPolicy, destination: &str, kinds: &[(String, String, String)]) -> Vec<String> {
     let mut denied: Vec<String> = kinds
         .iter()
         .filter_map(|(group, kind, namespace)| {
-            // Whether an unknown kind is cluster-scoped only its cluster knows: the agent enforces it there.
+            // Only the cluster knows whether a custom kind is cluster-scoped, so the agent checks those.
             let scope = manifest::scope(group, kind)?;
             let namespace = if namespace.is_empty() { destination } else { namespace };
             let checked = policy.permitted.check(group, kind, scope, namespace);
@@ -520,14 +529,15 @@ fn assignment_policy(spec: &ApplicationSpec, permitted: windlass_protocol::messa
     }
 }
 
-/// Tells one source from another, and for what the hub syncs itself what its project allows.
+/// Returns a hash that changes with the sources and, for an app-of-apps parent, with the permitted child projects.
 fn source_parameters(sources: &[ApplicationSource], child_projects: &[String]) -> u64 {
     let mut text: Vec<u8> = sources.iter().flat_map(|source| serde_json::to_vec(source).unwrap_or_default()).collect();
     child_projects.iter().for_each(|project| text.extend_from_slice(project.as_bytes()));
     Digest::of(&text).0.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// What `policy.parameters` of an assignment is once this spec is planned; `by_hub`: the hub syncs it itself.
+/// Returns the `policy.parameters` hash that an assignment has once `spec` is planned. `by_hub` is whether the hub
+/// syncs the Application itself.
 #[must_use]
 pub fn parameters(state: &State, spec: &ApplicationSpec, by_hub: bool) -> Option<u64> {
     let sources = Some(spec.all_sources()).filter(|sources| !sources.is_empty())?;
@@ -535,7 +545,7 @@ pub fn parameters(state: &State, spec: &ApplicationSpec, by_hub: bool) -> Option
     Some(source_parameters(sources, &children))
 }
 
-/// `syncPolicy.retry` in numbers; Argo CD's defaults where nothing is said.
+/// Converts `syncPolicy.retry` to a retry policy, with Argo CD's defaults for unset fields.
 pub(super) fn retry(strategy: Option<&RetryStrategy>) -> RetryPolicy {
     let default = RetryPolicy::default();
     let Some(strategy) = strategy else { return default };
@@ -554,9 +564,10 @@ mod tests {
 
     use super::*;
 
-    /// The value is stored with every assignment: with another one for the same source, every Application would count as changed.
+    /// The hash is stored in every assignment. If it changed for the same source, every Application would appear
+    /// modified.
     #[test]
-    fn the_parameters_of_a_source_hold_still() {
+    fn the_source_hash_is_stable() {
         let source = json!({
             "repoURL": "https://git.example/r", "path": "a", "targetRevision": "main",
             "kustomize": {

@@ -1,4 +1,5 @@
-//! What Rollouts have to know of calendars: the state has none, so the leader tells it.
+//! Evaluates schedules on the leader and passes the results to Rollouts as commands, because `State::apply` has no time
+//! zone data.
 
 use windlass_protocol::{ids::NamespacedName, resource::Kind, time::Millis};
 
@@ -9,15 +10,15 @@ use crate::{
     windows::{self, CHANGES_MAX, Calendar, HORIZON},
 };
 
-/// So long before the deadline of a member, somebody looks whether its project let it sync at all.
+/// How long before a rollout member's deadline the leader checks whether sync windows have blocked it.
 const LOOK_AHEAD: Millis = Millis::from_secs(60);
 
-/// The next thing that a Rollout has to be told.
+/// Returns the next command with schedule information that a Rollout needs, if any.
 pub(super) fn tell(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     opening(state, calendar).or_else(|| closures(state, calendar))
 }
 
-/// When the window opens that a step waits for.
+/// Returns a command with the opening times of a window that a rollout step is waiting for.
 fn opening(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     let now = state.meta().wall;
     let (name, gates, rollout) = state.gated().find(|(_, gates, _)| gates.needs_calendar(now))?;
@@ -25,7 +26,7 @@ fn opening(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     Some(Command::Opening { rollout: name.clone(), step: u32::try_from(rollout.step).ok()?, opening })
 }
 
-/// Until when the windows of their projects held members whose deadline is near.
+/// Returns a command that records until when project sync windows block members whose deadline is near.
 fn closures(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     if !state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project)) {
         return None;
@@ -54,7 +55,7 @@ fn held(
     news.take(ENVELOPE_OBJECTS_MAX).collect()
 }
 
-/// The end of the last time since its release in which a member was not allowed to sync.
+/// Returns the end of the latest period in which sync windows blocked a member, since it was given the new revision.
 fn closed_until(
     state: &State,
     application: &NamespacedName,
@@ -70,7 +71,7 @@ fn closed_until(
     let released = Millis(meta.wall.0.saturating_sub(meta.now.since(open.since).0));
     let table = windows.timetable(calendar, released, meta.wall.plus(HORIZON), CHANGES_MAX);
     if !table.problem.is_empty() {
-        // Nobody knows when they open: the agent holds its syncs until they are mended.
+        // The agent blocks syncs until the invalid window is fixed, which may take any time.
         return Some(meta.wall.plus(HORIZON));
     }
     table.closed.iter().filter(|closed| closed.from <= meta.wall).map(|closed| closed.until).max()

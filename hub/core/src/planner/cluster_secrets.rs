@@ -1,8 +1,9 @@
-//! Clusters for those who come from Argo CD: each of its cluster Secrets gives a Cluster its name, labels and URL, which then waits
-//! for its agent (`windlass cluster token NAME`).
+//! Creates Clusters from Argo CD's cluster Secrets. A Cluster gets its name, labels and URL from the Secret, and then
+//! waits for an agent to join (`windlass cluster token NAME`).
 //!
-//! While both exist, the Cluster follows its Secret, however the Secret is written. A Secret that cannot take effect gets a warning. A
-//! Cluster that a user created or deleted stays that way, and deleting a Secret does not delete its Cluster.
+//! While both exist, the Cluster follows every change to its Secret. A Secret that cannot take effect gets a warning. A
+//! Cluster that a user created is not modified, a deleted Cluster is not recreated, and deleting a Secret does not
+//! delete its Cluster.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Longest name of a Cluster: it is a label (RFC 1123).
+/// The maximum length of a Cluster name, which is an RFC 1123 label.
 const NAME_BYTES_MAX: usize = 63;
 /// Path of the annotation that links a Secret to its Cluster by uid.
 const LINK: [&str; 3] = ["metadata", "annotations", CLUSTER_MADE_ANNOTATION];
@@ -29,7 +30,7 @@ const ALIAS: [&str; 3] = ["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION];
 
 /// The relation between a cluster Secret and a Cluster.
 enum Link<'a> {
-    /// The Secret determines the metadata and the spec of this Cluster, which has this name.
+    /// The Secret is linked to this Cluster (name and record) and determines its metadata and spec.
     Linked(&'a str, &'a ObjectRecord),
     /// This Cluster was created from a Secret, and no Secret is linked to it any more: that Secret was deleted and created again.
     Lost(&'a str, &'a ObjectRecord),
@@ -40,7 +41,7 @@ enum Link<'a> {
 }
 
 impl<'a> Link<'a> {
-    /// `uid` is the value of the Secret's link annotation.
+    /// Finds the Cluster for a Secret. `uid` is the value of the Secret's link annotation.
     fn find(state: &'a State, uid: &str, secret: &ClusterSecret) -> Self {
         let name = object_name(secret);
         let with_uid = |uid: &str| {
@@ -180,11 +181,11 @@ fn cluster_key(name: &str) -> ObjectKey {
 }
 
 fn replace(key: ObjectKey, value: &Value) -> Write {
-    // Without a sealed content, that of a Secret stays.
+    // `sealed: None` keeps a Secret's stored data.
     Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None }
 }
 
-/// Argo CD's names are any text: an object's name is made of them, and Applications may go on writing the old one.
+/// Derives a valid Cluster name from an Argo CD cluster name, which can be any string.
 fn object_name(secret: &ClusterSecret) -> String {
     if secret.server.trim_end_matches('/') == IN_CLUSTER_SERVER {
         return IN_CLUSTER_NAME.to_owned();
@@ -192,7 +193,7 @@ fn object_name(secret: &ClusterSecret) -> String {
     let text = secret.name.split_once("://").map_or(secret.name.as_str(), |(_, rest)| rest);
     let mut name = normalize(text).replace('.', "-");
     if name.len() > NAME_BYTES_MAX {
-        // The end of an ARN or of a URL says more than its beginning.
+        // The end of an ARN or URL is more distinctive than its start.
         name = name.split_off(name.len() - NAME_BYTES_MAX);
     }
     name.trim_matches('-').to_owned()

@@ -1,4 +1,5 @@
-//! How much of a failed change candidates have that waited behind it: the state has only the digests of bundles.
+//! Checks whether pending bundles repeat a failed change. The planner does this because the state contains only bundle
+//! digests.
 
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
@@ -11,17 +12,17 @@ use crate::{
     state::State,
 };
 
-/// Bundles to be compared for an Application.
+/// A request to compare an Application's pending bundle with a failed bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
-    /// Those to read, the newest first.
+    /// The bundles to load: the pending one, the failed one and, if there is one, the deployed one.
     pub bundles: Vec<Digest>,
     application: NamespacedName,
     candidate: Digest,
     failed_in_sync: bool,
 }
 
-/// What is to be answered before a Rollout begins; as many as one command takes.
+/// Returns the comparisons that are needed before a Rollout can start, up to the number that fits in one command.
 #[must_use]
 pub fn comparisons(state: &State) -> Vec<Comparison> {
     let waiting = state.uncompared().filter_map(|(application, candidate, held)| {
@@ -34,7 +35,8 @@ pub fn comparisons(state: &State) -> Vec<Comparison> {
 }
 
 impl Comparison {
-    /// `contents` are those of [`Self::bundles`]; none where they cannot be read, which clears nobody.
+    /// Compares the `contents` of [`Self::bundles`]. If they could not be loaded, pass an empty slice; the result is
+    /// then a partial repetition.
     #[must_use]
     pub fn answer(self, contents: &[&[ResourceRef]]) -> Compared {
         let repetition = match contents {

@@ -1,5 +1,5 @@
-//! Operations that people ask for by writing `operation` into an Application, their end by `status.operationState.phase:
-//! Terminating` (as Argo CD's own server writes it), and refreshes by annotation.
+//! Detects user requests on Applications: a sync in the `operation` field, a termination in
+//! `status.operationState.phase` (as Argo CD's server writes it), and a refresh annotation.
 
 use std::sync::Arc;
 
@@ -20,43 +20,44 @@ use windlass_protocol::{
 use super::applications::retry;
 use crate::state::{ObjectRecord, State};
 
-/// A phase that people ask for.
+/// The substring in an Application's JSON that indicates a termination request.
 const TERMINATING: &str = "\"phase\":\"Terminating\"";
 
-/// What is asked of an Application.
+/// A pending user request on an Application.
 #[derive(Clone, Debug)]
 pub enum Asked {
     Operation {
         application: NamespacedName,
         record: Arc<ObjectRecord>,
-        /// The request, or what is wrong with it.
+        /// The parsed operation, or its parse error.
         operation: Result<Box<ApplicationOperation>, String>,
     },
-    /// The end of the operation that runs.
+    /// A request to terminate the running operation.
     Terminate { application: NamespacedName, record: Arc<ObjectRecord> },
-    /// A fresh comparison.
+    /// A request to refresh the Application.
     Refresh {
         application: NamespacedName,
         record: Arc<ObjectRecord>,
-        /// Forget cached discovery too.
+        /// Whether it is a hard refresh, which also discards the agent's cached API discovery.
         hard: bool,
     },
 }
 
-/// Everything that is asked for and not yet begun.
+/// Returns the pending requests of all Applications.
 #[must_use]
 pub fn asked(state: &State) -> Vec<Asked> {
     let applications = state.objects(Kind::Application, None).filter(|(_, record)| may_ask(record));
     applications.flat_map(|(key, record)| asked_of(state, &key.name, record)).collect()
 }
 
-/// Whether something may be asked of an Application: a look at the text, which spares parsing 100,000 objects.
+/// Returns whether an Application may have a pending request. Substring searches avoid parsing most objects.
 #[must_use]
 pub fn may_ask(record: &ObjectRecord) -> bool {
     !record.deleting && (asks_operation(record) || asks_refresh(record) || record.body.contains(TERMINATING))
 }
 
-/// Whether an object asks for an operation. The one that has run stands in its status under the same name.
+/// Returns whether an Application has a top-level `operation` field. The status has a field of the same name, so a
+/// substring match is not enough.
 fn asks_operation(record: &ObjectRecord) -> bool {
     #[derive(Deserialize)]
     struct Asking {
@@ -66,8 +67,8 @@ fn asks_operation(record: &ObjectRecord) -> bool {
         && serde_json::from_str::<Asking>(&record.body).is_ok_and(|asking| asking.operation.is_some())
 }
 
-/// Whether somebody asks an Application that syncs by itself to go back: what is newest now, is what they go back from. Nothing of it is
-/// to run on the way.
+/// Returns whether an automated Application has a pending request for a full sync to another revision. That is a
+/// rollback, so the newest revision must not be deployed in the meantime.
 #[must_use]
 pub fn asks_to_go_back(record: &ObjectRecord) -> bool {
     if !asks_operation(record) {
@@ -80,27 +81,28 @@ pub fn asks_to_go_back(record: &ObjectRecord) -> bool {
     let asked = sources::asked(own.len(), json::text(&value, &["operation", "sync", "revision"]), &revisions);
     let is_other =
         |(asked, source): (&str, &Value)| !asked.is_empty() && asked != json::text(source, &["targetRevision"]);
-    // What ran before may have had another number of sources.
+    // An earlier deployment may have had a different number of sources.
     let names_other = asked.map_or(true, |asked| asked.into_iter().zip(own).any(is_other));
     let is_part = sync("resources").and_then(Value::as_array).is_some_and(|resources| !resources.is_empty());
     let is_dry = sync("dryRun") == Some(&Value::Bool(true));
     syncs_itself(&value) && !is_part && !is_dry && names_other
 }
 
-/// Whether an Application says that it syncs by itself.
+/// Returns whether an Application's spec enables automated sync.
 pub(crate) fn syncs_itself(application: &Value) -> bool {
     let automated = json::at(application, &["spec", "syncPolicy", "automated"]).filter(|it| it.is_object());
     automated.is_some_and(|automated| automated.get("enabled") != Some(&Value::Bool(false)))
 }
 
-/// Whether an object has the annotation that asks for a fresh comparison. Who set it once, is named in `managedFields` for longer.
+/// Returns whether an Application has the refresh annotation. A substring match is not enough, because the name stays
+/// in `managedFields`.
 #[must_use]
 pub fn asks_refresh(record: &ObjectRecord) -> bool {
     record.body.contains(REFRESH_ANNOTATION)
         && !json::text(&record.value(), &["metadata", "annotations", REFRESH_ANNOTATION]).is_empty()
 }
 
-/// What is asked of one Application and not yet begun.
+/// Returns the pending requests of one Application.
 #[must_use]
 pub fn asked_of(state: &State, application: &NamespacedName, record: &Arc<ObjectRecord>) -> Vec<Asked> {
     let mut found = Vec::new();
@@ -111,7 +113,7 @@ pub fn asked_of(state: &State, application: &NamespacedName, record: &Arc<Object
         found.push(Asked::Operation { application: application.clone(), record: Arc::clone(record), operation });
     }
     let terminating = ApplicationStatus::of(&value).operation_state().phase() == Some(OperationPhase::Terminating);
-    // Once the agent is told, the phase stands until it answers.
+    // The phase stays Terminating until the agent responds, so check whether the request was already sent.
     let told = || state.assignment(application).is_none_or(|it| it.operation.as_ref().is_some_and(|it| it.terminate));
     if terminating && !told() {
         found.push(Asked::Terminate { application: application.clone(), record: Arc::clone(record) });
@@ -124,13 +126,14 @@ pub fn asked_of(state: &State, application: &NamespacedName, record: &Arc<Object
     found
 }
 
-/// The order to end what runs.
+/// Returns the operation that tells an agent to terminate its running sync.
 #[must_use]
 pub fn termination() -> Operation {
     Operation { terminate: true, ..operation(&ApplicationOperation::default(), None) }
 }
 
-/// The numbered operation for a request; `bundle` if it asks for another revision than the target.
+/// Converts a user's request to an operation for the agent. `bundle` is set if the request is for a revision other than
+/// the target.
 #[must_use]
 pub fn operation(asked: &ApplicationOperation, bundle: Option<BundleRef>) -> Operation {
     let sync = asked.sync.clone().unwrap_or_default();
@@ -147,7 +150,7 @@ pub fn operation(asked: &ApplicationOperation, bundle: Option<BundleRef>) -> Ope
     });
     let mut sync_options = sync.sync_options;
     sync_options.extend(applies_only.then(|| APPLY_ONLY_OPTION.to_owned()));
-    // As Argo CD: what a person asks for is tried once, unless somebody said otherwise.
+    // As in Argo CD, a manual sync is not retried unless the request says so.
     let once = RetryPolicy { limit: 0, ..RetryPolicy::default() };
     let policy = asked.retry.as_ref().map_or(once, |strategy| retry(Some(strategy)));
     let refresh = asked.retry.as_ref().is_some_and(|strategy| strategy.refresh);

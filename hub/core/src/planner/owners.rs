@@ -1,9 +1,10 @@
-//! Owner references and deletions under way, as Kubernetes' garbage collector and namespace controller treat them: a dependent
-//! all of whose owners are gone is deleted, an object that is deleted in the foreground waits for what blocks it, one that is
-//! deleted with `Orphan` lets its dependents go first, a Namespace takes everything in it along.
+//! Garbage collection by owner references, modelled on Kubernetes' garbage collector and namespace controller.
 //!
-//! Level-triggered and pure: what a crash interrupted is found again in the next state. Nothing is ever deleted because
-//! something could not be looked at: an owner of a kind that this hub does not have counts as there.
+//! An object is deleted once all its owners are gone. Foreground deletion waits for blocking dependents, `Orphan`
+//! deletion releases the dependents first, and deleting a Namespace deletes its contents.
+//!
+//! The steps are computed from the state alone, so interrupted work resumes. An owner of a kind that the hub does not
+//! serve is assumed to exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,23 +21,23 @@ use crate::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Kubernetes' finalizer of an object whose dependents are being let go.
+/// Kubernetes' finalizer that keeps an object until its dependents have been orphaned.
 pub const ORPHAN_FINALIZER: &str = "orphan";
-/// Kubernetes' finalizer of an object that waits for its dependents to be gone.
+/// Kubernetes' finalizer that keeps an object until its dependents have been deleted.
 pub const FOREGROUND_FINALIZER: &str = "foregroundDeletion";
 
-/// Kinds that go first from a Namespace.
+/// The kinds that are deleted first when a Namespace is deleted.
 const FIRST: [Kind; 3] = [Kind::ApplicationSet, Kind::Application, Kind::Rollout];
 
-/// Writes that belong together, and what they rely on.
+/// One garbage collection step: writes to propose together, with their preconditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The object is exactly as it was seen.
+    /// Preconditions that require the object to be unchanged.
     pub preconditions: Vec<Precondition>,
     pub writes: Vec<Write>,
 }
 
-/// `metadata.ownerReferences` of an Application that an ApplicationSet makes.
+/// Returns the `metadata.ownerReferences` for an Application that an ApplicationSet generates.
 pub(crate) fn by_set(set: &ObjectKey, uid: &str) -> Value {
     json!([{
         "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "name": set.name.name, "uid": uid,
@@ -46,7 +47,7 @@ pub(crate) fn by_set(set: &ObjectKey, uid: &str) -> Value {
 
 type Object<'a> = (&'a ObjectKey, &'a ObjectRecord);
 
-/// What is to be done next; at most [`ENVELOPE_OBJECTS_MAX`] steps, each of which may be proposed alone.
+/// Returns the next garbage collection steps, at most [`ENVELOPE_OBJECTS_MAX`]. Each may be proposed separately.
 #[must_use]
 pub fn collect(state: &State) -> Vec<Step> {
     let graph = Graph::of(state);
@@ -67,12 +68,12 @@ pub fn collect(state: &State) -> Vec<Step> {
     steps
 }
 
-/// Whether a change can give [`collect`] something to do: most changes of owned objects, such as of their status, cannot.
+/// Returns whether a change can create work for [`collect`]. Most changes, such as status updates, cannot.
 #[must_use]
 pub fn concerns(change: &Change) -> bool {
     let (object, previous) = (&change.object, change.previous.as_ref());
     match change.change {
-        // Events own nothing, and come and go all the time.
+        // Events own nothing and change frequently.
         _ if change.kind() == Kind::Event => false,
         ChangeType::Deleted => true,
         ChangeType::Added => !object.owners.is_empty(),
@@ -80,7 +81,7 @@ pub fn concerns(change: &Change) -> bool {
     }
 }
 
-/// Who owns whom.
+/// The ownership relations between all objects in the state.
 struct Graph<'a> {
     owned: Vec<Object<'a>>,
     deleting: Vec<Object<'a>>,
@@ -88,12 +89,12 @@ struct Graph<'a> {
     dependents: BTreeMap<&'a str, Vec<Object<'a>>>,
 }
 
-/// How an owner stands.
+/// The state of an owner, as seen by one of its dependents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owner {
-    /// There, and it stays for all that is known; or nobody here can tell.
+    /// The owner exists and is not waiting for its dependents, or its existence cannot be checked.
     Solid,
-    /// It waits in the foreground for its dependents to be gone.
+    /// The owner is in foreground deletion and waits for its dependents to be deleted.
     Waiting,
     Absent,
 }
@@ -128,12 +129,12 @@ impl<'a> Graph<'a> {
         self.dependents.get(uid).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// What becomes of an object that has owners.
+    /// Returns a step that deletes an object whose owners are all gone, or removes its references to those that are.
     fn dependent(&self, (key, record): Object<'a>) -> Option<Step> {
         if record.deleting {
             return None;
         }
-        // Nearly all owners are there: then the text need not be read.
+        // Most owners exist, which can be checked without parsing the object.
         if record.owners.iter().all(|uid| self.owners.contains_key(uid.as_str()) && self.plainly_solid(key, uid)) {
             return None;
         }
@@ -146,7 +147,7 @@ impl<'a> Graph<'a> {
             return None;
         }
         if solid > 0 {
-            // It lives on with the owners that stay.
+            // Keep the object, with references to the remaining owners only.
             let kept = references.iter().zip(&standing).filter(|(_, owner)| **owner == Owner::Solid);
             let kept: Vec<Value> = kept.map(|(reference, _)| reference.clone()).collect();
             let mut value = value.clone();
@@ -172,10 +173,11 @@ impl<'a> Graph<'a> {
         };
         let namespaced = owner.kind.info().namespaced;
         if namespaced && owner.name.namespace != key.name.namespace {
-            // An owner lives beside its dependents; a cluster-scoped object cannot have one in a namespace, and is kept.
+            // A namespaced owner must be in the dependent's namespace. A cluster-scoped object with such an owner is
+            // kept.
             return if key.kind.info().namespaced { Owner::Absent } else { Owner::Solid };
         }
-        // Where the last step of a set goes first, the others have their turn later.
+        // With reverse deletion order, the ApplicationSet deletes its Applications step by step instead.
         if record.deleting && has_finalizer(&record.value(), FOREGROUND_FINALIZER) && reversed(owner, record).is_none()
         {
             Owner::Waiting
@@ -184,7 +186,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// What brings the end of an object nearer that is being deleted.
+    /// Returns the steps that advance the deletion of an object that has a deletion timestamp.
     fn ending(&self, state: &State, (key, record): Object<'a>) -> Vec<Step> {
         if key.kind == Kind::Namespace {
             return namespace(state, key, record);
@@ -210,21 +212,22 @@ impl<'a> Graph<'a> {
     }
 }
 
-/// The steps of an ApplicationSet whose Applications go in the reverse order; its finalizer holds it until the first step is gone.
+/// Returns the rollout steps of an ApplicationSet that has reverse deletion order and still has its finalizer.
 fn reversed(key: &ObjectKey, record: &ObjectRecord) -> Option<Rolling> {
     let rolling = (key.kind == Kind::ApplicationSet).then(|| Rolling::of(record).ok().flatten()).flatten()?;
     (rolling.deletes_in_reverse() && has_finalizer(&record.value(), RESOURCES_FINALIZER)).then_some(rolling)
 }
 
-/// The Applications of the last step that has any: they go first. Those that no step takes go with the set.
+/// Returns the Applications in the last non-empty rollout step, which are deleted first. Applications in no step are
+/// deleted with the ApplicationSet.
 fn last_step<'a>(rolling: &Rolling, dependents: &[Object<'a>]) -> Vec<Object<'a>> {
     let place = |(_, dependent): &Object<'_>| rolling.step(&dependent.labels);
     let last = dependents.iter().filter_map(place).max();
     dependents.iter().filter(|one| last.is_some() && place(one) == last).copied().collect()
 }
 
-/// An ApplicationSet with Argo CD's finalizer lets its Applications go first when its policy is to delete none, and deletes them step by
-/// step where it says so.
+/// Returns the deletion steps for an ApplicationSet with Argo CD's finalizer. Its Applications are orphaned if its
+/// policy forbids deletion, or deleted step by step with reverse deletion order.
 fn set_with_finalizer((key, record): Object<'_>, value: &Value, dependents: &[Object<'_>]) -> Vec<Step> {
     let policy = json::text(value, &["spec", "syncPolicy", "applicationsSync"]);
     if matches!(policy, "create-only" | "create-update") && !dependents.is_empty() {
@@ -240,7 +243,8 @@ fn set_with_finalizer((key, record): Object<'_>, value: &Value, dependents: &[Ob
     living.map(|(key, dependent)| step(key, dependent, vec![Write::Delete { key: (*key).clone() }])).collect()
 }
 
-/// Takes along what is in a Namespace: Applications and what makes them first, since their end may need the rest.
+/// Returns the steps that empty and then delete a Namespace. The kinds in `FIRST` are deleted first, because their
+/// deletion may need the other objects.
 fn namespace(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Vec<Step> {
     let name = key.name.name.as_str();
     let inside = |kind: Kind| state.objects(kind, Some(name));
@@ -274,7 +278,7 @@ fn replace(key: &ObjectKey, value: &Value) -> Write {
     Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None }
 }
 
-/// Whether this hub has the kind of an owner.
+/// Returns whether the hub serves the kind in an owner reference.
 fn is_known(reference: &Value) -> bool {
     let (version, kind) = (json::text(reference, &["apiVersion"]), json::text(reference, &["kind"]));
     KINDS.iter().any(|info| info.name == kind && info.api_version() == version)
@@ -295,7 +299,7 @@ fn has_any_finalizer(value: &Value) -> bool {
     !manifest::finalizers(value).is_empty()
 }
 
-/// The object with one more finalizer.
+/// Returns a write that adds a finalizer to an object.
 #[must_use]
 pub fn with_finalizer(key: &ObjectKey, value: &Value, finalizer: &str) -> Write {
     let mut value = value.clone();

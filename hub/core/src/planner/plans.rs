@@ -1,4 +1,5 @@
-//! From changes to commands: what belongs to one owner becomes one Rollout, however many entries it takes.
+//! Groups planned changes into commands. The changes of one owner become one Rollout, even if they need several log
+//! entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,14 +18,14 @@ use crate::{
     windows::Calendar,
 };
 
-/// How plans are cut into entries.
+/// The limits for splitting a plan into Raft log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlanLimits {
-    /// Changes of one entry: applying it holds others up for some milliseconds.
+    /// The maximum number of changes per log entry. Applying an entry blocks other requests for a few milliseconds.
     pub changes: usize,
-    /// Bytes of the changes of one entry, whose limit is 1 MiB.
+    /// The maximum size of the changes in one log entry. An entry is limited to 1 MiB.
     pub bytes: usize,
-    /// Changes of one plan.
+    /// The maximum number of changes in one plan.
     pub plan: usize,
 }
 
@@ -34,7 +35,7 @@ impl Default for PlanLimits {
     }
 }
 
-/// Collects changes as they are found.
+/// A collector that groups planned changes by owner and turns them into commands.
 #[derive(Debug)]
 pub struct Plans {
     cause: RolloutCause,
@@ -44,7 +45,7 @@ pub struct Plans {
     whole: Vec<Command>,
 }
 
-/// What belongs to one owner.
+/// The changes collected so far for one owner.
 #[derive(Debug)]
 struct Plan {
     rollout: NamespacedName,
@@ -53,19 +54,19 @@ struct Plan {
     planned: usize,
     changes: Vec<Planned>,
     bytes: usize,
-    /// One of them is deployed for the first time.
+    /// Whether any Application in the plan is deployed for the first time.
     has_newcomer: bool,
 }
 
 impl Plans {
-    /// Nothing yet, for the owners that are in this state.
+    /// Creates an empty collector for the owners in `state`.
     #[must_use]
     pub fn new(state: &State, cause: RolloutCause, limits: PlanLimits) -> Self {
         Self { cause, limits, owners: Owners::of(state), open: BTreeMap::new(), whole: Vec::new() }
     }
 
-    /// Adds a change of an Application as it was when it was planned. Where that fills a part, gives the command that stages it: to
-    /// be proposed at any time before [`Self::finish`]ed commands are. `name` gives name and uid of a new Rollout for an owner.
+    /// Adds the planned change of an Application. If a part is full, returns the command that stages it, which must be
+    /// proposed before the commands from [`Self::finish`]. `name` supplies the name and UID for an owner's new Rollout.
     pub fn add(
         &mut self,
         record: &ObjectRecord,
@@ -99,8 +100,11 @@ impl Plans {
         staged
     }
 
-    /// The commands that make everything take effect, once all that was staged is committed. After each, [`proceed`] says what is
-    /// left to do. Newcomers go first: what another Application gives away in the same commit may be theirs.
+    /// Returns the commands that activate the plans. Propose them once all staged parts are committed, and call
+    /// [`proceed`] after each.
+    ///
+    /// Plans with new Applications come first, because those may adopt resources that the same commit removes from
+    /// another Application.
     #[must_use]
     pub fn finish(mut self) -> Vec<Command> {
         let mut open: Vec<Owner> = self.open.keys().cloned().collect();
@@ -116,12 +120,12 @@ impl Plans {
     }
 }
 
-/// Who is planned together.
+/// A lookup of the owner under which each Application is planned.
 #[derive(Debug)]
 struct Owners {
-    /// ApplicationSets by uid.
+    /// The ApplicationSets, keyed by UID.
     sets: BTreeMap<String, ObjectKey>,
-    /// Whose policy holds; nobody's while older hubs are among the members.
+    /// The rollout policies in effect. It is empty until every hub supports policies.
     governed: Governed,
 }
 
@@ -132,7 +136,8 @@ impl Owners {
         Self { sets: sets.map(|(key, record)| (record.uid.clone(), key.clone())).collect(), governed }
     }
 
-    /// The ApplicationSet that owns an Application on a cluster, the project that releases it with others, or the Application itself.
+    /// Returns an Application's owner for planning: its ApplicationSet, else the project whose rollout policy it
+    /// follows, else the Application itself.
     fn owner(&self, application: &NamespacedName, record: &ObjectRecord, cluster: &str) -> Owner {
         let mut sets = record.owners.iter().filter_map(|uid| self.sets.get(uid));
         if let Some(set) = sets.find(|set| set.name.namespace == application.namespace) {
@@ -144,9 +149,11 @@ impl Owners {
     }
 }
 
-/// Cuts Applications into groups to be planned one after the other, so that the first need not wait for a whole hub, and few plans are
-/// staged at a time. Those of one owner stay together, as they are one Rollout; with the owner that brings it to `size`, a group ends.
-/// Owners with newcomers go first, as in [`Plans::finish`].
+/// Splits Applications into groups that are planned one after another, so that the first need not wait for all the
+/// others and few plans are staged at once.
+///
+/// The Applications of one owner stay together, because they form one Rollout. A group ends once it has at least `size`
+/// Applications. Owners with new Applications come first, as in [`Plans::finish`].
 #[must_use]
 pub fn groups(
     state: &State,
@@ -174,7 +181,8 @@ pub fn groups(
     groups
 }
 
-/// The next command for what is decided already, be it by an earlier leader; `None` when nothing is left to do now.
+/// Returns the next command that continues an activated plan or a running Rollout, even one that an earlier leader
+/// started. Returns `None` if there is nothing to do now.
 #[must_use]
 pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     let mut begun = state.plans().filter_map(|(uid, record)| Some((uid, record.next?)));
@@ -182,7 +190,7 @@ pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     part.or_else(|| advance(state)).or_else(|| calendar::tell(state, calendar))
 }
 
-/// The next members of a Rollout with gates.
+/// Returns a command that moves a gated Rollout on to its next members, if one has room for more.
 fn advance(state: &State) -> Option<Command> {
     let mut open = state.gated().filter(|(_, gates, rollout)| gates.room(rollout) > 0);
     let (name, gates, rollout) = open.next()?;
@@ -190,9 +198,11 @@ fn advance(state: &State) -> Option<Command> {
     Some(Command::Advance { rollout: name.clone(), step: number(rollout.step)?, next: number(gates.next)? })
 }
 
-/// A Rollout for changes that wait for one, where a policy lets it begin. `unplanned` are Applications of which nobody knows yet what a
-/// commit gives them: where some members have a newer commit than the first step, it would prove nothing for them. `name` gives name and
-/// uid of a new Rollout for an owner.
+/// Returns a command that starts a Rollout for pending changes, if a policy allows one to start.
+///
+/// An owner is skipped while any of its Applications is in `unplanned`, meaning that its newest revision is not
+/// rendered yet. Otherwise the first step could verify an older revision than later steps get. `name` supplies the name
+/// and UID for the Rollout.
 #[must_use]
 pub fn begin(
     state: &State,
@@ -215,7 +225,7 @@ pub fn begin(
     Some(Command::Begin { owner: owner.clone(), rollout, rollout_uid, taken: startable.digest(state) })
 }
 
-/// About how many bytes a change has in a command.
+/// Estimates the encoded size of a change in bytes.
 fn size(change: &TargetChange) -> usize {
     let conditions: usize = change.conditions.iter().map(|condition| condition.message.len() + 64).sum();
     let images: usize = change.images.iter().map(|image| image.len() + 8).sum();

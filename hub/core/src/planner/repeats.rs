@@ -1,4 +1,4 @@
-//! How much of what a Rollout went back from a newer commit still has: whatever else it brings, that may fail again.
+//! Determines how much of a rolled-back change a newer revision still contains, because that part may fail again.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef
 
 use crate::state::{QuarantineRecord, SYNC_FAILED, State};
 
-/// What runs as a hook and can fail. The index of a bundle has no annotations to tell by.
+/// The kinds that are assumed to be hooks that can fail. A bundle index has no annotations to identify real hooks.
 const HOOK_KINDS: [&str; 3] = ["Job", "Pod", "Workflow"];
 
-/// How much of what a failed bundle changed stands unchanged in a candidate.
+/// How many of the resource changes in a failed bundle are still present, unmodified, in a newer bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Repetition {
     Nothing,
@@ -18,13 +18,14 @@ pub enum Repetition {
     All,
 }
 
-/// Whether a sync failed in the Rollout that went back.
+/// Returns whether the Rollout behind a quarantine was rolled back because a sync failed.
 pub(super) fn failed_in_sync(state: &State, held: &QuarantineRecord) -> bool {
     let gates = held.rollout().and_then(|name| state.gates(&name));
     gates.is_some_and(|gates| gates.failed.values().any(|words| words.contains(SYNC_FAILED)))
 }
 
-/// Compares a candidate with what a failed bundle changed. A sync may have failed by a hook that an earlier commit brought and never ran.
+/// Returns how much of the change from `good` to `failed` is still present in `candidate`. After a failed sync, any
+/// changed hook may be the fix, because the failing hook could have come from an earlier commit.
 pub(super) fn repeats(
     good: &[ResourceRef],
     failed: &[ResourceRef],
@@ -60,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_failed_commit_changed_counts() {
+    fn only_resources_changed_by_the_failed_commit_are_compared() {
         use Repetition::{All, Nothing, Part};
 
         for (good, failed, candidate, expected) in [

@@ -1,4 +1,4 @@
-//! Decides whether an upgrade of Windlass or a change by a user gave an Application new manifests.
+//! Determines whether an Application's manifests changed because of a Windlass upgrade or because of a user's change.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -49,7 +49,8 @@ impl OutdatedTarget {
         (is_new && self.released.is_some_and(|released| released != rendered.digest)).then_some(self.version)
     }
 
-    /// Returns the result to record. `earlier` is the bundle at [`Self::version_to_compare`], or `None` if that rendering failed.
+    /// Returns the record that states whether the new manifests need a manual sync. `earlier` is the bundle rendered at
+    /// [`Self::version_to_compare`], or `None` if that rendering failed.
     #[must_use]
     pub fn decide(self, rendered: &BundleRef, earlier: Option<Digest>) -> Rerendered {
         let would_have_stayed = self.target.as_ref().is_some_and(|target| {
@@ -90,7 +91,7 @@ mod tests {
         Digest::of(content.as_bytes())
     }
 
-    /// The target is `old`, from the commit `c1`.
+    /// Returns whether a new rendering needs a manual sync, if the target is `old` from the commit `c1`.
     fn is_held(released: Option<&str>, (content, revision): (&str, &str), earlier: Option<&str>) -> bool {
         let application = NamespacedName::new("argocd", "web");
         let outdated = OutdatedTarget {

@@ -1,6 +1,7 @@
-//! From an ApplicationSet's generated Applications to what is proposed. A generator that fails, or turns empty where it was not,
-//! changes and deletes nothing; an Application that comes out wrong is told, and holds up none of the others; what takes Applications
-//! away stays within the brake, or waits for an approval as a whole.
+//! Compares an ApplicationSet's generated Applications with the stored ones, and computes the commands to propose.
+//!
+//! Nothing is changed if a generator fails. An invalid Application is reported and does not block the others. The whole
+//! run waits for an approval if it exceeds the deletion budget or a generator has become empty.
 
 pub mod capacity;
 mod content;
@@ -28,27 +29,30 @@ use crate::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Problems that a condition lists. One for every Application would make the status too large to store.
+/// The maximum number of problems in a condition. One per Application could make the status too large to store.
 const PROBLEMS_MAX: usize = 20;
 
-/// What to do for one ApplicationSet, in this order.
+/// The changes to propose for one ApplicationSet, in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetPlan {
-    /// What is taken away or brought back; relies on the set being as it was seen. When one is refused, nothing else may follow.
+    /// The commands that delete, move or restore Applications. They assume that the ApplicationSet is unchanged; if one
+    /// is rejected, propose nothing further.
     pub first: Vec<Command>,
-    /// Writes of Applications; each may be proposed alone.
+    /// The writes that create or update Applications. Each may be proposed separately.
     pub writes: Vec<Write>,
-    /// Writes of the set's own status and annotations, to be proposed together; rely on the set being as it was seen.
+    /// The writes to the ApplicationSet's own status and annotations. Propose them together, and only if the
+    /// ApplicationSet is unchanged.
     pub report: Vec<Write>,
-    /// Applications that are as the set wants them, by what they are made of.
+    /// The names of the Applications that are up to date, keyed by the digest of their generator parameters.
     pub settled: BTreeMap<Digest, String>,
-    /// What those in `writes` are made of, by name.
+    /// The digest of the generator parameters of each Application in `writes`, keyed by name.
     pub written: BTreeMap<String, Digest>,
-    /// What it would make, and somebody else has.
+    /// The generated Applications that already exist and are not owned by this ApplicationSet.
     pub taken: Vec<ObjectKey>,
 }
 
-/// Compares what was generated with what is there. `new_uid` gives uids for new Applications, `wall` times of conditions.
+/// Compares the generated Applications with the stored ones. `new_uid` supplies UIDs for new Applications, and `wall`
+/// is the time for conditions.
 pub fn plan(
     state: &State,
     key: &ObjectKey,
@@ -94,12 +98,12 @@ pub fn plan(
     plan
 }
 
-/// How the Applications of a set differ from what was generated.
+/// The differences between an ApplicationSet's stored and generated Applications.
 #[derive(Debug, Default)]
 struct Difference {
     writes: Vec<Write>,
     withdrawn: Vec<Withdrawal>,
-    /// Held since an earlier run, and made again by this one.
+    /// The Applications that are in their undelete hold and that this run generates again.
     made_again: Vec<Undeletion>,
     problems: Vec<String>,
     taken: Vec<ObjectKey>,
@@ -130,7 +134,8 @@ impl Difference {
                     difference.made_again.push(Undeletion { name: app.name.name, uid: String::new() });
                 }
                 Some(record) if !record.owners.contains(&set.uid) => {
-                    let problem = format!("the Application {} exists and belongs to somebody else", app.name);
+                    let problem =
+                        format!("Application {} already exists and is not owned by this ApplicationSet", app.name);
                     difference.problems.push(problem);
                     difference.taken.push(app);
                 }
@@ -151,7 +156,7 @@ impl Difference {
         }
         if may_delete(sync) {
             let made = generated.iter().map(|one| &one.name).chain(run.unchanged.values()).map(String::as_str);
-            // One that comes out wrong is still wanted: it stays as it is.
+            // An Application that failed validation is still generated, so it must not be deleted.
             let refused = run.refused.iter().filter_map(GenerateError::application);
             let names: BTreeSet<&str> = made.chain(refused).collect();
             let gone = state.objects(Kind::Application, Some(&key.name.namespace)).filter(|(app, record)| {
@@ -164,7 +169,7 @@ impl Difference {
         difference
     }
 
-    /// Says whether anything is to be done.
+    /// Records an update or a move if `new` differs from the stored Application, and returns whether it does.
     fn update(&mut self, key: ObjectKey, record: &ObjectRecord, new: &Value) -> bool {
         let body = new.to_string();
         if body == record.body {
@@ -179,13 +184,14 @@ impl Difference {
     }
 }
 
-/// Whether the deletion of an Application can still be taken back.
+/// Returns whether an Application is in its undelete hold, during which the deletion can be cancelled.
 fn is_held(state: &State, key: &ObjectKey, record: &ObjectRecord) -> bool {
     let held = state.withdrawn(&key.name).filter(|held| held.uid == record.uid);
     record.deleting && held.is_some_and(|held| held.held_until.is_some())
 }
 
-/// Whether another set has let an Application go that is to run in the same place: it moves, and nothing of it is deleted.
+/// Returns whether an Application in its undelete hold can be adopted with the same destination and project, so that
+/// none of its resources are deleted.
 fn is_left(state: &State, key: &ObjectKey, record: &ObjectRecord, content: &Content<'_>, wanted: &Generated) -> bool {
     state.has(Feature::MovesBetweenSets)
         && is_held(state, key, record)

@@ -1,5 +1,5 @@
-//! Who says nothing: found by the leader, which counts from its own first look. What passed before it led, or while all hubs were down,
-//! is held against nobody.
+//! Detects unreachable agents on the leader. The timeout starts when this leader first sees an agent disconnected, so
+//! elections and hub outages are not counted against agents.
 
 use std::collections::BTreeMap;
 
@@ -11,34 +11,34 @@ use crate::{
     state::{ClusterRecord, ObjectKey, State},
 };
 
-/// The end of a session is noticed so long after the last word of an agent that died.
+/// How long it takes the hub to notice that a dead agent's session has ended.
 const NOTICED_AFTER: Millis = Millis::from_secs(16);
-/// An agent that is back has told what waited for the hub by then.
+/// How long a reconnected agent is given to send its queued status reports.
 const TOLD_AFTER: Millis = Millis::from_secs(1);
-/// Applications whose status one entry changes: more would hold up others.
+/// The maximum number of Application statuses that one log entry updates, so that it does not delay other entries.
 const APPLICATIONS_MAX: usize = 1_000;
 
-/// Notices on the leader which clusters have fallen silent, and which are back.
+/// A monitor on the leader that detects when clusters become unreachable and when they recover.
 #[derive(Clone, Debug)]
 pub struct Listener {
-    /// From the last word to the silence.
+    /// How long a cluster may be without a session before it is marked as unreachable.
     limit: Millis,
-    /// Since when clusters, by uid, have been without a session.
+    /// The time since which each cluster, by UID, has had no session.
     away: BTreeMap<String, Millis>,
-    /// Since when they are back after a silence.
+    /// The time at which each unreachable cluster, by UID, reconnected.
     back: BTreeMap<String, Millis>,
 }
 
 impl Listener {
-    /// An agent counts as silent after `limit` without a word.
+    /// Creates a monitor that marks an agent as unreachable after `limit` without contact.
     #[must_use]
     pub fn new(limit: Millis) -> Self {
-        // Whoever wants a short limit still gives agents some time to come back.
+        // Even with a short limit, agents get some time to reconnect.
         let limit = Millis(limit.0.saturating_sub(NOTICED_AFTER.0).max(limit.0 / 2));
         Self { limit, away: BTreeMap::new(), back: BTreeMap::new() }
     }
 
-    /// What has changed by now, on the leader's monotonic clock.
+    /// Returns the commands for clusters whose reachability has changed. `now` is the leader's monotonic time.
     pub fn look(&mut self, state: &State, now: Millis) -> Vec<Command> {
         let (mut away, mut back, mut changes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let agents = state.clusters().filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
@@ -66,7 +66,7 @@ impl Listener {
     }
 }
 
-/// When the session of a cluster ended, on the wall clock.
+/// Returns the wall-clock time at which a cluster's session ended.
 fn last_word(state: &State, record: &ClusterRecord) -> Millis {
     let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str())).map(|object| object.value());
     let ended = object.as_ref().map(|object| json::text(object, &["status", "lastTransitionTime"]));

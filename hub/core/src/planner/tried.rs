@@ -1,4 +1,5 @@
-//! What is noted of a commit that gave an Application nothing new, or nothing at all.
+//! Records revisions that did not change an Application's target, because they failed to render or produced the same
+//! manifests.
 
 use windlass_protocol::ids::NamespacedName;
 
@@ -7,25 +8,26 @@ use crate::{
     state::{State, TriedOutcome, TriedRecord},
 };
 
-/// What reading its source has found for an Application.
+/// The result of resolving an Application's source to a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// The source names this commit, and what the commit gives is known.
+    /// The source resolved to this revision, and rendering has either succeeded or failed.
     Commit(String),
-    /// There is nothing: the spec, the project or Git itself says so.
+    /// There is definitely no revision to render, because of the spec, the project or the repository's contents.
     Nothing,
-    /// The source cannot be read: nobody knows what the newest commit is.
+    /// The source could not be fetched, so its newest revision is unknown.
     Unread,
 }
 
-/// What is to be noted after an Application was planned; `None` where its target tells, or nothing is new.
+/// Returns the record to store after planning an Application, or `None` if the target or the stored record already
+/// describes the result.
 #[must_use]
 pub fn tried(state: &State, change: &TargetChange, found: &Found) -> Option<TriedRecord> {
     let assignment = state.assignment(&change.application).filter(|record| record.uid == change.uid);
     let known = state.tried(&change.application).filter(|record| record.uid == change.uid);
     let target = assignment.and_then(|record| record.target.as_ref());
     let (revision, outcome) = match (found, &change.target) {
-        // The target is what another source gave: it says nothing of this one.
+        // The target came from a different source, so it does not describe this one.
         (Found::Unread, _) if assignment.is_some_and(|it| it.policy.parameters != change.policy.parameters) => {
             ("", TriedOutcome::Failed)
         }
@@ -33,7 +35,7 @@ pub fn tried(state: &State, change: &TargetChange, found: &Found) -> Option<Trie
         (Found::Nothing, _) => ("", TriedOutcome::Failed),
         (Found::Commit(revision), None) => (revision.as_str(), TriedOutcome::Failed),
         (Found::Commit(revision), Some(bundle)) => {
-            // A mended commit may give what an earlier one gave.
+            // A fix may produce the same manifests as an earlier revision.
             let was_failing = known.is_some_and(|known| known.outcome == TriedOutcome::Failed);
             let is_target = target.is_some_and(|target| target.digest == bundle.digest);
             if !was_failing || !is_target {
@@ -46,8 +48,8 @@ pub fn tried(state: &State, change: &TargetChange, found: &Found) -> Option<Trie
     (known != Some(&tried)).then_some(tried)
 }
 
-/// What is to be noted when somebody asks what the newest commit gives an Application, and that is what its target holds already: the
-/// answer names the commit. `None` where it does so without.
+/// Returns a record that makes the status show `revision`, after a refresh found that it renders to the current target.
+/// Returns `None` if no update is needed.
 #[must_use]
 pub fn looked_at(state: &State, application: &NamespacedName, uid: &str, revision: &str) -> Option<TriedRecord> {
     let standing = state.standing(application, uid);

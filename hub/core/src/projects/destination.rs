@@ -1,80 +1,76 @@
-//! `spec.destination` to a Cluster.
+//! Resolves an Application's `spec.destination` to a Cluster.
 //!
-//! `https://kubernetes.default.svc` is the Cluster named `in-cluster`, unless a Cluster claims that URL itself.
+//! `https://kubernetes.default.svc` refers to the Cluster named `in-cluster`, unless another Cluster lists that URL.
 
 use std::collections::BTreeMap;
 
 use windlass_protocol::resource::{Destination, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, OWN_SCHEME};
 
-/// A destination whose Cluster is known.
+/// A destination that has been resolved to a Cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResolvedDestination {
-    /// API server URL: the one that was written, else the Cluster's first.
+    /// The API server URL from the destination, or else the Cluster's first URL.
     pub server: String,
-    /// Name of the Cluster.
+    /// The name of the Cluster.
     pub name: String,
-    /// Project that the Cluster is reserved for; empty for none.
+    /// The project that the Cluster is scoped to, or empty if there is none.
     pub project: String,
 }
 
 impl ResolvedDestination {
-    /// What is known of a destination that does not resolve.
+    /// Returns the destination's own fields, for use when it cannot be resolved.
     #[must_use]
     pub fn as_written(destination: &Destination) -> Self {
         Self { server: destination.server.clone(), name: destination.name.clone(), project: String::new() }
     }
 
-    /// The cluster `in-cluster` where nobody has registered it.
+    /// Returns the destination for `in-cluster`, for use when that Cluster is not registered.
     #[must_use]
     pub fn in_cluster() -> Self {
         Self { server: IN_CLUSTER_SERVER.to_owned(), name: IN_CLUSTER_NAME.to_owned(), project: String::new() }
     }
 
-    /// Whether this is the cluster whose API server the hub's own API is a part of.
+    /// Returns whether this is `in-cluster`, the destination that includes the hub's own API.
     #[must_use]
     pub fn is_in_cluster(&self) -> bool {
         plain(&self.server) == IN_CLUSTER_SERVER || self.name == IN_CLUSTER_NAME
     }
 }
 
-/// A registered Cluster.
+/// The fields of a registered Cluster that are needed to resolve destinations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterEntry {
     pub name: String,
-    /// API server URLs that Applications may name.
+    /// The API server URLs by which Applications may refer to the Cluster.
     pub servers: Vec<String>,
-    /// Project that the Cluster is reserved for; empty for none.
+    /// The project that the Cluster is scoped to, or empty if there is none.
     pub project: String,
-    /// Another name that Applications may write: Argo CD's, where it is no name of an object; empty for none.
+    /// The cluster's Argo CD name if that is not a valid object name, or else empty. Applications may use it as their
+    /// destination.
     pub alias: String,
 }
 
-/// A destination names no Cluster, in Argo CD's words.
+/// The reason why a destination cannot be resolved, with Argo CD's messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DestinationError {
-    /// Both `server` and `name`.
+    /// Both `server` and `name` are set.
     #[error("application destination can't have both name and server defined: {name} {server}")]
-    Both {
-        /// `name`.
-        name: String,
-        /// `server`.
-        server: String,
-    },
-    /// Neither `server` nor `name`.
+    Both { name: String, server: String },
+    /// Neither `server` nor `name` is set.
     #[error("Destination server missing from app spec")]
     Missing,
-    /// No Cluster has the name.
+    /// No Cluster has this name.
     #[error("there are no clusters with this name: {0}")]
     UnknownName(String),
-    /// No Cluster claims the URL.
+    /// No Cluster lists this URL.
     #[error("error getting cluster by server {0:?}: cluster {0:?} not found")]
     UnknownServer(String),
-    /// Several Clusters claim the URL. The API refuses that; a restored state may still hold it.
+    /// Several Clusters list this URL. The API rejects that, but a restored state can contain it.
     #[error("there are {} clusters with the same server {server:?}: [{}]", .names.len(), .names.join(" "))]
     Ambiguous { server: String, names: Vec<String> },
 }
 
-/// An index of the registered Clusters by name and by URL: build it once for a pass over many Applications.
+/// An index of the registered Clusters by name and URL. Build it once and reuse it for many Applications.
 #[derive(Clone, Debug, Default)]
 pub struct Destinations {
     by_name: BTreeMap<String, ClusterEntry>,
@@ -82,7 +78,6 @@ pub struct Destinations {
 }
 
 impl Destinations {
-    /// Indexes the Clusters.
     #[must_use]
     pub fn new(clusters: impl IntoIterator<Item = ClusterEntry>) -> Self {
         let mut index = Self::default();
@@ -101,10 +96,10 @@ impl Destinations {
         index
     }
 
-    /// The Cluster of a destination.
+    /// Resolves a destination to its Cluster.
     ///
     /// # Errors
-    /// [`DestinationError`] in Argo CD's words.
+    /// Returns [`DestinationError`] unless the destination identifies exactly one Cluster.
     pub fn resolve(&self, destination: &Destination) -> Result<ResolvedDestination, DestinationError> {
         let Destination { server, name, .. } = destination;
         match (server.is_empty(), name.is_empty()) {
@@ -145,7 +140,7 @@ fn resolved(cluster: &ClusterEntry, written: Option<&str>) -> ResolvedDestinatio
     }
 }
 
-/// A URL without slashes at its end.
+/// Returns the URL without trailing slashes.
 fn plain(server: &str) -> &str {
     server.trim_end_matches('/')
 }

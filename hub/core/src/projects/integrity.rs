@@ -1,6 +1,6 @@
-//! What a project says of the files that are read for it: where they may come from, and who must have signed them.
+//! A project's rules for its sources: the permitted repositories and the required commit signatures.
 //!
-//! A rule that cannot be understood refuses: a slip of the pen must not turn verification off.
+//! An invalid rule rejects the source, so that a typo cannot disable verification.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,36 +13,42 @@ use windlass_protocol::{
 use super::{is_source_permitted, normalize_url};
 use crate::state::{ObjectKey, State};
 
-/// `sourceRepos`, `signatureKeys` and `sourceIntegrity` of one project.
+/// The `sourceRepos`, `signatureKeys` and `sourceIntegrity` settings of one project.
 #[derive(Clone, Debug)]
 pub struct SourceRules {
-    /// Its name.
+    /// The name of the project.
     pub project: String,
     source_repos: Vec<String>,
     policies: Result<Vec<Policy>, IntegrityError>,
 }
 
-/// The signatures that a repository needs.
+/// The signature requirements for one repository.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Demand {
-    /// The history counts, too.
+    /// Whether the commit's history must be signed too (`mode: strict`).
     pub is_strict: bool,
-    /// As [`key_id`] gives them.
+    /// The accepted keys, normalized by [`key_id`].
     pub keys: Vec<String>,
 }
 
-/// Why nobody can tell which signatures are needed.
+/// The reason why a project's signature requirements cannot be determined.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IntegrityError {
-    #[error("the project has both spec.signatureKeys and spec.sourceIntegrity: move the keys into a policy")]
+    #[error(
+        "the project sets both spec.signatureKeys and spec.sourceIntegrity: move the keys into a sourceIntegrity \
+         policy"
+    )]
     Both,
-    #[error("the project's policy cannot be read: {0}")]
+    #[error("the project's sourceIntegrity policy is invalid: {0}")]
     Unreadable(String),
-    #[error("the project names the key {0:?}: write its id (16 hexadecimal digits) or its fingerprint")]
+    #[error("the project's signature key {0:?} is invalid: use a key ID (16 hexadecimal digits) or a fingerprint")]
     Key(String),
-    #[error("{0} policies of the project's spec.sourceIntegrity fit it: exclude it from all but one with \"!URL\"")]
+    #[error(
+        "{0} policies in the project's spec.sourceIntegrity match the repository: exclude it from all but one \
+         with \"!URL\""
+    )]
     Several(usize),
-    #[error("its URL holds \"..\", so that no policy of the project can be chosen")]
+    #[error("the repository URL contains \"..\", so it cannot be matched against the project's policies")]
     Detour,
 }
 
@@ -72,7 +78,8 @@ enum Mode {
     Strict,
 }
 
-/// The id or the fingerprint of an OpenPGP key, in upper case. Ids of 8 digits are refused: anybody can make a key that has a given one.
+/// Validates an OpenPGP key ID or fingerprint and returns it in upper case. Eight-digit IDs are rejected, because they
+/// are easy to forge.
 #[must_use]
 pub fn key_id(text: &str) -> Option<String> {
     let is_valid = matches!(text.len(), 16 | 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -80,7 +87,7 @@ pub fn key_id(text: &str) -> Option<String> {
 }
 
 impl SourceRules {
-    /// Of an AppProject; `null` permits nothing and demands nothing.
+    /// Reads the rules from an AppProject. `null` yields rules that permit no repository and require no signatures.
     #[must_use]
     pub fn of(project: &Value) -> Self {
         let source_repos = items(project, "sourceRepos").filter_map(Value::as_str).map(str::to_owned).collect();
@@ -91,14 +98,14 @@ impl SourceRules {
         }
     }
 
-    /// Of the project that `spec.project` names.
+    /// Reads the rules of the project with this name. An empty name means `default`.
     #[must_use]
     pub fn named(state: &State, name: &str) -> Self {
         let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, if name.is_empty() { "default" } else { name });
         Self::of(&state.object(&key).map(|project| project.value()).unwrap_or_default())
     }
 
-    /// For the generators of an administrator, which read any repository.
+    /// Returns a copy that permits every repository, for the generators of an administrator's ApplicationSet.
     #[must_use]
     pub fn listing_all(&self) -> Self {
         Self { source_repos: vec!["*".to_owned()], ..self.clone() }
@@ -109,16 +116,16 @@ impl SourceRules {
         is_source_permitted(&self.source_repos, url)
     }
 
-    /// Whether any repository may need signatures.
+    /// Returns whether the project may require signatures for any repository.
     #[must_use]
     pub fn has_demands(&self) -> bool {
         !self.policies.as_ref().is_ok_and(Vec::is_empty)
     }
 
-    /// What a Git repository needs, if anything.
+    /// Returns the signature requirements for a Git repository, if there are any.
     ///
     /// # Errors
-    /// The project does not say it clearly.
+    /// Fails if the project's policies are invalid or ambiguous.
     pub fn demand(&self, url: &str) -> Result<Option<Demand>, IntegrityError> {
         let mut fitting = Vec::new();
         for policy in self.policies.as_ref().map_err(Clone::clone)? {
@@ -136,7 +143,7 @@ impl SourceRules {
 }
 
 impl Policy {
-    /// Also in the other spellings that `sourceRepos` lets pass.
+    /// Returns whether the policy matches a URL, in any of the equivalent spellings that `sourceRepos` accepts.
     fn fits(&self, url: &str) -> Result<bool, IntegrityError> {
         let plain = |url: &str| normalize_url(percent::decode(url).trim().trim_end_matches('/'));
         let plain_url = plain(url);

@@ -1,18 +1,18 @@
-//! `sourceRepos`: repository URLs compared as Argo CD compares them.
+//! Matches repository URLs against a project's `sourceRepos`, as Argo CD does.
 
 use windlass_protocol::{
     glob::{self, Dialect},
     percent,
 };
 
-/// Argo CD's `IsSourcePermitted`: some entry permits, and no entry with a leading `!` denies. An entry with `!` that does not deny
-/// permits.
+/// Returns whether a pattern permits the URL and no `!` pattern denies it, as Argo CD's `IsSourcePermitted` does. A `!`
+/// pattern permits every URL that it does not deny.
 #[must_use]
 pub fn is_source_permitted(patterns: &[String], repo_url: &str) -> bool {
-    // Whoever opens it decodes it, too.
+    // Decode the URL, because it is also decoded when the repository is fetched.
     let repo_url = normalize_url(&percent::decode(repo_url));
     if repo_url.split(['/', '\\']).any(|part| part == "..") {
-        // It leads somewhere else than it seems to.
+        // With `..`, the URL could point outside the pattern that it matches.
         return patterns.iter().any(|pattern| pattern == "*") && !patterns.iter().any(|it| it.starts_with('!'));
     }
     let mut any = false;
@@ -30,7 +30,8 @@ fn is_match(pattern: &str, repo_url: &str) -> bool {
     glob::matches(&normalize_url(pattern), repo_url, Dialect::Url)
 }
 
-/// Argo CD's `NormalizeGitURL`: lower case, no `.git` at the end, `git@host:path` and `ssh://git@host/path` alike.
+/// Normalizes a Git URL as Argo CD's `NormalizeGitURL` does: lower case, no `.git` suffix, and one form for
+/// `git@host:path` and `ssh://git@host/path`.
 pub(crate) fn normalize_url(url: &str) -> String {
     let url = url.trim().to_lowercase();
     let url = url.strip_suffix(".git").unwrap_or(&url);

@@ -87,7 +87,8 @@ impl ProjectAccess {
         Ok(AskScope { permitted: self.permitted.clone(), user })
     }
 
-    /// Returns whether only an agent that enforces scopes may get the request, because the hub cannot filter its result.
+    /// Returns whether the request needs an agent that enforces project scopes, because the hub cannot filter its
+    /// result.
     #[must_use]
     pub fn needs_enforcing_agent(&self, request: &AskRequest, reported: &[ResourceKey]) -> bool {
         let permitted = &self.permitted;

@@ -1,4 +1,5 @@
-//! Whom syncs act as: `destinationServiceAccounts` of a project, where `application.sync.impersonation.enabled` of `argocd-cm` is on.
+//! Selects the service account that a sync impersonates, from the project's `destinationServiceAccounts`, if
+//! `argocd-cm` enables impersonation.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -12,18 +13,19 @@ use crate::state::{ObjectKey, State};
 
 const SWITCH: &str = "application.sync.impersonation.enabled";
 
-/// Whether a project may name accounts: a look at the text.
+/// Returns whether a project's JSON may list service accounts, without parsing it.
 pub(super) fn has_any(body: &str) -> bool {
     body.contains("destinationServiceAccounts")
 }
 
-/// Whether syncs act as service accounts at all.
+/// Returns whether `argocd-cm` enables impersonation for syncs.
 pub(super) fn is_on(state: &State) -> bool {
     let settings = state.object(&super::settings_key()).map(|record| record.value()).unwrap_or_default();
     json::text(&settings, &["data", SWITCH]).trim() == "true"
 }
 
-/// The account of an Application on a cluster with these names, by the first entry that fits.
+/// Returns the service account from the first entry that matches the Application's destination. `names` are the
+/// cluster's URLs and name.
 pub(super) fn of(state: &State, application: &Value, names: &[String]) -> ActsAs {
     let spec = |path: &[&str]| json::text(application, &[&["spec"], path].concat()).to_owned();
     let project = windlass_protocol::application::project(application).to_owned();

@@ -1,4 +1,5 @@
-//! Applications of one cluster that read one repository: a commit may move objects from one to another that nobody can read.
+//! Links Applications that share a cluster and a repository. A commit may move resources to an Application that fails
+//! to render, so the others must know about it before they prune.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,8 +7,8 @@ use windlass_protocol::{json, rules::ApplicationRules, sources};
 
 use crate::state::ObjectRecord;
 
-/// Names to each Application another one of its repository, if nobody knows what that wants: best one that is broken, since one that is
-/// left alone may stay so.
+/// Sets each Application's `unread_beside` to another Application of the same repository whose desired state is
+/// unknown. One that fails to render is preferred over one with `skip-reconcile`, which may stay that way.
 pub(super) fn note(applications: &mut [(String, &Arc<ObjectRecord>, ApplicationRules)]) {
     let mut unsure: Vec<_> = applications
         .iter()
@@ -19,7 +20,7 @@ pub(super) fn note(applications: &mut [(String, &Arc<ObjectRecord>, ApplicationR
     for (_, (name, record, _)) in unsure {
         for source in sources::of_application(&record.value()) {
             let names = by_repository.entry(repository(source)).or_default();
-            // One for all the others, and one for that one.
+            // Keep two names, because the first Application needs another one for itself.
             if names.len() < 2 && !names.contains(name) {
                 names.push(name.clone());
             }
@@ -34,7 +35,8 @@ pub(super) fn note(applications: &mut [(String, &Arc<ObjectRecord>, ApplicationR
     }
 }
 
-/// The beginning of the URL as it stands in an object, so that a thousand others need not be parsed: people write its end in two ways.
+/// Returns the start of a source's URL as it appears in JSON, without `.git` or a trailing slash, so that other
+/// Applications can be searched without parsing.
 fn repository(source: &serde_json::Value) -> String {
     let url = json::text(source, &["repoURL"]).trim_end_matches('/').trim_end_matches(".git");
     let quoted = if url.is_empty() { String::new() } else { serde_json::Value::from(url).to_string() };

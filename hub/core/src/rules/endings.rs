@@ -1,4 +1,5 @@
-//! What an agent has to know while it deletes: what its project forbids by now, and who may want what is there.
+//! The rules that an agent needs while deleting an Application: what the project permits now, and which new
+//! Applications may adopt the resources.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +15,24 @@ use crate::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Newcomers that are named; an agent works on as many.
+/// The maximum number of incoming Applications to list, which is as many as an agent can run.
 const NEWCOMERS_MAX: usize = 1_000;
 
-/// The project of an Application, and what it permits on a cluster as it is now; nothing where it is not there.
+/// Returns an Application's project and what it currently permits on a cluster, or `None` if the cluster is unknown.
 pub(super) fn permitted(state: &State, cluster: &str, application: &ObjectRecord) -> Option<(String, Permitted)> {
     let (name, project, destination) = placed(state, cluster, application)?;
     let mut permitted = projects::permitted(&name, &project, &destination);
     if permitted.namespaces.is_empty() {
-        // The whole cluster is withdrawn, and a Namespace would take everything with it.
+        // The project has lost the whole cluster, and deleting a Namespace would delete everything in it.
         permitted.cluster_allow.clear();
     }
     Some((name, permitted))
 }
 
-/// Whether an Application runs where its project does not let it any more.
+/// Returns whether an Application is deployed to a destination that its project no longer permits.
 pub(crate) fn is_expelled(state: &State, key: &ObjectKey) -> bool {
     state.on_agent(&key.name).zip(state.object(key)).is_some_and(|(runs, record)| {
-        // Without an error it was planned, so that it runs where it may.
+        // Without an error condition, the Application has passed the planner's project check.
         record.body.contains("Error\"")
             && placed(state, &runs.cluster, record).is_some_and(|(name, project, destination)| {
                 !projects::is_destination_permitted(&name, &project, &destination, &runs.namespace)
@@ -61,8 +62,10 @@ fn placed(
     Some((name.to_owned(), project, destination))
 }
 
-/// Applications that are to come to a cluster, with their namespaces, until its agent has said a word of them: before that it may not
-/// have them. Also those that nobody can read: what was renamed together with a broken file is not gone.
+/// Returns the Applications, with their namespaces, that are destined for a cluster with pending deletions and that its
+/// agent has not reported on yet.
+///
+/// Applications that fail to render are included, so that a rename in a broken commit does not delete resources.
 pub(super) fn newcomers(state: &State, cluster: &str) -> BTreeMap<String, String> {
     if state.cluster(cluster).is_none_or(|record| record.tombstones.is_empty()) {
         return BTreeMap::new();
@@ -74,7 +77,7 @@ pub(super) fn newcomers(state: &State, cluster: &str) -> BTreeMap<String, String
             let is_coming = assignment.cluster == cluster && assignment.receipt.is_none();
             return is_coming.then(|| (key.name.to_string(), assignment.namespace.clone()));
         }
-        // Whoever may not be deployed has nothing there.
+        // An Application with an invalid spec cannot adopt resources.
         let value = (!record.body.contains("\"InvalidSpecError\"")).then(|| record.value())?;
         let to = |field: &str| json::text(&value, &["spec", "destination", field]).to_owned();
         let is_its = names.iter().any(|name| *name == to("name") || *name == to("server"));

@@ -1,4 +1,4 @@
-//! `resource.exclusions` and `resource.inclusions` of `argocd-cm`: the entries that concern one cluster.
+//! Selects the entries of `resource.exclusions` and `resource.inclusions` in `argocd-cm` that apply to one cluster.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,19 @@ use windlass_protocol::{
 const INCLUSIONS: &str = "resource.inclusions";
 const FILTERS: [&str; 2] = ["resource.exclusions", INCLUSIONS];
 
-/// Whether an entry is for some clusters only.
+/// Returns whether any entry is limited to certain clusters.
 pub(super) fn name_clusters(settings: &BTreeMap<String, String>) -> bool {
     entries(settings).any(|(_, entries)| entries.iter().any(|entry| !clusters(entry).all(|pattern| pattern == "*")))
 }
 
-/// Leaves the entries for a cluster with these names. What cannot be read stays, and its agent says so.
+/// Keeps only the entries for a cluster with these names. An unparsable setting is kept, so that the agent reports it.
 pub(super) fn choose(settings: &mut BTreeMap<String, String>, names: &[String]) {
     let chosen: Vec<(&str, String)> = entries(settings)
         .map(|(key, entries)| {
             let kept = entries.into_iter().filter_map(|entry| match concerns(&entry, names) {
                 true => Some(entry),
-                // What is included elsewhere only, is included nowhere here: an empty list would include everything.
+                // Replace an inclusion for other clusters with one that matches nothing, because an empty list would
+                // include everything.
                 false => (key == INCLUSIONS).then(|| json!({"kinds": [""]})),
             });
             (key, Value::Array(kept.collect()).to_string())
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_for_other_clusters_go() {
+    fn entries_for_other_clusters_are_removed() {
         let mut read = settings(
             "- {kinds: [Event], clusters: [\"https://east*\"]}\n- {kinds: [Lease]}",
             "[{kinds: [Pod], clusters: [west]}]",

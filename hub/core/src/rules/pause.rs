@@ -1,7 +1,7 @@
 //! `argocd.argoproj.io/skip-reconcile` on a Cluster: every Application on that cluster behaves as if it had the annotation itself.
 //!
-//! The pause uses the per-Application rule `skip_reconcile`, which agents of every release obey. It is derived from the Cluster when it
-//! is needed and never stored, so it does not depend on the state version.
+//! The pause uses the per-Application rule `skip_reconcile`, which agents of every version obey. It is derived from the
+//! Cluster when needed and never stored, so it does not depend on the state version.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl<'a> PausedCluster<'a> {
         Self::with_uid(state, &state.assignment(application)?.cluster)
     }
 
-    /// Returns the reason why its Applications are not synced, and the next step.
+    /// Returns a message that explains the pause and how to resume.
     #[must_use]
     pub fn message(&self) -> String {
         format!(
@@ -52,14 +52,14 @@ impl<'a> PausedCluster<'a> {
         )
     }
 
-    /// Returns the condition that each of its Applications shows.
+    /// Returns the `ReconcileSkipped` condition for the cluster's Applications.
     #[must_use]
     pub fn condition(&self) -> Condition {
         Condition::new(RECONCILE_SKIPPED, self.message())
     }
 }
 
-/// Returns whether a Cluster has the annotation.
+/// Returns whether a Cluster has the `skip-reconcile` annotation.
 #[must_use]
 pub fn is_paused(cluster: &ObjectRecord) -> bool {
     cluster.body.contains(SKIP_RECONCILE_ANNOTATION) && application::is_skipped(&cluster.value())

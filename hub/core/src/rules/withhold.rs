@@ -11,7 +11,7 @@ use windlass_protocol::{
     status::{Health, HealthStatus, ResourceStatus, SyncStatus, conditions},
 };
 
-/// The corrections that were made to a detail and have to be repeated in the Application's stored status.
+/// The redactions made to an agent's detailed report that must also be applied to the Application's status.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Corrections {
     /// The Application's health without the live state of denied objects; `None` if the detail revealed no such state.
@@ -20,13 +20,15 @@ pub struct Corrections {
     has_redactions: bool,
 }
 
-/// Returns whether the text of a detail can need corrections. Most details cannot, and are served without being parsed.
+/// Returns whether the JSON of an agent's detailed report may need redaction. Most reports do not, and are served
+/// without being parsed.
 #[must_use]
 pub fn may_need_corrections(detail: &str) -> bool {
     detail.contains(conditions::INVALID_SPEC_ERROR) || detail.contains("\"SyncFailed\"")
 }
 
-/// Reports every denied object as missing, and redacts messages about Secrets. `denial` returns why an object is denied.
+/// Reports every denied object as missing, and redacts messages about Secrets. `denial` returns the reason if an object
+/// is denied.
 pub fn correct(detail: &mut Detail, denial: impl Fn(&ResourceStatus) -> Option<String>) -> Corrections {
     let missing = Health::new(HealthStatus::Missing, "");
     let mut revealed = None;
@@ -74,7 +76,7 @@ fn redact_secrets(detail: &mut Detail) -> bool {
 }
 
 impl Corrections {
-    /// Corrects the status of the Application, which summarises the detail.
+    /// Applies the same redactions to the Application's status, which summarizes the detailed report.
     pub fn apply(&self, application: &mut Value) {
         if let Some(health) = &self.health {
             if ApplicationStatus::of(application).sync().status() == Some(SyncStatus::Synced) {

@@ -1,7 +1,7 @@
-//! `status.operationState` and `status.history`: an operation that somebody asks for shows from that moment on, then as its agent
-//! reports it; what was deployed is listed with the commit that it came from.
+//! Maintains an Application's `status.operationState` and `status.history`.
 //!
-//! Operations that people ask for have a number, in `operation.info`: times are whole seconds, and of several clocks.
+//! A requested operation appears immediately and is then updated from the agent's reports. It is identified by a number
+//! in `operation.info`, because timestamps have one-second precision and come from different clocks.
 
 mod times;
 
@@ -21,50 +21,51 @@ pub use self::times::reported_start;
 use super::sources;
 use crate::{feature::Feature, standing::Standing};
 
-/// `revisionHistoryLimit` when unset.
+/// The default for `revisionHistoryLimit`.
 const HISTORY_DEFAULT: u64 = 10;
-/// An operation that an agent began by itself this long after another one was asked for, began after that one: clocks differ less.
+/// The assumed maximum clock skew. An automated sync is treated as later than a requested one only if it started at
+/// least this much later.
 const CLOCKS_DIFFER: Millis = Millis::from_secs(60);
 
-/// What an agent has newly said of an operation.
+/// A new operation report from an agent, with the context that is needed to show it.
 #[derive(Clone, Debug)]
 pub(crate) struct Reported {
     pub(crate) report: OperationReport,
-    /// The bundle that was deployed as a whole when it last spoke.
+    /// The bundle that was fully applied as of the agent's previous report.
     pub(crate) applied: Option<Digest>,
-    /// The commit that was asked for by name.
+    /// The revision that the user requested explicitly, if any.
     pub(crate) revision: Option<String>,
-    /// The agent has spoken of this operation before.
+    /// Whether the agent has reported on this operation before.
     pub(crate) is_known: bool,
     /// When the agent sent the report, by its own clock; zero if unknown.
     pub(crate) sent_at: Millis,
 }
 
-/// Argo CD's words for an operation that a person has ended.
+/// Argo CD's message for an operation that a user terminated.
 pub(crate) const TERMINATED: &str = "Operation terminated";
 
-/// How an operation that was asked for begins, or why it does not.
+/// The initial state of a requested operation.
 pub(crate) enum Begun<'a> {
-    /// It is on its way to an agent.
+    /// The operation is waiting for an agent, with this message.
     Waits(&'a str),
-    /// It cannot be carried out.
+    /// The operation was rejected, with this message.
     Refused(&'a str),
-    /// It was taken back before.
+    /// The operation was terminated before it started.
     Terminated,
 }
 
-/// The number of the operation that a status shows, if somebody asked for it.
+/// Returns the number of the operation in `status`, or `None` if no user requested it.
 pub(crate) fn number(status: &Value) -> Option<u64> {
     ApplicationStatus::new(status).operation_state().number()
 }
 
-/// Whether the operation that a status shows was asked for, and no agent has spoken of it yet.
+/// Returns whether the operation in `status` has been requested but no agent has reported on it yet.
 pub(crate) fn is_unheard(status: &Value) -> bool {
     let state = ApplicationStatus::new(status).operation_state();
     state.is_in_progress() && !state.sync_result().exists()
 }
 
-/// Shows an operation as it was asked for.
+/// Writes a newly requested operation to `status.operationState`.
 pub(crate) fn ask(status: &mut Value, asked: Value, id: OperationId, begun: &Begun<'_>, now: &str) {
     let mut operation = if asked.is_object() { asked } else { json!({}) };
     let theirs = json::at(&operation, &["info"]).and_then(Value::as_array).cloned().unwrap_or_default();
@@ -85,7 +86,7 @@ pub(crate) fn ask(status: &mut Value, asked: Value, id: OperationId, begun: &Beg
     ApplicationStatusMut::new(status).set_operation_state(state);
 }
 
-/// Takes over what an agent says of an operation.
+/// Updates `status.operationState` and `status.history` from an agent's operation report.
 pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, reported: &Reported, now: &str) {
     let report = &reported.report;
     let is_stamped = Feature::StampedOperations.is_in(standing.version);
@@ -112,15 +113,15 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
         json::set(&mut entry, &["initiatedBy"], operation.get("initiatedBy").cloned().unwrap_or_default());
         remember(status, value, entry, now);
     }
-    // The earlier time decides: a report that an older agent has kept while offline is stamped too late.
+    // Use the earlier time, because a report that an older agent kept while offline is stamped too late.
     if is_overtaken(status, report, times.started_at.min(report.started_at)) {
         return;
     }
     let ending = OperationState::new(&known).phase() == Some(OperationPhase::Terminating);
     let phase = match report.phase {
-        // Asked to end, and the agent has not answered yet.
+        // Termination was requested, and the agent has not confirmed it yet.
         OperationPhase::Running if ending => OperationPhase::Terminating,
-        // It makes way for the next one, which nobody wants to end.
+        // The agent is stopping it to start the next operation; no user requested termination.
         OperationPhase::Terminating if !ending => OperationPhase::Running,
         phase => phase,
     };
@@ -139,7 +140,8 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
     status.set_sync_result(result);
 }
 
-/// What was asked for, as far as it is known; for an agent's own operations, what they do.
+/// Returns the value for `operationState.operation`: the original request if it is known, or else one reconstructed
+/// from the report.
 fn operation(known: &Value, standing: &Standing<'_>, report: &OperationReport) -> Value {
     let revision = standing.revision_of(&report.bundle).unwrap_or_default();
     if let Some(operation) = known.get("operation") {
@@ -164,7 +166,7 @@ fn operation(known: &Value, standing: &Standing<'_>, report: &OperationReport) -
     json!({"sync": sync, "initiatedBy": {"username": asked.initiated_by}, "info": info})
 }
 
-/// Whether the status shows the operation that a report is about.
+/// Returns whether a report is about the operation that `status` shows.
 fn is_same(status: &Value, reported: &Reported, is_stamped: bool) -> bool {
     let report = &reported.report;
     match report.id {
@@ -172,13 +174,13 @@ fn is_same(status: &Value, reported: &Reported, is_stamped: bool) -> bool {
         None => {
             let state = ApplicationStatus::new(status).operation_state();
             let started = if is_stamped { reported_start(state) } else { state.started_at() };
-            // Two may begin within one second.
+            // Two operations can start within the same second.
             reported.is_known && number(status).is_none() && started == report.started_at.rfc3339()
         }
     }
 }
 
-/// Whether a report is about an operation from before the one that the status shows.
+/// Returns whether a report is about an older operation than the one that `status` shows.
 fn is_overtaken(status: &Value, report: &OperationReport, started_at: Millis) -> bool {
     let Some(shown) = number(status) else { return false };
     match report.id {
@@ -190,7 +192,7 @@ fn is_overtaken(status: &Value, report: &OperationReport, started_at: Millis) ->
     }
 }
 
-/// Whether an operation deployed a commit: not a part of it, and no repair of what was deployed before.
+/// Returns whether an operation deployed a whole revision. Dry runs, partial syncs and self-heal do not.
 fn is_whole(operation: &Value, reported: &Reported) -> bool {
     if reported.report.id.is_none() {
         return reported.applied != Some(reported.report.bundle);
@@ -200,8 +202,9 @@ fn is_whole(operation: &Value, reported: &Reported) -> bool {
         && !json::at(operation, &["sync", "resources"]).is_some_and(some)
 }
 
-/// Appends to `status.history` what was deployed, once, and keeps as much as `revisionHistoryLimit` says. In every state version: what
-/// changes here gives those before it a function of their own.
+/// Appends a deployment to `status.history` unless it is already the last entry, and applies `revisionHistoryLimit`.
+///
+/// All state versions use this function. Before changing it, keep a copy for the earlier versions.
 pub(super) fn remember(status: &mut Value, value: &Value, mut entry: Value, now: &str) {
     let mut list = ApplicationStatus::new(status).history().to_vec();
     let source = if entry.get("sources").is_some() { "sources" } else { "source" };
@@ -210,7 +213,7 @@ pub(super) fn remember(status: &mut Value, value: &Value, mut entry: Value, now:
     if list.last().is_some_and(same) {
         return;
     }
-    // Argo CD counts history from 0.
+    // Argo CD numbers history entries from 0.
     let id = list.last().and_then(|last| last.get("id")?.as_u64()).map_or(0, |id| id.saturating_add(1));
     json::set(&mut entry, &["id"], json!(id));
     json::set(&mut entry, &["deployedAt"], json!(now));

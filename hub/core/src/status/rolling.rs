@@ -1,4 +1,4 @@
-//! Argo CD's view of a RollingSync: `status.applicationStatus` and the conditions of an ApplicationSet that has steps.
+//! Computes Argo CD's RollingSync status of an ApplicationSet: `status.applicationStatus` and the rollout conditions.
 
 use std::sync::Arc;
 
@@ -18,31 +18,31 @@ use crate::{
     state::{AssignmentRecord, GatesRecord, ObjectKey, ObjectRecord, RolloutRecord, State, Wait},
 };
 
-/// Conditions that are computed when somebody reads.
+/// The type of the ApplicationSet condition that reports rollout progress. It is computed on read.
 const PROGRESSING: &str = "RolloutProgressing";
 const INVALID: &str = "InvalidRolloutConfig";
 
-/// What a set with steps does, looked up once for all its Applications.
+/// The rollout state of an ApplicationSet with RollingSync steps, looked up once for all its Applications.
 #[derive(Debug)]
 pub struct RollingView<'a> {
     state: &'a State,
-    /// `None` where they cannot be read.
+    /// The parsed steps, or `None` if they are invalid.
     rolling: Option<Rolling>,
-    /// Why nothing can follow the steps.
+    /// The configuration error that blocks rollouts, if any.
     problem: Option<String>,
-    /// When somebody last wrote what they are read from.
+    /// The time of the last write to the ApplicationSet or its RolloutPolicy.
     written_at: String,
     running: Vec<(&'a NamespacedName, &'a GatesRecord, &'a RolloutRecord)>,
-    /// Applications that do not run their newest commit, or have none.
+    /// The number of Applications that have no manifests or have not been given their newest revision.
     behind: usize,
 }
 
-/// How far an Application is with its newest commit, in Argo CD's words.
+/// An Application's progress towards its newest revision, with Argo CD's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// For its step, or for a commit that it can have.
+    /// The Application is waiting for its step or for valid manifests.
     Waiting,
-    /// It is released, and its agent has not begun.
+    /// The agent may apply the revision but has not started.
     Pending,
     Progressing,
     Healthy,
@@ -60,7 +60,7 @@ impl Progress {
 }
 
 impl<'a> RollingView<'a> {
-    /// `None` for a set without steps, and while older hubs are among the members.
+    /// Builds the view. Returns `None` if the ApplicationSet does not use RollingSync or the hubs are not all upgraded.
     #[must_use]
     pub fn of(state: &'a State, key: &ObjectKey, set: &ObjectRecord) -> Option<Self> {
         if !Rolling::governs(state, set) {
@@ -93,20 +93,20 @@ impl<'a> RollingView<'a> {
         Some(Self { state, rolling: rolling.ok().flatten(), problem, written_at, running, behind })
     }
 
-    /// One entry of `status.applicationStatus`.
+    /// Returns the `status.applicationStatus` entry for one Application.
     pub(super) fn application(&self, name: &NamespacedName, record: &Arc<ObjectRecord>) -> Value {
         let step = self.rolling.as_ref().and_then(|rolling| rolling.step(&record.labels));
         let standing = self.state.standing(name, &record.uid);
-        // Where the set has none, those of its policy take everybody.
+        // If the ApplicationSet has no steps, the steps of its RolloutPolicy cover all Applications.
         let has_step = step.is_some() || !self.rolling.as_ref().is_some_and(Rolling::has_steps);
         let (progress, message) = match standing.assignment {
             Some(assignment) if assignment.target.is_some() => self.progress(name, assignment, has_step),
-            _ => (Progress::Waiting, "It has no manifests yet: see its conditions".to_owned()),
+            _ => (Progress::Waiting, "The Application has no rendered manifests yet; see its conditions".to_owned()),
         };
         let revisions = windlass_protocol::sources::split(standing.revision().unwrap_or_default());
         json!({
             "application": name.name,
-            // As Argo CD: the first step is 1, and who has none is in step -1.
+            // As in Argo CD, steps are numbered from 1, and -1 means that no step matches.
             "step": step.map_or_else(|| "-1".to_owned(), |step| step.saturating_add(1).to_string()),
             "status": progress.as_str(),
             "message": message,
@@ -122,14 +122,19 @@ impl<'a> RollingView<'a> {
         if target != released {
             let rollout = self.running.iter().find(|(_, _, rollout)| rollout.has(name));
             let message = match (standing.left_commit(), &self.problem, rollout) {
-                (Some(commit), ..) => format!("It went back from commit {commit}"),
+                (Some(commit), ..) => format!("Revision {commit} was rolled back"),
                 _ if self.state.has_held_target(name) => {
-                    "An upgrade of Windlass changed its manifests: it waits for a manual sync or a commit".to_owned()
+                    "A Windlass upgrade changed the manifests; the Application waits for a manual sync or a commit"
+                        .to_owned()
                 }
-                (None, Some(problem), _) => format!("Its changes are held: {problem}"),
-                (None, None, _) if !has_step => "No step takes it: nobody syncs it but people".to_owned(),
-                (None, None, Some((rollout, ..))) => format!("It waits for its step in rollout {rollout}"),
-                (None, None, None) => "It waits for the next rollout".to_owned(),
+                (None, Some(problem), _) => format!("Changes to the Application are blocked: {problem}"),
+                (None, None, _) if !has_step => {
+                    "No step selects the Application, so it is only synced manually".to_owned()
+                }
+                (None, None, Some((rollout, ..))) => {
+                    format!("The Application is waiting for its step in rollout {rollout}")
+                }
+                (None, None, None) => "The Application is waiting for the next rollout".to_owned(),
             };
             return (Progress::Waiting, message);
         }
@@ -138,25 +143,31 @@ impl<'a> RollingView<'a> {
         let operation = operation.filter(|operation| Some(operation.bundle) == released);
         if receipt.is_none_or(|receipt| receipt.applied != released) {
             return match operation {
-                Some(operation) if operation.phase == OperationPhase::Succeeded => {
-                    (Progress::Progressing, "It is synced, and not compared yet".to_owned())
-                }
-                Some(operation) => {
-                    (Progress::Progressing, format!("Its sync is {}: {}", operation.phase.as_str(), operation.message))
-                }
-                None => (Progress::Pending, "It is released, and its agent has not begun".to_owned()),
+                Some(operation) if operation.phase == OperationPhase::Succeeded => (
+                    Progress::Progressing,
+                    "The sync has succeeded, and the result has not been compared yet".to_owned(),
+                ),
+                Some(operation) => (
+                    Progress::Progressing,
+                    format!("The sync operation's phase is {}: {}", operation.phase.as_str(), operation.message),
+                ),
+                None => (Progress::Pending, "The agent has not started the sync yet".to_owned()),
             };
         }
         let (sync, health) = (standing.sync(), standing.health());
         if sync != SyncStatus::Unknown && health == HealthStatus::Healthy {
-            return (Progress::Healthy, format!("It runs the newest commit and is {} and Healthy", sync.as_str()));
+            return (
+                Progress::Healthy,
+                format!("The Application runs the newest revision and is {} and Healthy", sync.as_str()),
+            );
         }
         let why = standing.message();
         let why = if why.is_empty() { String::new() } else { format!(": {why}") };
-        (Progress::Progressing, format!("It is {} and {}{why}", sync.as_str(), health.as_str()))
+        (Progress::Progressing, format!("The Application is {} and {}{why}", sync.as_str(), health.as_str()))
     }
 
-    /// Adds what only a look at the rollouts tells to the conditions of the set; `since` is when the last of its Applications changed.
+    /// Adds the rollout conditions to an ApplicationSet. `since` is the time of the latest change to any of its
+    /// Applications.
     pub fn add_conditions(&self, value: &mut Value, since: Option<String>) {
         let problem = self.problem.as_ref().map(|why| invalid(why, self.written_at.clone()));
         add(value, std::iter::once(self.progressing(since)).chain(problem));
@@ -165,7 +176,7 @@ impl<'a> RollingView<'a> {
     fn progressing(&self, since: Option<String>) -> ApplicationSetCondition {
         let object = |name: &NamespacedName| self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
         let running = self.running.first();
-        // Its own words are stored: what is computed anew would name another second each time.
+        // Use the stored message, because a recomputed one would contain a different time on every read.
         let told = running.and_then(|(name, ..)| object(name)).map(|rollout| Told::by(rollout)).unwrap_or_default();
         let mut condition = match (&self.problem, running) {
             (_, Some((_, gates, rollout))) => {
@@ -177,7 +188,10 @@ impl<'a> RollingView<'a> {
                 ApplicationSetCondition::new(PROGRESSING, false, "ApplicationSetRolloutError", problem)
             }
             (None, None) if self.behind > 0 => {
-                let message = format!("{} Applications do not run their newest commit: each says why", self.behind);
+                let message = format!(
+                    "{} Applications do not run their newest revision; see status.applicationStatus for the reasons",
+                    self.behind
+                );
                 ApplicationSetCondition::new(PROGRESSING, false, "ApplicationSetRolloutIncomplete", message)
             }
             (None, None) => {
@@ -191,7 +205,7 @@ impl<'a> RollingView<'a> {
     }
 }
 
-/// Says of a set without steps why nothing can follow its policy, and since when.
+/// Adds an `InvalidRolloutConfig` condition to an ApplicationSet that has no RollingSync steps.
 pub(super) fn add_obstacle(value: &mut Value, obstacle: &Wait, since: String) {
     add(value, std::iter::once(invalid(&obstacle.to_string(), since)));
 }
@@ -201,14 +215,15 @@ fn invalid(why: &str, since: String) -> ApplicationSetCondition {
     ApplicationSetCondition { last_transition_time: Some(since), ..condition }
 }
 
-/// When somebody last wrote a set or its policy: a mistake in them came with that, or before.
+/// Returns the time of the last write to an ApplicationSet or its RolloutPolicy. A configuration error is at least that
+/// old.
 pub(super) fn written_at(state: &State, set: &ObjectRecord, policy: Option<&NamespacedName>) -> String {
     let key = policy.map(|name| ObjectKey { kind: Kind::RolloutPolicy, name: name.clone() });
     let policy = key.and_then(|key| state.object(&key)).map(|record| Told::by(record).written_at());
     Told::by(set).written_at().max(policy.unwrap_or_default())
 }
 
-/// Adds conditions in the place of those that said so before.
+/// Adds rollout conditions to an ApplicationSet, replacing any that are stored.
 fn add(value: &mut Value, new: impl Iterator<Item = ApplicationSetCondition>) {
     let known = json::at(value, &["status", "conditions"]).and_then(Value::as_array).cloned().unwrap_or_default();
     let is_own = |condition: &Value| [PROGRESSING, INVALID].contains(&json::text(condition, &["type"]));
@@ -217,7 +232,8 @@ fn add(value: &mut Value, new: impl Iterator<Item = ApplicationSetCondition>) {
     json::set(value, &["status", "conditions"], Value::Array(conditions));
 }
 
-/// What an object says itself; its times are all in one form, so that they are compared as text.
+/// The timestamps and the message of a stored object. The timestamps share one format, so they can be compared as
+/// strings.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Told {
@@ -266,14 +282,14 @@ impl Told {
         serde_json::from_str(&record.body).unwrap_or_default()
     }
 
-    /// When somebody last wrote more of it than its status.
+    /// Returns the time of the last write to the object, ignoring writes to its status.
     fn written_at(self) -> String {
         let Metadata { creation_timestamp, managed_fields } = self.metadata;
         let writes = managed_fields.into_iter().filter(|entry| entry.subresource.is_empty());
         writes.map(|entry| entry.time).fold(creation_timestamp, String::max)
     }
 
-    /// Since when an Application is so far.
+    /// Returns the time at which an Application reached `progress`.
     fn since(self, progress: Progress) -> String {
         let Status { reconciled_at, health, operation_state, .. } = self.status;
         let newest = match progress {

@@ -1,17 +1,18 @@
-//! What a status says of `spec.sources`: Argo CD's lists `sources`, `revisions` and `sourceTypes`. `revision` stands beside them and
-//! holds all revisions as one text, so that whoever compares two deployments need not know how many sources they had.
+//! Writes Argo CD's status fields for multi-source Applications: `sources`, `revisions` and `sourceTypes`.
+//!
+//! Windlass also sets `revision` to all revisions joined, so that two deployments can be compared by a single field.
 
 use serde_json::{Value, json};
 use windlass_protocol::{application_status::ApplicationStatus, json, sources};
 
 use crate::feature::Feature;
 
-/// `sources` of a spec or an operation, where a state of this version shows them.
+/// Returns the `sources` list of a spec or an operation, if this state version supports multiple sources.
 pub(super) fn listed(holder: Option<&Value>, version: u32) -> Option<&[Value]> {
     sources::listed(holder?).filter(|_| Feature::SeveralSources.is_in(version))
 }
 
-/// Puts the list in the place of `source`, and `revisions` beside `revision`.
+/// Replaces `source` with `sources` and adds `revisions`, if the Application lists its sources.
 pub(super) fn list(holder: &mut Value, listed: Option<&[Value]>) {
     if let Some(listed) = listed {
         json::remove(holder, &["source"]);
@@ -20,7 +21,7 @@ pub(super) fn list(holder: &mut Value, listed: Option<&[Value]>) {
     revisions(holder, listed);
 }
 
-/// Makes `revisions` say what `revision` says, where sources are listed.
+/// Sets `revisions` by splitting `revision` if the Application lists its sources, and removes it otherwise.
 pub(super) fn revisions(holder: &mut Value, listed: Option<&[Value]>) {
     let revision = json::text(holder, &["revision"]);
     if listed.is_some() && !revision.is_empty() {
@@ -31,7 +32,7 @@ pub(super) fn revisions(holder: &mut Value, listed: Option<&[Value]>) {
     }
 }
 
-/// Writes the tools that the planner found; it finds several only once every hub knows of them.
+/// Sets `sourceType` or `sourceTypes`. The planner reports multiple types only after every hub supports them.
 pub(super) fn set_types(status: &mut Value, types: &str, version: u32) {
     let (field, other, value) = match sources::split(types).as_slice() {
         [] => return,
@@ -44,7 +45,7 @@ pub(super) fn set_types(status: &mut Value, types: &str, version: u32) {
     }
 }
 
-/// What was written of them.
+/// Returns the source types in `status`, joined into one string.
 pub(crate) fn types(status: &Value) -> String {
     sources::join(ApplicationStatus::new(status).source_types())
 }

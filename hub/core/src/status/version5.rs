@@ -1,5 +1,5 @@
-//! `status.operationState` and `status.history` as hubs of state version 5 write them: until every member understands version 6, all
-//! of them must.
+//! Writes `status.operationState` and `status.history` as in state version 5. All hubs must do so until every hub
+//! supports version 6.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -30,7 +30,7 @@ pub(super) fn operation(
     });
     let initiated_by = match asked {
         Some(operation) => json!({"username": operation.initiated_by}),
-        // Another order came after it, as the one to end it: who asked is what was known.
+        // A later operation, such as a termination, has replaced the request, so keep the recorded initiator.
         None if report.id.is_some() && known.is_some() => {
             known.and_then(|known| known.pointer("/operation/initiatedBy").cloned()).unwrap_or_default()
         }
@@ -38,7 +38,7 @@ pub(super) fn operation(
     };
     let ending = known.is_some_and(|known| OperationState::new(known).phase() == Some(OperationPhase::Terminating));
     let phase = match report.phase {
-        // Asked to end, and the agent has not answered yet.
+        // Termination was requested, and the agent has not confirmed it yet.
         OperationPhase::Running if ending => OperationPhase::Terminating,
         phase => phase,
     };
@@ -53,7 +53,8 @@ pub(super) fn operation(
         "retryCount": report.retries,
     });
     if let Some(id) = report.id {
-        // Times are whole seconds and of the agent's clock: only the number tells two operations apart.
+        // Timestamps have one-second precision and come from the agent's clock, so only the number identifies an
+        // operation.
         json::set(&mut state, &["operation", "info"], json!([{"name": OPERATION_INFO, "value": id.0.to_string()}]));
     }
     if let Some(finished) = report.finished_at {

@@ -1,9 +1,9 @@
-//! The summary of an Application is a flat row: of ten thousand nested ones, the names of the fields are most of what a browser reads.
+//! Summarizes an Application as a flat row. With 10,000 nested objects, field names would be most of the response.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// Name and type of each cell. The page reads them by their places.
+/// The name and type of each column. The web UI reads cells by position, so keep the order.
 pub const COLUMNS: [(&str, &str); 18] = [
     ("Name", "string"),
     ("Namespace", "string"),
@@ -25,7 +25,7 @@ pub const COLUMNS: [(&str, &str); 18] = [
     ("Error", "string"),
 ];
 
-/// As it stands in the stored text.
+/// A cell's raw JSON, borrowed from the stored object.
 type Cell<'a> = Option<&'a RawValue>;
 
 #[derive(Deserialize)]
@@ -123,7 +123,7 @@ struct SyncOperation<'a> {
     dry_run: Cell<'a>,
 }
 
-/// The cells as a JSON list, with null for what the Application does not have.
+/// Returns the Application's row as a JSON array, with null for absent fields.
 pub(super) fn cells(object: &str) -> Option<String> {
     let misshapen = |Named { metadata }| Application { metadata, spec: None, status: None };
     let read = serde_json::from_str(object).or_else(|_| serde_json::from_str(object).map(misshapen));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cell_is_under_its_name() {
+    fn each_cell_matches_its_column() {
         let owners = json!([{"kind": "Other", "name": "o"}, {"kind": "ApplicationSet", "name": "set"}]);
         let object = json!({
             "metadata": {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misshapen_one_keeps_its_name() {
+    fn a_malformed_application_keeps_its_name() {
         assert_eq!(
             filled(&json!({"metadata": {"name": "a", "ownerReferences": 1}, "spec": "text"})),
             json!({"Name": "a"})

@@ -1,7 +1,7 @@
-//! Objects against the schema of their kind: what is wrong, in the words of Kubernetes, and what is to be left out.
+//! Validates an object against the schema of its kind, with Kubernetes' error messages.
 //!
-//! As for a custom resource: a field that is null counts as absent, what the schema does not name is pruned unless the schema
-//! preserves it. Walks are bounded by the depth of the schema, not of the object.
+//! As for a custom resource, a null field is treated as absent. The recursion is bounded by the depth of the schema,
+//! not by that of the object.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -12,10 +12,10 @@ use windlass_protocol::{
     schema::{ListType, Schema, SchemaKind, prune::field_path},
 };
 
-/// Problems that one object is told of; whoever makes more mistakes mends these first.
+/// The number of errors after which validation of an object stops.
 const ERRORS_MAX: usize = 100;
 
-/// Every problem of a value below `path`.
+/// Validates the `value` at `path` against `schema`, and appends the problems to `errors`.
 pub(super) fn check(schema: &Schema, value: &Value, path: &str, errors: &mut Vec<FieldError>) {
     if errors.len() >= ERRORS_MAX || !has_type(schema, value, path, errors) {
         return;
@@ -82,7 +82,7 @@ fn check_text(schema: &Schema, text: &str, path: &str, errors: &mut Vec<FieldErr
     }
 }
 
-/// RFC 3339, by its form; `None` if the expression could not be read, and then nothing is refused.
+/// The syntax of an RFC 3339 timestamp. If the pattern fails to compile, this is `None` and every value is accepted.
 static DATE_TIME: LazyLock<Option<Regex>> = LazyLock::new(|| {
     Regex::new(r"^[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]+)?([Zz]|[+-][0-9]{2}:[0-9]{2})$")
         .ok()

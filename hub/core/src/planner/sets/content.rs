@@ -1,8 +1,8 @@
-//! What a generated Application holds: what the set says, and what others may keep on it.
+//! Merges a generated Application with the fields that other writers may keep on the stored one.
 //!
-//! Others may keep the annotations of notifications and refreshes, what `preservedFields` names, and the fields that
-//! `ignoreApplicationDifferences` names: those stay as they are, also inside of lists (Argo CD resets a list as a whole when
-//! anything else in it changes).
+//! The refresh and notification annotations are kept, as are the fields in `preservedFields` and
+//! `ignoreApplicationDifferences`. This also works inside lists, whereas Argo CD resets a whole list if anything else
+//! in it changes.
 
 use std::collections::BTreeMap;
 
@@ -19,33 +19,34 @@ use crate::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Annotations that others keep on generated Applications, whatever the set says.
+/// The annotations that are always preserved on generated Applications.
 const KEPT_ANNOTATIONS: [&str; 3] =
     [REFRESH_ANNOTATION, "argocd.argoproj.io/hydrate", "notified.notifications.argoproj.io"];
 
-/// Finalizers of hooks: they are set while an Application is being deployed, not by its set.
+/// The delete-hook finalizers. They are added when an Application is deployed, so its ApplicationSet must preserve
+/// them.
 const KEPT_FINALIZERS: [&str; 2] =
     ["post-delete-finalizer.argocd.argoproj.io", "pre-delete-finalizer.argocd.argoproj.io"];
 
-/// What all Applications of one set have in common.
+/// The settings of an ApplicationSet that are needed to build each of its Applications.
 #[derive(Debug)]
 pub(super) struct Content<'a> {
     spec: &'a ApplicationSetSpec,
     owner: Value,
     ignored: IgnoredFields,
-    /// Steps sync them, not they themselves.
+    /// Whether the ApplicationSet uses RollingSync, which replaces the Applications' automated sync.
     is_rolling: bool,
 }
 
 impl<'a> Content<'a> {
     pub(super) fn new(state: &State, key: &ObjectKey, set: &ObjectRecord, spec: &'a ApplicationSetSpec) -> Self {
         let owner = owners::by_set(key, &set.uid);
-        // A set whose rules cannot be read is not generated, so that nothing gets here.
+        // An ApplicationSet with invalid rules fails during generation, before this point.
         let ignored = IgnoredFields::new(&spec.ignore_application_differences).unwrap_or_default();
         Self { spec, owner, ignored, is_rolling: Rolling::governs(state, set) }
     }
 
-    /// An Application as it should be; what the state and others keep on it stays.
+    /// Returns the desired Application object, with the preserved fields taken from `existing`.
     pub(super) fn application(&self, generated: &Generated, existing: Option<&Value>) -> Value {
         let mut value = existing.cloned().unwrap_or_else(|| json!({}));
         let preserved = self.spec.preserved_fields.as_ref();
@@ -71,7 +72,8 @@ impl<'a> Content<'a> {
     }
 }
 
-/// As Argo CD shows Applications that steps sync. What the template says of pruning and healing stays, where it lets them sync.
+/// Sets `automated.enabled: false`, as Argo CD does for RollingSync. The prune and self-heal options are kept unless
+/// the template itself disables automated sync.
 fn hand_to_steps(value: &mut Value) {
     const AUTOMATED: [&str; 3] = ["spec", "syncPolicy", "automated"];
     let Some(automated) = json::at(value, &AUTOMATED).filter(|automated| automated.is_object()) else { return };
@@ -80,7 +82,7 @@ fn hand_to_steps(value: &mut Value) {
     json::set(value, &AUTOMATED, shown);
 }
 
-/// Sets labels or annotations, but for the `kept` ones that are there.
+/// Replaces the labels or annotations with `wanted`, but preserves the existing values of the `kept` keys.
 fn set_map<'a>(value: &mut Value, field: &str, wanted: &BTreeMap<String, String>, kept: impl Iterator<Item = &'a str>) {
     let mut map = wanted.clone();
     for key in kept {
@@ -98,7 +100,7 @@ fn set_map<'a>(value: &mut Value, field: &str, wanted: &BTreeMap<String, String>
 fn set_finalizers(value: &mut Value, wanted: &[String]) {
     let mut finalizers = wanted.to_vec();
     for name in manifest::finalizers(value) {
-        // They may end in a stage: `…/cleanup`.
+        // These finalizers may have a suffix such as `/cleanup`.
         let is_kept = KEPT_FINALIZERS.iter().any(|kept| name.starts_with(kept));
         if is_kept && !finalizers.iter().any(|one| one == name) {
             finalizers.push(name.to_owned());

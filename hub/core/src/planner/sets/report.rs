@@ -1,5 +1,5 @@
-//! What a set says about the last run of its generators: Argo CD's conditions, what waits for an approval, and what each generator
-//! gave.
+//! Records the result of a generator run on the ApplicationSet: Argo CD's conditions, the pending approval and each
+//! generator's result count.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::{
     state::{ObjectKey, ObjectRecord},
 };
 
-/// Status and annotations of a set in the making.
+/// A builder for an ApplicationSet's updated status and annotations.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
     key: &'a ObjectKey,
@@ -25,12 +25,12 @@ pub(super) struct Report<'a> {
     pub(super) problems: Vec<String>,
 }
 
-/// One entry of the annotation.
+/// One generator's entry in the annotation that stores result counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Known {
     #[serde(flatten)]
     count: GeneratorCount,
-    /// Since when it gives so many.
+    /// The time at which the count last changed.
     since: String,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Generators that gave something in the last accepted run and give nothing now.
+    /// Returns the generators that had results in the last accepted run and have none now.
     pub(super) fn emptied(&self, counts: &[GeneratorCount]) -> Vec<String> {
         let known = self.known();
         let gave = |generator: &str| known.iter().any(|it| it.count.generator == generator && it.count.count > 0);
@@ -64,18 +64,19 @@ impl<'a> Report<'a> {
         empty.map(|it| it.generator.clone()).collect()
     }
 
-    /// The run waits for a person.
+    /// Records that the run is waiting for an approval with the ID `approval`.
     pub(super) fn withhold(&mut self, why: String, approval: String) {
         let name = &self.key.name;
         self.problems.push(format!(
-            "ApprovalRequired: {why}. Nothing of the set changes until `windlass appset approve {name}` (annotation \
-             windlass.io/approved: {approval}), a larger budget (windlass.io/deletion-budget), or another result of the \
-             generators"
+            "ApprovalRequired: {why}. No Application of this ApplicationSet changes until you run `windlass \
+             appset approve {name}` (which sets the annotation windlass.io/approved: {approval}), you raise \
+             windlass.io/deletion-budget, or the generators return a different result"
         ));
         self.annotate(WITHHELD_ANNOTATION, Some(approval));
     }
 
-    /// The run has its effect. An approval is used up once `done`: nothing is left that needs it.
+    /// Records that the run takes effect. The approval is removed if `done`, which means that no deletion or move is
+    /// left.
     pub(super) fn accept(&mut self, counts: &[GeneratorCount], done: bool) {
         self.annotate(WITHHELD_ANNOTATION, None);
         if done {
@@ -94,7 +95,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// The writes of what is new.
+    /// Returns the writes for the annotations and the status, if they have changed.
     pub(super) fn writes(mut self, run: &GeneratorRun) -> Vec<Write> {
         let (old, new) = (self.old.clone(), self.new.clone());
         let annotations =
@@ -109,7 +110,7 @@ impl<'a> Report<'a> {
         main.into_iter().chain(status).map(write).collect()
     }
 
-    /// `status.conditions` of the set; a condition that stays keeps its time.
+    /// Returns the ApplicationSet's `status.conditions`. An unchanged condition keeps its `lastTransitionTime`.
     fn conditions(&self, run: &GeneratorRun) -> Value {
         let mut conditions = serde_json::to_value(conditions(run)).unwrap_or_default();
         if !self.problems.is_empty() {
@@ -121,7 +122,7 @@ impl<'a> Report<'a> {
                 };
                 let mut message = self.problems.join("; ");
                 if json::text(condition, &["status"]) == status {
-                    // Some Applications are refused as well.
+                    // The condition already reports invalid Applications, so append to it.
                     message = format!("{}; {message}", json::text(condition, &["message"]));
                 } else {
                     json::set(condition, &["status"], json!(status));

@@ -1,4 +1,4 @@
-//! What a run of the generators takes away, in parts that fit into entries, and whether it may.
+//! Splits the deletions and moves of a generator run into Raft log entries, and checks whether they need an approval.
 
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
@@ -12,24 +12,24 @@ use crate::{
     state::{ObjectKey, ObjectRecord, State},
 };
 
-/// Changes in one part: their bodies stay far below the limit of an entry unless they are large.
+/// The maximum number of deletions and moves per log entry.
 const PART_CHANGES_MAX: usize = 200;
-/// Bytes of the changes of one part; the entry's limit is 1 MiB.
+/// The maximum size of the changes in one log entry. An entry is limited to 1 MiB.
 const PART_BYTES_MAX: usize = 600 * 1024;
-/// Applications named in a condition.
+/// The maximum number of Applications that a condition names.
 const NAMED_MAX: usize = 50;
-/// What whoever approves a move has to know.
-const MOVE: &str = "all at once and without steps: pruning deletes what runs in a namespace that they leave, volume claims included, \
-                    and what runs on a cluster that they leave stays without an owner";
+/// The warning that is shown to the user who approves a move.
+const MOVE: &str = "all at once and without rollout steps: pruning deletes their resources in the old namespace, including \
+     PersistentVolumeClaims, and their resources on an old cluster are left unmanaged";
 
-/// Everything that one approval is for.
+/// All deletions and moves of one generator run. A single approval covers them.
 #[derive(Debug)]
 pub(super) struct Withdrawals<'a> {
     state: &'a State,
     key: &'a ObjectKey,
     set: &'a ObjectRecord,
     parts: Vec<Vec<Withdrawal>>,
-    /// Names of the parts and, last, of the generators that turned empty.
+    /// The digest of each part, followed by a digest of the generators that have become empty, if any.
     digests: Vec<Digest>,
     emptied: Vec<String>,
 }
@@ -61,15 +61,16 @@ impl<'a> Withdrawals<'a> {
         Self { state, key, set, parts, digests, emptied }
     }
 
-    /// What a person approves.
+    /// Returns the ID that a user must approve.
     pub(super) fn approval(&self) -> String {
         brake::approval(&self.digests)
     }
 
-    /// Why nothing of the run may happen yet; it would make so many new Applications, too.
+    /// Returns the reason why the run is blocked, or `None` if it may proceed. `made` is the number of Applications
+    /// that it would create.
     pub(super) fn objection(&self, made: usize) -> Option<String> {
         let changes: Vec<Withdrawal> = self.parts.iter().flatten().cloned().collect();
-        let turned = self.emptied.iter().map(|generator| format!("{generator} gives nothing where it gave something"));
+        let turned = self.emptied.iter().map(|generator| format!("{generator} no longer returns any results"));
         let mut reasons: Vec<String> = turned.collect();
         if !changes.is_empty() {
             reasons.extend(brake::objections(self.state, self.key, self.set, &changes, 0));
@@ -87,17 +88,20 @@ impl<'a> Withdrawals<'a> {
             let more = names.len().saturating_sub(NAMED_MAX);
             let more = if more > 0 { format!(" and {more} more") } else { String::new() };
             let shown: Vec<&str> = names.iter().take(NAMED_MAX).copied().collect();
-            (!names.is_empty()).then(|| format!("{} {}{more}", names.len(), shown.join(", ")))
+            (!names.is_empty()).then(|| {
+                let noun = if names.len() == 1 { "Application" } else { "Applications" };
+                format!("{} {noun} ({}{more})", names.len(), shown.join(", "))
+            })
         };
         let deleted = names(false).map(|names| format!("would delete {names}"));
-        let moved = names(true).map(|names| format!("would give another destination or project to {names}, {MOVE}"));
-        let new = (made > 0).then(|| format!("would make {made} new"));
+        let moved = names(true).map(|names| format!("would change the destination or project of {names}, {MOVE}"));
+        let new = (made > 0).then(|| format!("would create new Applications ({made})"));
         let what: Vec<String> = deleted.into_iter().chain(moved).chain(new).collect();
         let what = if what.is_empty() { "would change Applications".to_owned() } else { what.join("; ") };
-        Some(format!("what the generators give {what} ({})", reasons.join("; ")))
+        Some(format!("the generators' result {what}. Reason: {}", reasons.join("; ")))
     }
 
-    /// Commands of the parts.
+    /// Returns one [`Command::Withdraw`] for each part.
     pub(super) fn proposals(&self) -> Vec<Command> {
         let namespace = self.key.name.namespace.as_str();
         let runs = |change: &&Withdrawal| {

@@ -1,4 +1,4 @@
-//! The start and end of an operation in the hub's time.
+//! Converts the start and end times of an operation to the hub's clock.
 //!
 //! Invariant: a status shows no time from a clock that differs much from the hub's. An agent of an older version, or one without a
 //! session, reports by its own clock. Its times are moved by the difference between the two clocks when the report arrives.
@@ -12,8 +12,8 @@ use windlass_protocol::{
     time::Millis,
 };
 
-/// The entry of `operation.info` with the start time that the agent reported, where `startedAt` differs from it. The agent identifies
-/// an operation by that time.
+/// The name of the `operation.info` entry that keeps the agent's own start time if `startedAt` differs from it. The
+/// agent identifies an operation by that time.
 const AGENT_START_INFO: &str = "windlass.io/agent-started-at";
 
 /// The times that a status shows for an operation.
@@ -29,8 +29,8 @@ impl OperationTimes {
         Self { started_at: report.started_at, finished_at: report.finished_at }
     }
 
-    /// Returns the times of a report that was sent at `sent_at` by the agent's clock and arrived at `now`. `known` is the
-    /// `operationState` that earlier reports of this operation gave, whose start is kept.
+    /// Converts the times of a report that was sent at `sent_at` (agent's clock) and arrived at `now` (hub's clock).
+    /// `known` is the `operationState` from earlier reports, whose start time is kept.
     pub(super) fn stamped(report: &OperationReport, sent_at: Millis, now: Millis, known: &Value) -> Self {
         let skew = Some(ClockOffset::between(sent_at, now)).filter(|skew| skew.is_large()).unwrap_or_default();
         let convert = |time| Some(skew.apply(time)).filter(|time| *time <= now.plus(SKEW_TOLERATED)).unwrap_or(now);
@@ -41,7 +41,7 @@ impl OperationTimes {
         Self { started_at, finished_at: report.finished_at.map(|time| convert(time).max(started_at)) }
     }
 
-    /// Records the reported start in `operation.info` if the status shows another one.
+    /// Records the agent's start time in `operation.info` if it differs from the converted one.
     pub(super) fn record_reported_start(self, operation: &mut Value, report: &OperationReport) {
         let infos = operation.get("info").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
         let differs = self.started_at.as_secs() != report.started_at.as_secs();
