@@ -1,8 +1,10 @@
-//! Who set which field: `metadata.managedFields` and server-side apply, as Kubernetes has them.
+//! Field ownership for the hub's API: `metadata.managedFields` and server-side apply, as in Kubernetes.
 //!
-//! Every write through the API passes here before it is proposed: [`updated`] for `PUT`, `POST` and the other patches, [`applied`]
-//! for server-side apply. Source of the algorithm: sigs.k8s.io/structured-merge-diff (package `merge`) and
-//! k8s.io/apimachinery/pkg/util/managedfields. Pure: time and manager arrive from outside.
+//! Every API write passes through this crate before it is proposed to Raft: [`updated`] handles `PUT`, `POST` and
+//! ordinary patches, and [`applied`] handles server-side apply. The algorithm follows sigs.k8s.io/structured-merge-diff
+//! (package `merge`) and k8s.io/apimachinery/pkg/util/managedfields.
+//!
+//! This crate never does IO, reads a clock or stores an object. The caller supplies the time and the field manager.
 
 mod set;
 #[cfg(test)]
@@ -14,14 +16,15 @@ use windlass_protocol::{json, schema::Schema};
 
 pub use self::set::FieldSet;
 
-/// Entries of updaters that an object may have; the oldest become one, as in Kubernetes.
+/// Maximum number of `Update` entries in an object's `managedFields`. As in Kubernetes, the oldest entries are merged
+/// into one when there are more.
 const UPDATERS_MAX: usize = 10;
-/// Who stands for updaters that were folded together.
+/// Manager name of the entry into which the oldest `Update` entries are merged.
 const ANCIENT: &str = "ancient-changes";
-/// Who stands for everything that was set before anybody was noted, as in Kubernetes.
+/// Manager name for the fields that were set before the object had any `managedFields`, as in Kubernetes.
 const BEFORE: &str = "before-first-apply";
 const FIELDS: &[&str] = &["metadata", "managedFields"];
-/// What nobody owns, since nobody can change it.
+/// Identity and server-set fields, which are never attributed to a field manager.
 const UNOWNED: &[&[&str]] = &[
     &["f:apiVersion"],
     &["f:kind"],
@@ -38,36 +41,36 @@ const UNOWNED: &[&[&str]] = &[
     &["f:metadata", "f:deletionGracePeriodSeconds"],
 ];
 
-/// Which half of an object a write is about.
+/// The part of an object that a write can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Half {
-    /// All but the status, where the status is a sub-resource of its own.
+    /// Everything except `status`, for kinds that have a status subresource.
     Main,
-    /// Everything: the kind has no such sub-resource.
+    /// The whole object, for kinds without a status subresource.
     Whole,
-    /// The status alone.
+    /// Only `status`.
     Status,
 }
 
-/// Whose entry of `managedFields` a write changes.
+/// The field manager and context of a write. They select the `managedFields` entry that the write updates.
 #[derive(Clone, Copy, Debug)]
 pub struct Author<'a> {
-    /// The field manager.
+    /// Name of the field manager.
     pub manager: &'a str,
     /// `apiVersion` of the object.
     pub api_version: &'a str,
-    /// What is written.
+    /// The part of the object that the write can change.
     pub half: Half,
-    /// Now, in RFC 3339.
+    /// Time of the write in RFC 3339 format.
     pub time: &'a str,
 }
 
-/// A field that another manager owns and has another value.
+/// A server-side apply conflict: the request would change a field that another manager owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
-    /// The other manager, as people read it: `"kubectl" using v1`.
+    /// The owning manager, formatted as in Kubernetes' error message, for example `"kubectl" using v1`.
     pub manager: String,
-    /// `.spec.source.path`
+    /// Path of the conflicting field, for example `.spec.source.path`.
     pub path: String,
 }
 
@@ -82,8 +85,10 @@ struct Entry {
     fields: FieldSet,
 }
 
-/// Notes who owns the fields that an update changes. Entries that the client sent are taken as they are; an empty list of them
-/// clears all, as in Kubernetes.
+/// Updates `managedFields` in `new` so that `author` owns the fields that a create, update or patch changes.
+///
+/// If the client sent `managedFields` entries, they replace the stored ones. As in Kubernetes, sending an empty list
+/// clears all entries.
 pub fn updated(schema: &Schema, old: Option<&Value>, new: &mut Value, author: &Author<'_>) {
     let sent = json::remove(new, FIELDS);
     if sent.as_ref().is_some_and(clears) {
@@ -93,7 +98,7 @@ pub fn updated(schema: &Schema, old: Option<&Value>, new: &mut Value, author: &A
     if entries.is_empty() {
         entries = old.map(entries_of).unwrap_or_default();
         if old.is_some() && entries.is_empty() {
-            // Nobody is noted yet: the first who applies finds all of it set before.
+            // Ownership is not tracked for this object yet. The first apply attributes its fields to `BEFORE`.
             return;
         }
     }
@@ -112,10 +117,10 @@ pub fn updated(schema: &Schema, old: Option<&Value>, new: &mut Value, author: &A
     store(new, entries);
 }
 
-/// The object that results from applying a configuration.
+/// Applies `config` to the `live` object with server-side apply, and returns the result with updated `managedFields`.
 ///
 /// # Errors
-/// Every field that another manager set otherwise, unless `force`.
+/// Returns a [`Conflict`] for each changed field that another manager owns, unless `force` is set.
 pub fn applied(
     schema: &Schema,
     live: Option<&Value>,
@@ -158,7 +163,7 @@ pub fn applied(
     Ok(merged)
 }
 
-/// Whether two objects differ in nothing but the times of their entries.
+/// Returns whether two objects are equal when the timestamps and order of their `managedFields` entries are ignored.
 #[must_use]
 pub fn equal_but_times(one: &Value, other: &Value) -> bool {
     let timeless = |object: &Value| {
@@ -174,7 +179,7 @@ pub fn equal_but_times(one: &Value, other: &Value) -> bool {
     timeless(one) == timeless(other)
 }
 
-/// Kubernetes' sentence for conflicts.
+/// Formats apply conflicts with the same message as the Kubernetes API server.
 #[must_use]
 pub fn conflict_message(conflicts: &[Conflict]) -> String {
     let mut managers: std::collections::BTreeMap<&str, Vec<&str>> = std::collections::BTreeMap::new();
@@ -193,7 +198,7 @@ pub fn conflict_message(conflicts: &[Conflict]) -> String {
     format!("Apply failed with {} conflict{plural}: {}", conflicts.len(), sentences.join("\n"))
 }
 
-/// The part of a set that a write of this half may own.
+/// Returns the fields of `set` that a write to the given part of an object can own.
 fn owned(mut set: FieldSet, half: Half) -> FieldSet {
     for path in UNOWNED {
         set.remove(path);
@@ -238,7 +243,7 @@ const fn subresource(half: Half) -> &'static str {
     }
 }
 
-/// Whether a client asks for all entries to go: an empty list, or one with a single empty entry.
+/// Returns whether the `managedFields` value that a client sent means "clear all entries": `[]` or `[{}]`.
 fn clears(sent: &Value) -> bool {
     sent.as_array().is_some_and(|list| match list.as_slice() {
         [] => true,
@@ -251,7 +256,7 @@ fn entries_of(object: &Value) -> Vec<Entry> {
     json::at(object, FIELDS).map(entries).unwrap_or_default()
 }
 
-/// Readable entries; one that is not makes all of them worth nothing.
+/// Parses a `managedFields` list. Returns no entries if any of them is malformed.
 fn entries(list: &Value) -> Vec<Entry> {
     let read = |entry: &Value| {
         let text = |field: &str| json::text(entry, &[field]).to_owned();
@@ -286,7 +291,7 @@ fn store(object: &mut Value, mut entries: Vec<Entry>) {
     json::set(object, FIELDS, Value::Array(entries.iter().map(Entry::value).collect()));
 }
 
-/// Keeps the number of updaters bounded.
+/// Merges the oldest `Update` entries into one so that at most [`UPDATERS_MAX`] remain.
 fn fold(entries: &mut Vec<Entry>) {
     let updaters = entries.iter().filter(|entry| !entry.applies).count();
     if updaters <= UPDATERS_MAX {

@@ -1,31 +1,33 @@
-//! Sets of fields, in the encoding of `metadata.managedFields` (`FieldsV1`): `f:name` is a field, `k:{...}` an item of a list by its
-//! keys, `v:...` an item by its value, `.` the element itself.
+//! Sets of field paths in the `FieldsV1` encoding of `metadata.managedFields`.
 //!
-//! Source: sigs.k8s.io/structured-merge-diff, package `fieldpath`; written anew.
+//! A path element is `f:name` for a field, `k:{...}` for a list item identified by its keys, or `v:...` for a list item
+//! identified by its value. `.` marks the enclosing element itself as a member.
+//!
+//! This is a reimplementation of package `fieldpath` in sigs.k8s.io/structured-merge-diff.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-/// Levels in a set that a client may send.
+/// Maximum nesting depth of a field set that a client sends.
 const DEPTH_MAX: usize = 100;
 
-/// A tree of path elements; an element may itself be in the set, or only lead to what is.
+/// A set of field paths, stored as a tree of path elements. A node can be a member itself or only a prefix of members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSet {
-    /// Whether the element that leads here is in the set.
+    /// Whether the path that ends at this node is in the set.
     pub(super) member: bool,
     pub(super) children: BTreeMap<String, Self>,
 }
 
 impl FieldSet {
-    /// Nothing is in it.
+    /// Returns whether the set contains no paths.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.member && self.children.is_empty()
     }
 
-    /// Puts one element, by its path, into the set.
+    /// Adds `path` to the set.
     pub(super) fn insert(&mut self, path: &[String]) {
         let mut node = self;
         for element in path {
@@ -34,7 +36,7 @@ impl FieldSet {
         node.member = true;
     }
 
-    /// Whether one element is in the set.
+    /// Returns whether the set contains exactly `path`.
     #[must_use]
     pub fn holds(&self, path: &[&str]) -> bool {
         let mut node = self;
@@ -45,7 +47,7 @@ impl FieldSet {
         node.member
     }
 
-    /// Takes an element and all below it out.
+    /// Removes `path` and all paths below it.
     pub(super) fn remove(&mut self, path: &[&str]) {
         let Some((first, rest)) = path.split_first() else { return };
         if rest.is_empty() {
@@ -58,7 +60,7 @@ impl FieldSet {
         }
     }
 
-    /// What is in either.
+    /// Returns the paths that are in either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         let mut all = self.clone();
@@ -70,13 +72,13 @@ impl FieldSet {
         all
     }
 
-    /// What is in this one and not in the other.
+    /// Returns the paths that are in this set but not in `other`.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         self.combine(other, |ours, theirs| ours && !theirs, true)
     }
 
-    /// What is in both.
+    /// Returns the paths that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         self.combine(other, |ours, theirs| ours && theirs, false)
@@ -97,7 +99,7 @@ impl FieldSet {
         result
     }
 
-    /// As `fieldsV1`.
+    /// Encodes the set as the `fieldsV1` value of a `managedFields` entry.
     #[must_use]
     pub fn to_fields(&self) -> Value {
         let mut fields = Map::new();
@@ -108,11 +110,11 @@ impl FieldSet {
         Value::Object(fields)
     }
 
-    /// From `fieldsV1`; `None` when it is none.
+    /// Parses the `fieldsV1` value of a `managedFields` entry. Returns `None` if it is malformed.
     #[must_use]
     pub fn from_fields(fields: &Value) -> Option<Self> {
         let mut set = Self::read(fields, 0)?;
-        // An empty set and a root that is a member look alike; the root never is one.
+        // `{}` encodes both an empty set and a member without children. The root is never a member.
         set.member = false;
         Some(set)
     }
@@ -132,7 +134,7 @@ impl FieldSet {
         Some(set)
     }
 
-    /// All elements as people write them: `.spec.source.path`, `.spec.sources[name="a"]`.
+    /// Returns all paths in readable form, such as `.spec.source.path` or `.spec.sources[name="a"]`.
     #[must_use]
     pub fn paths(&self) -> Vec<String> {
         let mut paths = Vec::new();
@@ -150,18 +152,18 @@ impl FieldSet {
     }
 }
 
-/// Element of a field.
+/// Returns the path element for the field `name`.
 pub(super) fn field(name: &str) -> String {
     format!("f:{name}")
 }
 
-/// Element of an item by its keys; `None` when it lacks all of them.
+/// Returns the path element that identifies a list item by its key fields, or `None` if the item has none of them.
 pub(super) fn by_keys(item: &Value, keys: &[String]) -> Option<String> {
     let found: BTreeMap<&str, &Value> = keys.iter().filter_map(|key| Some((key.as_str(), item.get(key)?))).collect();
     (!found.is_empty()).then(|| format!("k:{}", json!(found)))
 }
 
-/// Element of an item by its value.
+/// Returns the path element that identifies a list item by its value.
 pub(super) fn by_value(item: &Value) -> String {
     format!("v:{item}")
 }
@@ -185,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sets_survive_their_encoding() {
+    fn field_sets_round_trip() {
         let fields = json!({"f:metadata": {"f:labels": {".": {}, "f:a": {}}}, "f:spec": {"f:sources":
             {"k:{\"name\":\"x\"}": {".": {}, "f:path": {}}}, "f:finalizers": {"v:\"y\"": {}}}});
         let set = FieldSet::from_fields(&fields).unwrap();

@@ -1,4 +1,4 @@
-//! What Kubernetes documents about server-side apply, on our kinds.
+//! Tests that server-side apply on the hub's kinds behaves as Kubernetes documents it.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ fn owners(object: &Value) -> Vec<(String, String, Value)> {
 }
 
 #[test]
-fn what_is_applied_is_owned_and_what_is_left_out_goes() {
+fn applied_fields_are_owned_and_omitted_fields_are_removed() {
     let first = apply(None, "a", &map(json!({"x": "1", "y": "2"}))).unwrap();
     assert_eq!(owners(&first), [("a".into(), "Apply".into(), json!({"f:data": {"f:x": {}, "f:y": {}}}))]);
     let second = apply(Some(&first), "a", &map(json!({"x": "1"}))).unwrap();
@@ -36,7 +36,7 @@ fn what_is_applied_is_owned_and_what_is_left_out_goes() {
 }
 
 #[test]
-fn another_value_of_anothers_field_is_a_conflict() {
+fn changing_another_managers_field_is_a_conflict() {
     let first = apply(None, "a", &map(json!({"x": "1"}))).unwrap();
     let conflicts = apply(Some(&first), "b", &map(json!({"x": "2"}))).unwrap_err();
     assert_eq!(conflict_message(&conflicts), "Apply failed with 1 conflict: conflict with \"a\": .data.x");
@@ -44,7 +44,7 @@ fn another_value_of_anothers_field_is_a_conflict() {
         |config: &Value| applied(schema::of(Kind::ConfigMap), Some(&first), config, &author("b"), true).unwrap();
     let stolen = force(&map(json!({"x": "2"})));
     assert_eq!(owners(&stolen), [("b".into(), "Apply".into(), json!({"f:data": {"f:x": {}}}))]);
-    // The same value is shared; it stays until both leave it out.
+    // Applying the same value shares ownership. The field stays until both managers omit it.
     let shared = apply(Some(&first), "b", &map(json!({"x": "1"}))).unwrap();
     assert_eq!(owners(&shared).len(), 2);
     let left = apply(Some(&shared), "a", &map(json!({}))).unwrap();
@@ -52,7 +52,7 @@ fn another_value_of_anothers_field_is_a_conflict() {
 }
 
 #[test]
-fn updates_take_what_they_change() {
+fn an_update_takes_ownership_of_changed_fields() {
     let applied = apply(None, "a", &map(json!({"x": "1", "y": "2"}))).unwrap();
     let mut changed = applied.clone();
     changed["data"]["x"] = json!("3");
@@ -72,7 +72,7 @@ fn updates_take_what_they_change() {
 }
 
 #[test]
-fn what_was_there_before_anybody_was_noted_is_contested() {
+fn fields_set_before_the_first_apply_cause_conflicts() {
     let live = map(json!({"x": "1"}));
     let conflicts = apply(Some(&live), "a", &map(json!({"x": "2"}))).unwrap_err();
     let expected = "Apply failed with 1 conflict: conflict with \"before-first-apply\" using v1: .data.x";
@@ -98,7 +98,7 @@ fn finalizers_and_owners_merge_by_item() {
 }
 
 #[test]
-fn an_application_leaves_its_status_to_the_hub() {
+fn applying_an_application_ignores_its_status() {
     let app = |path: &str| {
         json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "a"},
             "spec": {"project": "default", "source": {"repoURL": "r", "path": path}, "destination": {"name": "c"}},
@@ -149,7 +149,7 @@ fn config() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn applying_is_idempotent_and_what_one_applies_is_there(steps in prop::collection::vec((0..3_u8, config()), 1..12)) {
+    fn apply_is_idempotent_and_sets_every_applied_field(steps in prop::collection::vec((0..3_u8, config()), 1..12)) {
         let mut live: Option<Value> = None;
         for (who, config) in steps {
             let manager = format!("m{who}");
@@ -160,11 +160,11 @@ proptest! {
             for (key, value) in config["data"].as_object().unwrap() {
                 prop_assert_eq!(&next["data"][key], value);
             }
-            // Whatever is there has an owner: nothing that all have left out stays.
+            // Every remaining field has an owner, so fields that all managers omit have been removed.
             let all = entries_of(&next).iter().fold(FieldSet::default(), |all, entry| all.union(&entry.fields));
             for key in next["data"].as_object().into_iter().flatten().map(|(key, _)| key) {
                 let element = format!("f:{key}");
-                prop_assert!(all.holds(&["f:data", &element]), "{} is nobody's", key);
+                prop_assert!(all.holds(&["f:data", &element]), "{} has no owner", key);
             }
             live = Some(next);
         }

@@ -1,6 +1,6 @@
-//! Walks over objects with their schema: which fields there are, what differs, how two merge, what is taken away.
+//! Schema-aware traversal of objects: listing, comparing, merging and pruning fields.
 //!
-//! What a schema does not describe is deduced, as Kubernetes does: maps merge, lists are replaced.
+//! For values that the schema does not describe, maps are merged and lists are replaced, as in Kubernetes.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use windlass_protocol::schema::{ListType, MapType, Schema};
 
 use super::set::{self, FieldSet};
 
-/// What one object has that the other lacks, and what is different.
+/// The fields that were added, modified or removed between two versions of an object.
 #[derive(Debug, Default)]
 pub(super) struct Differences {
     pub(super) added: FieldSet,
@@ -19,11 +19,11 @@ pub(super) struct Differences {
 
 type At<'a> = Option<&'a Schema>;
 
-/// A value as its schema merges it.
+/// A value classified by how its schema merges it: as a whole, by field or by list item.
 enum Shape<'a> {
     Leaf,
     Map(&'a Map<String, Value>),
-    /// Items with their elements; a list whose items have no keys or the same ones is a leaf.
+    /// The list's items, each with its path element. A list with missing or duplicate keys is a `Leaf` instead.
     List(Vec<(String, &'a Value)>),
 }
 
@@ -55,7 +55,7 @@ fn items(schema: At<'_>) -> At<'_> {
     schema.and_then(Schema::items)
 }
 
-/// All fields of an object, as who applies it owns them.
+/// Returns the fields that a manager owns after applying `object`.
 pub(super) fn fields(schema: &Schema, object: &Value) -> FieldSet {
     let mut set = FieldSet::default();
     own(Some(schema), object, &mut set);
@@ -85,7 +85,7 @@ fn own(schema: At<'_>, value: &Value, set: &mut FieldSet) {
     }
 }
 
-/// What differs between two objects.
+/// Returns the fields that differ between `old` and `new`.
 pub(super) fn compare(schema: &Schema, old: &Value, new: &Value) -> Differences {
     let mut found = Differences::default();
     differ(Some(schema), Some(old), Some(new), &mut Vec::new(), &mut found);
@@ -145,7 +145,7 @@ fn parts<'a>(schema: At<'a>, value: Option<&'a Value>) -> BTreeMap<String, (At<'
     }
 }
 
-/// Lays an applied configuration over a live object.
+/// Returns the `live` object with the applied configuration `config` merged into it.
 pub(super) fn merge(schema: &Schema, live: &Value, config: &Value) -> Value {
     lay(Some(schema), live, config)
 }
@@ -168,7 +168,8 @@ fn lay(schema: At<'_>, live: &Value, config: &Value) -> Value {
     }
 }
 
-/// Items only the live list has stay where they are; the others come in the order of the configuration.
+/// Merges two lists by item. Items that are only in `live` keep their position; the other items follow the order of
+/// `config`.
 fn lay_list(schema: At<'_>, live: &[(String, &Value)], config: &[(String, &Value)]) -> Vec<Value> {
     let before: BTreeMap<&str, &Value> = live.iter().map(|(element, value)| (element.as_str(), *value)).collect();
     let place: BTreeMap<&str, usize> =
@@ -192,7 +193,8 @@ fn lay_list(schema: At<'_>, live: &[(String, &Value)], config: &[(String, &Value
     merged
 }
 
-/// Takes out what was owned before and is by nobody now.
+/// Removes from `object` the fields that the manager applied last time (`before`) and that no manager owns now
+/// (`owned`).
 pub(super) fn prune(schema: &Schema, object: &mut Value, before: &FieldSet, owned: &FieldSet) {
     take(Some(schema), object, before, owned);
 }
@@ -210,7 +212,7 @@ fn take(schema: At<'_>, value: &mut Value, before: &FieldSet, owned: &FieldSet) 
             return true;
         }
         take(schema, value, before, owned);
-        // What held only the fields that went goes with them.
+        // An unowned map or list is removed when pruning leaves it empty.
         owned.is_empty() && is_nothing(value)
     };
     match (value, elements) {
