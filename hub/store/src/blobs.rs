@@ -1,14 +1,14 @@
-//! Content-addressed blobs: one file and one sync per batch.
+//! Content-addressed blob storage with one file and one fsync per batch.
 //!
-//! A batch becomes a *pack*: the contents, then a footer that lists them, then a trailer; it is written aside, synced
-//! and renamed, so a pack with its final name is whole, and one that is not was damaged later. The index lives in
-//! memory and is rebuilt from the footers at open. Every read is verified against the hash of the stored bytes: a
-//! flipped bit is an error, never content.
+//! Each batch is written as a *pack* file: the contents, a footer that lists them, and a trailer. A pack is written
+//! under a temporary name, synced and renamed, so an incomplete pack with its final name must have been damaged later.
+//! The index is kept in memory and rebuilt from the footers on open. Every read verifies the hash of the stored bytes,
+//! so corruption is reported as an error.
 //!
-//! A blob is named by its caller: the blake3 of the content for plain content, a keyed hash for sealed content.
-//! What was put, or found present, stays leased against collection until the [`BlobLease`] is dropped.
+//! The caller chooses each blob's digest: the BLAKE3 hash for plain content, or a keyed hash for encrypted content. All
+//! blobs of a stored batch are protected from garbage collection until its [`BlobLease`] is dropped.
 //!
-//! Everything here blocks on the disk: call it from `spawn_blocking` or a thread of your own.
+//! This module blocks on disk IO. Call it from `spawn_blocking` or a dedicated thread.
 
 mod collect;
 mod pack;
@@ -28,12 +28,12 @@ use super::{StoreError, disk};
 
 pub use self::collect::Collected;
 
-/// The name of a blob: 32 bytes, as `windlass_protocol` digests are.
+/// The 32-byte key under which a blob is stored. It has the same form as a `windlass_protocol` digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobDigest(pub [u8; 32]);
 
 impl BlobDigest {
-    /// The name of plain content.
+    /// Returns the digest of unencrypted content: its BLAKE3 hash.
     #[must_use]
     pub fn of(content: &[u8]) -> Self {
         Self(*blake3::hash(content).as_bytes())
@@ -48,9 +48,9 @@ impl std::fmt::Display for BlobDigest {
 
 #[derive(Debug, Clone)]
 pub struct BlobOptions {
-    /// Bytes of the largest blob: a manifest.
+    /// Maximum size of one blob, such as a manifest, in bytes.
     pub blob_bytes_max: usize,
-    /// Largest batch: the manifests of one bundle.
+    /// Maximum total size of one batch, such as all manifests of an Application, in bytes.
     pub batch_bytes_max: usize,
 }
 
@@ -60,21 +60,22 @@ impl Default for BlobOptions {
     }
 }
 
-/// Why a blob could not be stored or read.
+/// An error from storing or reading a blob.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
-    /// A limit; nothing was stored.
-    #[error("{what} has {size} bytes, the limit {limit} is {maximum}")]
+    /// A blob or batch exceeds a size limit. Nothing was stored.
+    #[error("{what} is too large: it is {size} bytes, and the limit {limit} is {maximum}")]
     TooLarge { what: String, size: usize, limit: &'static str, maximum: usize },
-    /// The stored bytes are not what was stored.
-    #[error("blob {digest} in {} is damaged: its bytes do not match their hash; it will be fetched again from another hub, check this disk", pack.display())]
+    /// The bytes on disk do not match the hash that was recorded when the blob was stored.
+    #[error("blob {digest} in {} is damaged: its content does not match its hash. The hub will fetch it again from \
+         another hub; check this disk for errors", pack.display())]
     Damaged { digest: BlobDigest, pack: PathBuf },
-    /// The folder or a file in it failed.
+    /// An operation on the blob directory or one of its files failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// An open folder of blobs. Cheap to clone.
+/// A content-addressed blob store in one directory. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct BlobStore {
     inner: Arc<Inner>,
@@ -86,7 +87,7 @@ struct Inner {
     options: BlobOptions,
     index: RwLock<Index>,
     leases: Mutex<BTreeMap<BlobDigest, usize>>,
-    /// Held by a collection: there is one at a time.
+    /// Locked during garbage collection, so that only one runs at a time.
     collecting: Mutex<()>,
 }
 
@@ -97,10 +98,10 @@ struct Index {
     next_pack: u64,
 }
 
-/// Keeps the blobs of one batch from being collected, until it is dropped: hold it until what references them is
-/// committed.
+/// A guard that protects blobs from garbage collection until it is dropped. Keep it until the command that references
+/// the blobs is committed.
 #[derive(Debug)]
-#[must_use = "without its lease a blob that nothing references yet may be collected"]
+#[must_use = "unreferenced blobs may be garbage-collected once their lease is dropped"]
 pub struct BlobLease {
     inner: Arc<Inner>,
     digests: Vec<BlobDigest>,
@@ -113,7 +114,7 @@ impl BlobLease {
         &self.digests
     }
 
-    /// How many blobs of the batch were new.
+    /// Returns the number of blobs in the batch that were not already stored.
     #[must_use]
     pub fn stored(&self) -> usize {
         self.stored
@@ -135,8 +136,10 @@ impl Drop for BlobLease {
 }
 
 impl BlobStore {
-    /// Opens the folder (made when missing) and reads every pack's footer. A pack that is cut or damaged is set aside
-    /// as `*.damaged` with a warning, its blobs are then missing; leftovers of interrupted writes are removed.
+    /// Opens or creates the blob directory and builds the index from the pack footers.
+    ///
+    /// A truncated or damaged pack is renamed to `*.damaged` with a warning, and its blobs are treated as missing.
+    /// Temporary files from interrupted writes are removed.
     pub fn open(directory: &Path, options: BlobOptions) -> Result<Self, StoreError> {
         disk::create_directory(directory)?;
         let mut index = Index::default();
@@ -154,7 +157,7 @@ impl BlobStore {
             match Pack::load(&path, number)? {
                 Ok((pack, blobs)) => index.add(pack, blobs),
                 Err(reason) => {
-                    tracing::warn!(pack = %path.display(), reason, "blob pack is damaged; set aside, its blobs are missing");
+                    tracing::warn!(pack = %path.display(), reason, "renaming a damaged blob pack file to *.damaged; its blobs are now missing on this hub");
                     std::fs::rename(&path, path.with_extension("damaged")).map_err(StoreError::io("rename", &path))?;
                 }
             }
@@ -175,12 +178,12 @@ impl BlobStore {
         self.inner.options.batch_bytes_max
     }
 
-    /// Stores a batch durably; blobs that are already here are not written again. The name is not checked against the
-    /// content (sealed content has keyed names).
+    /// Durably stores the blobs that are not present yet, and returns a lease on the whole batch. Digests are not
+    /// checked against the content, because encrypted blobs use keyed digests.
     pub fn put_batch(&self, blobs: Vec<(BlobDigest, Bytes)>) -> Result<BlobLease, BlobError> {
         self.check_limits(&blobs)?;
         let digests: BTreeSet<BlobDigest> = blobs.iter().map(|(digest, _)| *digest).collect();
-        // Leased before looking: what is found present cannot be collected any more.
+        // Take the lease first, so that a blob found present cannot be garbage-collected afterwards.
         let mut lease = self.lease(digests.iter().copied().collect());
         let missing: BTreeSet<BlobDigest> = self.missing(&lease.digests).into_iter().collect();
         let new: BTreeMap<BlobDigest, Bytes> =
@@ -196,7 +199,7 @@ impl BlobStore {
         Ok(lease)
     }
 
-    /// Keeps `digests`, present or not, from being collected.
+    /// Protects `digests` from garbage collection until the lease is dropped. The blobs need not be present yet.
     pub fn lease(&self, digests: Vec<BlobDigest>) -> BlobLease {
         let mut leases = self.inner.leases.lock().unwrap_or_else(PoisonError::into_inner);
         for digest in &digests {
@@ -206,12 +209,12 @@ impl BlobStore {
         BlobLease { inner: Arc::clone(&self.inner), digests, stored: 0 }
     }
 
-    /// Reads a blob and verifies it. `None` when it is not here.
+    /// Reads a blob and verifies its hash. Returns `None` if the blob is not stored.
     ///
-    /// A damaged blob is forgotten after the error, so that [`BlobStore::missing`] names it and a later
-    /// [`BlobStore::put_batch`] stores it again.
+    /// A damaged blob causes one error and is then removed from the index, so that [`BlobStore::missing`] reports it
+    /// and [`BlobStore::put_batch`] can store it again.
     pub fn get(&self, digest: &BlobDigest) -> Result<Option<Bytes>, BlobError> {
-        // A collection may move a blob between the look-up and the read; the second look finds it in its new place.
+        // Garbage collection may move a blob between the lookup and the read. A retry finds it in its new pack.
         for _ in 0..READ_ATTEMPTS {
             let Some((location, path)) = self.inner.locate(digest) else {
                 return Ok(None);
@@ -238,14 +241,14 @@ impl BlobStore {
         self.inner.index.read().unwrap_or_else(PoisonError::into_inner).blobs.contains_key(digest)
     }
 
-    /// Those of `digests` that are not here, in their order.
+    /// Returns the digests that are not stored, in their original order.
     #[must_use]
     pub fn missing(&self, digests: &[BlobDigest]) -> Vec<BlobDigest> {
         let index = self.inner.index.read().unwrap_or_else(PoisonError::into_inner);
         digests.iter().filter(|digest| !index.blobs.contains_key(*digest)).copied().collect()
     }
 
-    /// Number of blobs, of packs, and of bytes on disk.
+    /// Returns the number of blobs and pack files and their size on disk.
     #[must_use]
     pub fn usage(&self) -> BlobUsage {
         let index = self.inner.index.read().unwrap_or_else(PoisonError::into_inner);
@@ -279,13 +282,13 @@ impl BlobStore {
     }
 }
 
-/// How much is stored.
+/// Disk usage of a blob store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlobUsage {
-    /// Blobs that can be read.
+    /// Number of blobs in the index.
     pub blobs: usize,
     pub packs: usize,
-    /// Bytes of all packs, with dead blobs and footers.
+    /// Total size of all pack files, including footers and blobs that are no longer in the index.
     pub bytes: u64,
 }
 
@@ -304,7 +307,8 @@ impl Inner {
 }
 
 impl Index {
-    /// Adds a pack; of a blob in two packs the newer pack's copy counts, the other becomes dead weight.
+    /// Adds a pack's blobs to the index. If a blob is in two packs, the index uses the newer pack and the other copy
+    /// becomes garbage.
     fn add(&mut self, pack: Pack, blobs: Vec<(BlobDigest, Location)>) {
         self.next_pack = self.next_pack.max(pack.number + 1);
         self.packs.insert(pack.number, pack);

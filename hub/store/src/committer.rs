@@ -1,7 +1,7 @@
-//! The one thread that writes: group commit.
+//! The store's only writer thread, which implements group commit.
 //!
-//! It takes what is queued, writes it in order as one frame of the journal, syncs it, moves the acknowledgement marker,
-//! and only then completes the callers.
+//! It writes all queued batches in order as one journal frame, syncs the frame, updates the acknowledgement marker, and
+//! only then notifies the callers.
 
 use std::{
     collections::VecDeque,
@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 
 use super::{Completion, StoreError, SyncHook, journal::Journal, marker::Marker};
 
-/// Writes that are applied together and in order. A crash keeps a prefix of them: order them so that every prefix is
-/// sound.
+/// A list of writes that are applied together and in order. Order them so that every prefix is valid on its own,
+/// because a crash is only guaranteed to preserve a prefix.
 #[derive(Debug, Default)]
 pub struct Batch {
     operations: Vec<Operation>,
@@ -28,13 +28,14 @@ impl Batch {
         Self::default()
     }
 
-    /// Writes `content` under `key`, replacing what is there.
+    /// Adds a write of `content` under `key`, replacing any existing record.
     pub fn put(&mut self, tree: &'static str, key: &[u8], content: Vec<u8>) {
         self.bytes += key.len() + content.len();
         self.operations.push(Operation { tree, key: key.to_vec(), content: Some(content) });
     }
 
-    /// What a record may not be is found before it is queued: a refused batch must not stop the store.
+    /// Checks the size limits. This runs before the batch is queued, because an error on the committer thread would
+    /// stop the store.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         for operation in &self.operations {
             let size = operation.content.as_deref().unwrap_or_default().len();
@@ -55,12 +56,12 @@ impl Batch {
     }
 }
 
-/// When a commit counts as done.
+/// The guarantee that a commit must reach before it is reported as complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// On disk: it survives a power cut.
+    /// The commit is synced to disk and survives a power failure.
     Synced,
-    /// Applied in order, readable, and on disk no later than the next synced commit.
+    /// The commit is applied in order and readable. It reaches the disk with the next synced commit at the latest.
     Ordered,
 }
 
@@ -106,7 +107,7 @@ impl Committer {
         let thread = std::thread::Builder::new()
             .name("store-committer".into())
             .spawn(move || writer.run(requests))
-            .map_err(StoreError::io("start the committer of", directory))?;
+            .map_err(StoreError::io("start the writer thread for", directory))?;
         Ok(Self { queue, thread: Mutex::new(Some(thread)) })
     }
 
@@ -115,7 +116,7 @@ impl Committer {
     }
 
     pub(super) fn submit_blocking(&self, request: Request) -> Result<(), StoreError> {
-        // Not `blocking_send`, which panics inside of a runtime: a short commit there is slow, not fatal.
+        // Avoid `blocking_send`, which panics inside a tokio runtime. A blocking commit there should only be slow.
         let mut message = Message::Commit(request);
         loop {
             match self.queue.try_send(message) {
@@ -136,9 +137,9 @@ impl Committer {
             message = back;
             std::thread::yield_now();
         }
-        // A completion may hold the last handle of the store; the thread must not wait for itself.
+        // A completion callback may drop the last store handle on the committer thread, which must not join itself.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
-            tracing::error!("store committer panicked");
+            tracing::error!("the store's writer thread panicked");
         }
     }
 }
@@ -181,7 +182,7 @@ impl Writer {
             self.commit_group(VecDeque::from([Request::new(Batch::new(), Durability::Synced, Box::new(|_| ()))]));
         }
         if let Err(error) = self.marker.sync() {
-            tracing::error!(error = &error as &dyn std::error::Error, "the last sync of the store failed");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to sync the store while closing it");
         }
     }
 
@@ -203,7 +204,7 @@ impl Writer {
             Ok(()) => waiting.into_iter().for_each(|done| done(Ok(()))),
             Err(error) => {
                 let reason = describe(&error);
-                tracing::error!(reason, "the store stops: a write failed");
+                tracing::error!(reason, "a write to disk failed; the store rejects all further writes");
                 self.failure = Some(reason.clone());
                 for done in waiting {
                     done(Err(StoreError::Stopped { reason: reason.clone() }));
@@ -238,11 +239,12 @@ fn check_size(what: &'static str, size: usize, limit: &'static str, maximum: usi
 
 const TREE_MAX: usize = 64;
 const KEY_MAX: usize = 256;
-/// A log entry (1 MiB) with room for its frame.
+/// Maximum size of a record: a Raft log entry of 1 MiB plus room for its encoding.
 const RECORD_MAX: usize = 2 << 20;
-/// Batches share frames, and a frame is written at once.
+/// Maximum size of a batch. A batch is written as part of one journal frame, which is built in memory.
 const BATCH_MAX: usize = 64 << 20;
-/// Most commits in one group. Beyond a few hundred the sync is no longer what costs.
+/// Maximum number of commits that share one fsync. Beyond a few hundred, the fsync no longer dominates the cost.
 const GROUP_COMMITS: usize = 256;
-/// Most bytes in one group: bounds how long the first caller waits for the last.
+/// Size at which no more commits are added to a group that shares one fsync. It limits the latency of the group's first
+/// commit.
 const GROUP_BYTES: usize = 8 << 20;

@@ -1,6 +1,6 @@
-//! Files that survive a power cut: write aside, sync, rename, sync the folder.
+//! File operations that survive a power failure: write a temporary file, sync it, rename it and sync the directory.
 //!
-//! All functions block.
+//! All functions block on disk IO.
 
 use std::{
     fs::{File, Permissions},
@@ -11,18 +11,19 @@ use std::{
 
 use super::StoreError;
 
-/// Makes a file that only its owner may read, or empties one and makes it so.
+/// Creates or truncates a file and sets its mode to 0600.
 ///
 /// # Errors
-/// Those of the system.
+/// Returns the operating system's error.
 pub fn create_private(path: &Path) -> std::io::Result<File> {
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    // The mode above is that of new files.
+    // `mode` only applies to newly created files.
     file.set_permissions(Permissions::from_mode(0o600))?;
     Ok(file)
 }
 
-/// Replaces `path` by `content` so that a crash leaves either the old or the new file, whole.
+/// Atomically and durably replaces the file at `path`. A crash leaves either the complete old file or the complete new
+/// one.
 pub fn replace_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let aside = path.with_extension("new");
     let mut file = File::create(&aside).map_err(StoreError::io("create", &aside))?;
@@ -30,7 +31,7 @@ pub fn replace_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     publish(&file, &aside, path)
 }
 
-/// Syncs `file`, which lies at `from`, and gives it its final name `to` in the same folder, durably.
+/// Syncs `file` and durably renames it from `from` to `to`. Both paths must be in the same directory.
 pub fn publish(file: &File, from: &Path, to: &Path) -> Result<(), StoreError> {
     file.sync_all().map_err(StoreError::io("sync", from))?;
     std::fs::rename(from, to).map_err(StoreError::io("rename", from))?;
@@ -40,8 +41,8 @@ pub fn publish(file: &File, from: &Path, to: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Makes `folder` and what is missing above it, so that their names survive a power cut: what is synced inside of a
-/// folder is lost with the folder's own name.
+/// Creates `folder` and any missing parents, and syncs their directory entries. Otherwise a power failure could lose
+/// the directory together with the synced files in it.
 pub fn create_directory(folder: &Path) -> Result<(), StoreError> {
     let mut missing = Vec::new();
     let mut at = folder;
@@ -54,7 +55,7 @@ pub fn create_directory(folder: &Path) -> Result<(), StoreError> {
     }
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(StoreError::io("create", folder))?;
-    // A run that was cut off may have made it without syncing its name, so the last step is never left out.
+    // An interrupted run may have created the directory without syncing its parent, so always sync that.
     if missing.is_empty() {
         missing.push(folder);
     }
@@ -69,18 +70,19 @@ pub fn create_directory(folder: &Path) -> Result<(), StoreError> {
 
 /// Makes renames, creations and deletions in `folder` durable.
 pub fn sync_directory(folder: &Path) -> Result<(), StoreError> {
-    File::open(folder).and_then(|handle| handle.sync_all()).map_err(StoreError::io("sync the folder", folder))
+    File::open(folder).and_then(|handle| handle.sync_all()).map_err(StoreError::io("sync the directory", folder))
 }
 
-/// Closes a directory that somebody else has made to everybody but its owner. That of a volume may not be this user's to change.
+/// Restricts an existing directory to mode 0700. A failure is only logged, because a mounted volume may belong to
+/// another user.
 pub fn keep_private(folder: &Path) {
     let is_open = std::fs::metadata(folder).is_ok_and(|found| found.permissions().mode() & 0o077 != 0);
     if is_open && let Err(error) = std::fs::set_permissions(folder, Permissions::from_mode(0o700)) {
-        tracing::warn!(folder = %folder.display(), %error, "the data directory is open to other users: give it mode 0700");
+        tracing::warn!(folder = %folder.display(), %error, "the data directory is accessible to other users and its mode cannot be changed; set it to 0700");
     }
 }
 
-/// Refuses a disk with less than `needed` bytes free, before anything is written to it. `folder` need not exist yet.
+/// Fails if the file system of `folder` has less than `needed` bytes free. The directory need not exist yet.
 pub fn check_free(folder: &Path, needed: u64) -> Result<(), StoreError> {
     let free = free(folder)?;
     if free < needed {
@@ -89,10 +91,11 @@ pub fn check_free(folder: &Path, needed: u64) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// How much mirrors, blobs and backups may take of the disk: its last part is the log's, which a hub cannot do without.
+/// Returns the free bytes that Git mirrors, blobs and backups may use. This excludes a reserve for the Raft log,
+/// without which the hub cannot run.
 ///
 /// # Errors
-/// Nothing is left for them.
+/// Returns [`StoreError::LogOnly`] if only the reserve is left.
 pub fn room(folder: &Path) -> Result<u64, StoreError> {
     let free = free(folder)?;
     match free.checked_sub(LOG_BYTES) {
@@ -103,11 +106,11 @@ pub fn room(folder: &Path) -> Result<u64, StoreError> {
 
 fn free(folder: &Path) -> Result<u64, StoreError> {
     let existing = folder.ancestors().find(|ancestor| ancestor.exists()).unwrap_or_else(|| Path::new("."));
-    let found = rustix::fs::statvfs(existing).map_err(|error| StoreError::io("look at", existing)(error.into()))?;
+    let found = rustix::fs::statvfs(existing).map_err(|error| StoreError::io("check the free space of", existing)(error.into()))?;
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-/// Removes `path`; a file that is not there is fine.
+/// Removes the file at `path`. A missing file is not an error.
 pub fn remove_file(path: &Path) -> Result<(), StoreError> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StoreError::io("remove", path)(error)),
@@ -115,8 +118,9 @@ pub fn remove_file(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// What a hub needs to start, 64 MiB: some segments of the journal and a small snapshot. One that runs out of space later
-/// stops and says so.
+/// Free disk space that a hub needs to start: enough for a few journal segments and a small snapshot. A hub that runs
+/// out of space later stops with an error.
 pub const START_BYTES: u64 = 64 << 20;
-/// What only the log and its snapshots may use, 256 MiB: hours of a busy fleet, in which somebody frees space.
+/// Disk space reserved for the Raft log and its snapshots. It lasts a busy fleet for hours, which gives an operator
+/// time to free space.
 const LOG_BYTES: u64 = 256 << 20;

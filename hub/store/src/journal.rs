@@ -1,15 +1,14 @@
-//! The journal: append-only segments, and a table in memory of where each record lies.
+//! The journal: append-only segment files, with an in-memory index of each record's location.
 //!
-//! A commit is one frame at the end of the newest segment, followed by one sync; nothing that was written is ever
-//! overwritten, and nothing is removed before what replaces it is on disk. That makes recovery a matter of reading: see
-//! [`recover`]. Bytes on disk: see [`frame`].
+//! A commit appends one frame to the newest segment and syncs it. Data is never overwritten, and never deleted before
+//! its replacement is on disk, so recovery ([`recover`]) only needs to read. [`frame`] describes the file format.
 //!
-//! A segment that is full is followed by the next one. Its first frame may carry the few records that still count in
-//! the oldest segments, and says from which segment on the journal counts; then the older ones are removed. The Raft log
-//! is written and purged from one end to the other, so there is almost nothing to carry.
+//! When a segment is full, a new one is started. Its first frame copies the remaining live records of the oldest
+//! segments and names the oldest segment that is still needed. Older segments are then deleted. The Raft log is
+//! appended and purged in order, so there is very little to copy.
 //!
-//! Records that may wait for the next synced commit stay in memory until then: an unsynced frame never lies on the disk
-//! before a synced one.
+//! Writes that do not require an fsync stay in memory until the next synced commit. An unsynced frame therefore never
+//! precedes a synced one on disk.
 
 mod frame;
 mod recover;
@@ -35,14 +34,14 @@ use super::{StoreError, StoreId, SyncHook, Visit, committer::Operation, disk};
 
 pub(super) use self::recover::Recovered;
 
-/// The readers' side. Cheap to clone.
+/// A read handle for the journal's records. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Records {
     directory: PathBuf,
     table: Arc<RwLock<Table>>,
 }
 
-/// The writer's side: one thread owns it.
+/// The write handle of the journal. The committer thread owns it.
 #[derive(Debug)]
 pub(super) struct Journal {
     records: Records,
@@ -53,11 +52,12 @@ pub(super) struct Journal {
     sequence: u64,
     previous: Sum,
     segment_bytes: u64,
-    /// Applied, but only to the table.
+    /// Writes that are visible to readers but not yet on disk.
     waiting: Vec<Operation>,
 }
 
-/// Tree, key, place in the frame, and checksum of a written record; none for a removed one.
+/// A record in a new frame: its tree, key, byte range within the frame, and checksum. The checksum is `None` for a
+/// removal.
 type Place = (String, Vec<u8>, std::ops::Range<usize>, Option<Sum>);
 
 impl Records {
@@ -70,7 +70,7 @@ impl Records {
     }
 
     pub(super) fn scan(&self, tree: &str, keys: RangeInclusive<Vec<u8>>, visit: Visit<'_>) -> Result<(), StoreError> {
-        // Files are opened handles, so what is removed meanwhile can still be read.
+        // The collected file handles stay readable even if their segments are deleted during the scan.
         let found: Vec<_> = {
             let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
             let records = table.range(tree, keys).into_iter();
@@ -85,7 +85,7 @@ impl Records {
 }
 
 impl Journal {
-    /// Makes an empty journal in `directory`, with one frame of `operations`, durably.
+    /// Durably creates a journal in `directory` whose first frame contains `operations`.
     pub(super) fn create(
         directory: &Path,
         store: StoreId,
@@ -128,7 +128,7 @@ impl Journal {
         self.sequence
     }
 
-    /// Makes `operations` readable; they are on disk with the next commit.
+    /// Makes `operations` visible to readers. They are written to disk with the next commit.
     pub(super) fn apply(&mut self, operations: Vec<Operation>) {
         let mut table = self.records.table.write().unwrap_or_else(PoisonError::into_inner);
         for operation in &operations {
@@ -147,8 +147,8 @@ impl Journal {
         !self.waiting.is_empty()
     }
 
-    /// Writes `operations`, behind those that wait, as one frame, and syncs it. After an error nothing may be written
-    /// any more.
+    /// Writes all pending operations and then `operations` as one frame, and syncs it. After an error, the journal must
+    /// not be written again.
     pub(super) fn commit(&mut self, operations: Vec<Operation>, hook: Option<&SyncHook>) -> Result<(), StoreError> {
         let mut writer = FrameWriter::new();
         let mut places = Vec::new();
@@ -185,7 +185,7 @@ impl Journal {
         replaced.map_or(Ok(()), |base| self.drop_below(base))
     }
 
-    /// Shows readers what was committed.
+    /// Updates the index with the records of a committed frame, which makes them visible to readers.
     fn publish(&self, start: u64, places: Vec<Place>) {
         let mut table = self.records.table.write().unwrap_or_else(PoisonError::into_inner);
         for (tree, key, place, sum) in places {
@@ -201,8 +201,8 @@ impl Journal {
         }
     }
 
-    /// Starts the next segment, whose first frame carries on what counts in the segments that are given up; gives the
-    /// oldest segment that is kept.
+    /// Starts a new segment and adds the live records of the segments that will be deleted to its first frame. Returns
+    /// the number of the oldest segment to keep.
     fn rotate(&mut self, writer: &mut FrameWriter, places: &mut Places) -> Result<u64, StoreError> {
         let base = self.base_after();
         let next = self.active + 1;
@@ -226,13 +226,13 @@ impl Journal {
         Ok(base)
     }
 
-    /// The oldest segment that is worth keeping.
+    /// Returns the number of the oldest segment that has too much live data to be copied and deleted.
     fn base_after(&self) -> u64 {
         let table = self.records.table.read().unwrap_or_else(PoisonError::into_inner);
         let mut carried = 0;
         for (number, segment) in &table.segments {
             carried += segment.live;
-            // A quarter of the segments that go is the most that is worth copying, and never much at once.
+            // Copying is only worthwhile if at most a quarter of the segment is live, and the total copied is limited.
             if segment.live > segment.bytes / 4 || carried > CARRIED_BYTES_MAX {
                 return *number;
             }
@@ -240,8 +240,8 @@ impl Journal {
         self.active + 1
     }
 
-    /// Removes the segments below `base`. They count for nothing since the last commit, so a crash in between costs
-    /// nothing but their space until the next start.
+    /// Deletes the segments below `base`. The last commit made them obsolete, so a crash here only wastes their space
+    /// until the next start.
     fn drop_below(&self, base: u64) -> Result<(), StoreError> {
         let mut table = self.records.table.write().unwrap_or_else(PoisonError::into_inner);
         let kept = table.segments.split_off(&base);
@@ -286,7 +286,7 @@ fn file_of(table: &Table, location: &Location) -> Option<Arc<File>> {
     }
 }
 
-/// A new segment with its head; the first commit syncs it.
+/// Creates a segment file and writes its header. The first commit to the segment syncs it.
 fn create_segment(directory: &Path, seal: Seal) -> Result<Segment, StoreError> {
     let path = segment_path(directory, seal.segment);
     let file = File::options()
@@ -310,5 +310,5 @@ fn segment_number(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 16)
 }
 
-/// Most that the first frame of a segment carries on from older ones.
+/// Maximum size of the live records that are copied from old segments into a new one.
 const CARRIED_BYTES_MAX: u64 = 1 << 20;

@@ -1,15 +1,15 @@
-//! The hub's durable key-value store: one journal, one committer thread.
+//! The hub's durable storage: a journaled key-value store, a blob store and crash-safe file operations.
 //!
-//! Everything that a hub must not lose and that is small (Raft log, vote, committed index, identity) is a record in a
-//! tree of this store. It is checksummed, and acknowledged only after the journal was synced. Large things (blobs,
-//! snapshots) are plain files: see [`blobs`] and `raft::snapshot`.
+//! Small, critical data (the Raft log, vote, committed index and identity) is stored as checksummed records in named
+//! key spaces called trees. A synced write is acknowledged only after the journal's fsync. Large data is stored in
+//! plain files: see [`blobs`], and the snapshots in `windlass-raft`.
 //!
-//! The agent's embedded database would not do here: it did not open again, or had lost records, after one power cut in a
-//! hundred (it makes data safe with `sync_file_range`, and reuses space that it believes free).
+//! The agent's embedded database (sled) is not safe enough for this. In about one of 100 power failures it lost records
+//! or could not be reopened, because it relies on `sync_file_range` and reuses space that it considers free.
 //!
-//! Architecture invariants: no other module of the hub names the database; nobody but the committer thread writes;
-//! after one failed write or sync the store refuses every further write, because a sync that failed once may lie the
-//! next time.
+//! This crate never interprets the data that it stores and never uses the network. Only the committer thread writes to
+//! the journal. After one failed write or fsync, the store never writes again, because a later fsync could report
+//! success for lost data.
 
 #[cfg(test)]
 extern crate self as windlass_store;
@@ -41,26 +41,27 @@ use self::{
 };
 
 pub use self::committer::{Batch, Durability};
-pub use self::error::StoreError;
+pub use self::error::{RECOVERY_ADVICE, StoreError};
 pub use self::identity::{Identity, StoreId};
 
-/// What a store may use, and what it is expected to be.
+/// Tuning options and identity checks for opening a [`Store`].
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// A segment of the journal that has reached this size is followed by the next one, 16 MiB: space is given back in
-    /// such pieces.
+    /// Size at which the journal starts a new segment file. Disk space is reclaimed one segment at a time. The default
+    /// is 16 MiB.
     pub segment_bytes: u64,
-    /// Commits that may wait for the committer thread before callers wait as well.
+    /// Capacity of the commit queue. Callers wait while it is full.
     pub queue_commits: usize,
-    /// Refuse a directory that belongs to another cluster.
+    /// If set, opening fails unless the store belongs to this hub cluster.
     pub expect_cluster: Option<StoreId>,
-    /// Refuse a directory that belongs to another node.
+    /// If set, opening fails unless the store belongs to this node.
     pub expect_node: Option<u64>,
-    /// Called before each sync of the journal, on the committer thread: tests make a disk slow or failing with it.
+    /// A hook that runs on the committer thread before each fsync of the journal. Tests use it to simulate a slow or
+    /// failing disk.
     pub before_sync: Option<SyncHook>,
 }
 
-/// What happens before a sync; an error counts as a failed one.
+/// A test hook that runs before each fsync of the journal. An error is treated as a failed fsync.
 #[derive(Clone)]
 pub struct SyncHook(pub Arc<dyn Fn() -> std::io::Result<()> + Send + Sync>);
 
@@ -82,7 +83,8 @@ impl Default for StoreOptions {
     }
 }
 
-/// An open store. Cheap to clone; the directory stays locked until [`Store::close`] or until the last clone is gone.
+/// A durable key-value store. Cheap to clone. Its directory stays locked until [`Store::close`] is called or the last
+/// clone is dropped.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -95,7 +97,7 @@ struct Inner {
     committer: Committer,
 }
 
-/// What is given back to the operating system on close.
+/// The file handles and directory lock that are released when the store is closed.
 struct Opened {
     records: Records,
     _lock: File,
@@ -117,10 +119,12 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// Makes a new store for `identity` in `directory` (created when missing) and opens it. Blocks.
+    /// Creates a store for `identity` in `directory` and opens it. Creates the directory if necessary. Blocks on disk
+    /// IO.
     ///
     /// # Errors
-    /// [`StoreError::Exists`] when the directory holds a store or the rest of one, and what [`Store::open`] returns.
+    /// Returns [`StoreError::Exists`] if the directory already contains a complete or partial store, or any error of
+    /// [`Store::open`].
     pub fn create(directory: &Path, identity: Identity, options: &StoreOptions) -> Result<Self, StoreError> {
         disk::create_directory(directory)?;
         let lock = lock(directory)?;
@@ -130,7 +134,8 @@ impl Store {
         let journal = create_journal(directory, identity, Batch::new(), options)?;
         let store = Self::start(directory, identity, journal, lock, options)?;
         disk::sync_directory(directory)?;
-        // Written last: a directory without this file is not a store, so an interrupted creation is never opened.
+        // Write the identity file last: without it the directory is not a store, so a partly created store is never
+        // opened.
         identity.save(directory)?;
         Ok(store)
     }
@@ -138,8 +143,8 @@ impl Store {
     /// Opens the store in `directory`. Blocks while the journal is read.
     ///
     /// # Errors
-    /// One variant of [`StoreError`] per reason to refuse; each says what to do. A directory that is refused is not
-    /// changed.
+    /// Returns a [`StoreError`] if the store is missing, locked, damaged or not the expected one. The stored data is
+    /// not changed in that case.
     pub fn open(directory: &Path, options: &StoreOptions) -> Result<Self, StoreError> {
         let identity =
             Identity::load(directory)?.ok_or_else(|| StoreError::NotAStore { directory: directory.into() })?;
@@ -149,7 +154,7 @@ impl Store {
         let recovered = Recovered::read(&directory.join(JOURNAL), identity.store)?.ok_or_else(wiped)?;
         let (found, acknowledged) = (recovered.sequence(), Marker::peek(&marker_path(directory))?);
         if found < acknowledged {
-            // It would forget what it promised, so it must not vote.
+            // A node that has lost acknowledged writes must not vote.
             return Err(StoreError::LostCommits { directory: directory.into(), found, acknowledged });
         }
         match recovered.get(META, IDENTITY)? {
@@ -160,12 +165,12 @@ impl Store {
         Self::start(directory, identity, recovered.start(options.segment_bytes)?, lock, options)
     }
 
-    /// Reads whose store `directory` holds, without opening or changing it.
+    /// Returns the identity of the store in `directory`, if there is one, without opening or changing it.
     pub fn peek(directory: &Path) -> Result<Option<Identity>, StoreError> {
         Identity::load(directory)
     }
 
-    /// Who this store belongs to.
+    /// Returns the cluster, node and store IDs of this store.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.inner.identity
@@ -176,15 +181,15 @@ impl Store {
         self.records()?.get(tree, key)
     }
 
-    /// Calls `visit` for every record of `tree` whose key lies in `keys`, in key order, verifying each.
+    /// Calls `visit` in key order for every record of `tree` whose key is in `keys`, after verifying its checksum.
     ///
     /// # Errors
-    /// The first damaged record, or what `visit` returns.
+    /// Stops at the first damaged record or the first error from `visit`.
     pub fn scan(&self, tree: &'static str, keys: RangeInclusive<Vec<u8>>, visit: Visit<'_>) -> Result<(), StoreError> {
         self.records()?.scan(tree, keys, visit)
     }
 
-    /// Writes `batch` durably. Blocks; not for async callers.
+    /// Writes `batch` and blocks until it is synced to disk. Async callers should use [`Store::write`].
     pub fn commit(&self, batch: Batch) -> Result<(), StoreError> {
         batch.check()?;
         let (done, result) = std::sync::mpsc::sync_channel(1);
@@ -193,22 +198,22 @@ impl Store {
         result.recv().map_err(|_| StoreError::Closed)?
     }
 
-    /// Writes `batch` and returns when it has the asked durability.
+    /// Writes `batch` and waits until it has reached the requested durability.
     pub async fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
         let (done, result) = tokio::sync::oneshot::channel();
         self.submit(batch, durability, Box::new(move |outcome| drop(done.send(outcome)))).await?;
         result.await.map_err(|_| StoreError::Closed)?
     }
 
-    /// Queues `batch`; `done` is called on the committer thread. Batches are applied in the order of submission. Waits
-    /// while the queue is full.
+    /// Queues `batch`, waiting if the queue is full. Batches are applied in submission order, and `done` is called with
+    /// the result on the committer thread.
     pub async fn submit(&self, batch: Batch, durability: Durability, done: Completion) -> Result<(), StoreError> {
         batch.check()?;
         self.inner.committer.submit(Request::new(batch, durability, done)).await
     }
 
-    /// Finishes queued commits, closes the journal and frees the lock; other clones answer [`StoreError::Closed`]
-    /// from then on. Blocks.
+    /// Blocks until the queued commits have finished, then closes the journal and releases the directory lock. Other
+    /// clones return [`StoreError::Closed`] afterwards.
     pub fn close(&self) {
         self.inner.committer.stop();
         drop(self.inner.opened.write().unwrap_or_else(PoisonError::into_inner).take());
@@ -234,13 +239,13 @@ impl Store {
     }
 }
 
-/// Called once with the outcome of a commit, on the committer thread: it must not block.
+/// A callback that receives the result of a commit. It runs on the committer thread and must not block.
 pub type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
-/// Called for each record of a scan with its key and content; an error ends the scan.
+/// A callback that receives the key and content of each record in a scan. An error stops the scan.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], Vec<u8>) -> Result<(), StoreError>;
 
-/// Looks at the lock of a store that its last owner is about to leave, and the pause between two.
+/// Number of attempts to lock the store directory. Retrying gives a previous process time to exit.
 const LOCK_ATTEMPTS: usize = 40;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -258,7 +263,7 @@ fn lock(directory: &Path) -> Result<File, StoreError> {
     Err(StoreError::Locked { directory: directory.into() })
 }
 
-/// A journal that holds the identity and the records of `first`.
+/// Creates a journal whose first commit contains the records of `first` and the store's identity.
 fn create_journal(
     directory: &Path,
     identity: Identity,
@@ -269,7 +274,7 @@ fn create_journal(
     Journal::create(&directory.join(JOURNAL), identity.store, first.into_operations(), options.segment_bytes)
 }
 
-/// Whether something was begun here that has no identity (yet).
+/// Returns whether `directory` contains a journal, possibly from an interrupted creation.
 fn is_begun(directory: &Path) -> bool {
     directory.join(JOURNAL).exists()
 }
@@ -278,8 +283,8 @@ fn marker_path(directory: &Path) -> PathBuf {
     directory.join(JOURNAL).join("ACKNOWLEDGED")
 }
 
-/// Folder of the journal inside of the store's directory.
+/// Name of the journal's subdirectory in the store directory.
 const JOURNAL: &str = "journal";
-/// Tree of the store's own records.
+/// Name of the tree (key space) for the store's own metadata.
 const META: &str = "store";
 const IDENTITY: &[u8] = b"identity";

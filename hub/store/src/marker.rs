@@ -1,9 +1,11 @@
-//! The acknowledgement marker: a few bytes beside the journal that say which commit was acknowledged last.
+//! The acknowledgement marker: a small file next to the journal that records the last acknowledged commit.
 //!
-//! A damaged frame at the very end of the journal looks like a write that a crash cut short. The marker is written after
-//! a commit was synced and before it is acknowledged, so a journal that is behind its marker has lost acknowledged
-//! writes. The marker itself is not synced on each commit: after a power cut it may be older than the truth, which only
-//! makes it a weaker witness, never a false one.
+//! A damaged frame at the end of the journal looks the same as a write that a crash interrupted. The marker is written
+//! after a commit's fsync and before its acknowledgement, so a journal that ends before the marker has lost
+//! acknowledged writes.
+//!
+//! The marker is not synced on each commit. After a power failure it may be out of date, so it can miss data loss but
+//! never reports loss falsely.
 
 use std::{
     fs::File,
@@ -20,7 +22,8 @@ pub(super) struct Marker {
 }
 
 impl Marker {
-    /// What the marker at `path` says, 0 when there is none. Changes nothing.
+    /// Returns the commit number in the marker file at `path`, or 0 if there is none. Does not create or change the
+    /// file.
     pub(super) fn peek(path: &Path) -> Result<u64, StoreError> {
         match File::open(path) {
             Ok(file) => Ok(newest(&file)),
@@ -29,7 +32,7 @@ impl Marker {
         }
     }
 
-    /// Opens or makes the marker at `path`.
+    /// Opens the marker file at `path`, creating it if necessary.
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
         let file = File::options()
             .create(true)
@@ -56,7 +59,8 @@ impl Marker {
     }
 }
 
-/// Two slots are written in turn: a torn write spoils one of them, the other is one commit older.
+/// Returns the highest valid commit number in the marker file. The two slots are written alternately, so a torn write
+/// leaves the previous commit's slot intact.
 fn newest(file: &File) -> u64 {
     (0..SLOTS).filter_map(|slot| read_slot(file, slot)).max().unwrap_or(0)
 }
@@ -79,5 +83,5 @@ fn checksum(number: [u8; 8]) -> [u8; 8] {
 
 const SLOTS: u64 = 2;
 const SLOT_BYTES: usize = 16;
-/// Slots lie in different sectors, so that one torn sector cannot spoil both.
+/// Distance between the marker's two slots. It puts them in different sectors, so one torn write cannot damage both.
 const SLOT_STRIDE: u64 = 4_096;

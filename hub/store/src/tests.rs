@@ -1,4 +1,4 @@
-//! The store keeps what it acknowledged, or refuses with a sentence that helps.
+//! Tests that the store keeps every acknowledged write, and refuses to open a directory that it cannot trust.
 
 use std::{
     collections::BTreeMap,
@@ -54,12 +54,8 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn message(result: Result<Store, StoreError>) -> String {
-    result.unwrap_err().to_string()
-}
-
 #[test]
-fn records_of_any_size_come_back() {
+fn records_of_any_size_round_trip() {
     let directory = tempfile::tempdir().unwrap();
     let store = create(directory.path());
     let sizes = [0, 1, 4_096, 100_000, 1 << 20, 2 << 20];
@@ -89,17 +85,17 @@ fn records_of_any_size_come_back() {
 }
 
 #[test]
-fn a_record_that_breaks_a_limit_is_refused_and_the_store_goes_on() {
+fn an_oversized_record_is_rejected_without_stopping_the_store() {
     let directory = tempfile::tempdir().unwrap();
     let store = create(directory.path());
     let mut batch = Batch::new();
     batch.put(TREE, b"key", vec![0; (2 << 20) + 1]);
-    let error = store.commit(batch).unwrap_err().to_string();
-    assert!(error.contains("the limit store.record_bytes is 2097152"), "{error}");
+    let error = store.commit(batch).unwrap_err();
+    assert!(matches!(error, StoreError::TooLarge { limit: "store.record_bytes", maximum: 2_097_152, .. }), "{error}");
     put(&store, "key", b"fine".to_vec());
 }
 
-/// A store whose syncs fail while `broken` is set.
+/// Returns a store and a flag that makes its fsyncs fail while it is set.
 fn breakable(directory: &Path) -> (Store, Arc<AtomicBool>) {
     let broken = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&broken);
@@ -119,9 +115,9 @@ fn after_a_failed_write_nothing_is_acknowledged_any_more() {
     for _ in 0..2 {
         let mut batch = Batch::new();
         batch.put(TREE, b"after", b"2".to_vec());
-        let error = store.commit(batch).unwrap_err().to_string();
-        assert!(error.contains("the store stopped after a failed write (cannot sync"), "{error}");
-        // Also when the cause is gone: what a failed sync left behind is unknown.
+        let error = store.commit(batch).unwrap_err();
+        assert!(matches!(&error, StoreError::Stopped { reason } if reason.contains("the cable is loose")), "{error}");
+        // Writes must keep failing after the cause is fixed, because the disk content is unknown after a failed fsync.
         broken.store(false, Ordering::Relaxed);
     }
     assert_eq!(store.get(TREE, b"before").unwrap().unwrap(), b"1");
@@ -154,18 +150,20 @@ async fn many_writers_share_commits_and_each_is_kept() {
 fn a_directory_belongs_to_one_process_one_node_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    assert!(message(open(&path.join("nothing"))).contains("holds no store; run `windlass-hub init`"));
-    assert!(!path.join("nothing").exists(), "an unchanged disk");
+    assert!(matches!(open(&path.join("nothing")), Err(StoreError::NotAStore { .. })));
+    assert!(!path.join("nothing").exists(), "a failed open must not create the directory");
     assert_eq!(Store::peek(path).unwrap(), None);
     let store = create(path);
-    assert!(message(open(path)).contains("is in use by another process"));
+    assert!(matches!(open(path), Err(StoreError::Locked { .. })));
     drop(store);
     assert_eq!(Store::peek(path).unwrap(), Some(identity()));
-    assert!(message(Store::create(path, identity(), &StoreOptions::default())).contains("already holds a store"));
+    assert!(matches!(Store::create(path, identity(), &StoreOptions::default()), Err(StoreError::Exists { .. })));
     let other_node = StoreOptions { expect_node: Some(8), ..StoreOptions::default() };
-    assert!(message(Store::open(path, &other_node)).contains("belongs to node 7, but node 8 was expected"));
+    let error = Store::open(path, &other_node).unwrap_err();
+    assert!(matches!(&error, StoreError::Foreign { found, expected, .. } if found == "node 7" && expected == "node 8"));
     let other_cluster = StoreOptions { expect_cluster: Some(id(9)), ..StoreOptions::default() };
-    assert!(message(Store::open(path, &other_cluster)).contains("belongs to cluster 0101"));
+    let error = Store::open(path, &other_cluster).unwrap_err();
+    assert!(matches!(&error, StoreError::Foreign { found, .. } if found.starts_with("cluster 0101")), "{error}");
     assert_eq!(open(path).unwrap().identity(), identity());
 }
 
@@ -175,33 +173,30 @@ fn a_newer_or_changed_identity_file_is_refused() {
     drop(create(directory.path()));
     let file = directory.path().join("STORE");
     let text = std::fs::read_to_string(&file).unwrap();
-    for (changed, expected) in [
-        (text.replace("format 2", "format 3"), "has store format 3, this release reads up to 2"),
-        (text.replace("node 7", "node 8"), "is damaged"),
-        (text.replace("checksum", "checksun"), "is damaged"),
-        (String::new(), "is damaged"),
-    ] {
+    std::fs::write(&file, text.replace("format 2", "format 3")).unwrap();
+    assert!(matches!(open(directory.path()), Err(StoreError::Newer { found: 3, supported: 2, .. })));
+    for changed in [text.replace("node 7", "node 8"), text.replace("checksum", "checksun"), String::new()] {
         std::fs::write(&file, changed).unwrap();
-        let error = message(open(directory.path()));
-        assert!(error.contains(expected), "{error}");
+        let error = open(directory.path()).unwrap_err();
+        assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
     }
     std::fs::write(&file, text).unwrap();
     open(directory.path()).unwrap();
 }
 
 #[test]
-fn a_wiped_swapped_or_half_made_store_is_recognised() {
+fn a_wiped_swapped_or_partly_created_store_is_detected() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     drop(create(first.path()));
     let other = Identity { store: id(5), ..identity() };
     drop(Store::create(second.path(), other, &StoreOptions::default()).unwrap());
     std::fs::remove_dir_all(first.path().join("journal")).unwrap();
-    assert!(message(open(first.path())).contains("the disk was wiped"));
+    assert!(matches!(open(first.path()), Err(StoreError::Wiped { .. })));
     copy(&second.path().join("journal"), &first.path().join("journal"));
-    assert!(message(open(first.path())).contains("belongs to another store than the file STORE says"));
+    assert!(matches!(open(first.path()), Err(StoreError::Swapped { .. })));
     std::fs::remove_file(second.path().join("STORE")).unwrap();
-    assert!(message(open(second.path())).contains("holds no store"));
-    assert!(message(Store::create(second.path(), other, &StoreOptions::default())).contains("interrupted `init`"));
+    assert!(matches!(open(second.path()), Err(StoreError::NotAStore { .. })));
+    assert!(matches!(Store::create(second.path(), other, &StoreOptions::default()), Err(StoreError::Exists { .. })));
 }
 
 #[test]
@@ -214,7 +209,7 @@ fn a_journal_behind_its_acknowledgements_is_refused() {
     put(&store, "b", b"2".to_vec());
     drop(store);
     File::options().write(true).open(&segment).unwrap().set_len(whole).unwrap();
-    let error = message(open(directory.path()));
-    assert!(error.contains("ends at commit 2, but commit 3 was acknowledged"), "{error}");
-    assert_eq!(std::fs::metadata(&segment).unwrap().len(), whole, "an unchanged disk");
+    let error = open(directory.path()).unwrap_err();
+    assert!(matches!(error, StoreError::LostCommits { found: 2, acknowledged: 3, .. }), "{error}");
+    assert_eq!(std::fs::metadata(&segment).unwrap().len(), whole, "a failed open must not change the journal");
 }

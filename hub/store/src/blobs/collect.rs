@@ -1,8 +1,8 @@
-//! Packs written anew. Garbage collection: packs without a live blob are deleted, packs that are mostly dead, and many small ones, are
-//! written together.
+//! Garbage collection and rewriting of pack files. Packs without live blobs are deleted. Packs that are mostly garbage,
+//! and large numbers of small packs, are merged into new packs.
 //!
-//! Invariant: a kept blob is readable at every moment, also when the process dies in between. The new pack is on disk
-//! before the index points to it, and the old pack goes away after that; a blob that is in both is the same blob.
+//! Invariant: a retained blob is always readable, even after a crash. The new pack is on disk before the index points
+//! to it, and the old pack is deleted only after that. Either copy is valid while both exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,24 +16,25 @@ use super::{
     pack::{self, Pack},
 };
 
-/// What a collection did.
+/// The result of one garbage collection run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Collected {
     pub blobs_removed: usize,
-    /// Packs that are gone, those written together with others included.
+    /// Number of deleted pack files, including those that were merged into new packs.
     pub packs_removed: usize,
-    /// Bytes that the disk got back.
+    /// Disk space freed, in bytes.
     pub bytes_freed: u64,
 }
 
 impl BlobStore {
-    /// Forgets every blob that `keep` does not name and that is not leased, and gives their space back where it is
-    /// worth it. Blocks; at most one at a time, a second call waits. `keep` must say yes to everything that committed
-    /// state references: take it from one state, after the newest lease that state should know was dropped.
+    /// Removes every blob that is not leased and for which `keep` returns false, and reclaims disk space where that is
+    /// worthwhile. Blocks on disk IO, and waits if another collection is running.
     ///
-    /// A forgotten blob whose bytes still lie in a pack is back after a restart, until the next collection.
+    /// `keep` must return true for every blob that the committed state references. Build it from a single state that
+    /// includes the references of all leases that have already been dropped.
     ///
-    /// A damaged blob in a pack that is to be rewritten keeps that pack in place, with the error in the log.
+    /// A removed blob whose pack was not rewritten reappears after a restart, until the next collection. If a blob
+    /// cannot be copied because it is damaged, its pack is kept and an error is logged.
     pub fn collect(&self, keep: &dyn Fn(&BlobDigest) -> bool) -> Result<Collected, BlobError> {
         let inner = &self.inner;
         let _one_at_a_time = inner.collecting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -48,8 +49,11 @@ impl BlobStore {
         Ok(collected)
     }
 
-    /// Writes every pack anew that holds a blob, a dead one too, whose first bytes `is_outdated` knows, with what
-    /// `renew` makes of the contents; names stay. Gives the number of such packs. Blocks.
+    /// Rewrites every pack that contains a blob whose first bytes match `is_outdated`, and returns the number of
+    /// rewritten packs. This is used to re-encrypt blobs. Blocks on disk IO.
+    ///
+    /// Blobs that were already removed from the index also trigger a rewrite. Each live blob keeps its digest, and its
+    /// content is replaced by the result of `renew`.
     pub fn renew(
         &self,
         is_outdated: &dyn Fn(&[u8]) -> bool,
@@ -67,7 +71,8 @@ impl BlobStore {
             let mut index = inner.index.write().unwrap_or_else(PoisonError::into_inner);
             let damaged: Vec<BlobDigest> =
                 index.blobs.iter().filter(|(_, location)| location.pack == number).map(|(digest, _)| *digest).collect();
-            // As after a read: whoever needs it fetches it again.
+            // Blobs that are still in the old pack were too damaged to copy. Mark them missing so that they are fetched
+            // again.
             damaged.iter().for_each(|digest| index.forget(digest));
             drop(index);
             self.remove_dead()?;
@@ -76,7 +81,7 @@ impl BlobStore {
         Ok(renewed)
     }
 
-    /// Removes the packs without a live blob; gives their number.
+    /// Deletes the packs that have no live blobs and returns their number.
     fn remove_dead(&self) -> Result<usize, BlobError> {
         let dead: Vec<Pack> = {
             let mut index = self.inner.index.write().unwrap_or_else(PoisonError::into_inner);
@@ -94,8 +99,8 @@ impl BlobStore {
     }
 
     fn forget_unless(&self, keep: &dyn Fn(&BlobDigest) -> bool) -> usize {
-        // `keep` may be slow, so it is asked without the lock; the leases are looked at under it, since a lease that
-        // is taken before the blob is forgotten must save it.
+        // `keep` may be slow, so call it without the lock. Check the leases under the lock, because a lease taken
+        // before the removal must protect the blob.
         let present: Vec<BlobDigest> =
             self.inner.index.read().unwrap_or_else(PoisonError::into_inner).blobs.keys().copied().collect();
         let unwanted: Vec<BlobDigest> = present.into_iter().filter(|digest| !keep(digest)).collect();
@@ -109,7 +114,7 @@ impl BlobStore {
         removed
     }
 
-    /// Groups of packs to write together.
+    /// Selects the packs that are worth rewriting, in groups that each become one new pack.
     fn choose(&self) -> Vec<BTreeSet<u64>> {
         let index = self.inner.index.read().unwrap_or_else(PoisonError::into_inner);
         let small = index.packs.values().filter(|pack| pack.file_bytes < SMALL_PACK_BYTES).count();
@@ -134,7 +139,7 @@ impl BlobStore {
         groups
     }
 
-    /// Writes packs together, with what `renew` makes of each blob.
+    /// Copies the live blobs of the given packs into one new pack, passing each blob's content through `renew`.
     fn rewrite(&self, numbers: &BTreeSet<u64>, renew: &dyn Fn(&BlobDigest, Bytes) -> Bytes) -> Result<(), BlobError> {
         let located: Vec<_> = {
             let index = self.inner.index.read().unwrap_or_else(PoisonError::into_inner);
@@ -152,7 +157,7 @@ impl BlobStore {
             match pack::read(path, location)? {
                 Some(content) => drop(contents.insert(*digest, renew(digest, content))),
                 None => {
-                    tracing::error!(%digest, pack = %path.display(), "blob is damaged; its pack is kept")
+                    tracing::error!(%digest, pack = %path.display(), "cannot copy a damaged blob to a new pack file")
                 }
             }
         }
@@ -163,18 +168,18 @@ impl BlobStore {
         let blobs = contents.iter().map(|(digest, content)| (*digest, content.as_ref()));
         let (pack, new) = Pack::write(&self.inner.directory, number, blobs)?;
         let mut index = self.inner.index.write().unwrap_or_else(PoisonError::into_inner);
-        // Forgotten meanwhile (damaged on read): must not come back.
+        // Skip blobs that a concurrent read found damaged and removed from the index.
         let new = new.into_iter().filter(|(digest, _)| index.blobs.contains_key(digest)).collect();
         index.add(pack, new);
         Ok(())
     }
 }
 
-/// Below this a mostly dead pack is not worth a rewrite.
+/// Minimum file size at which a pack that is mostly garbage is rewritten.
 const WORTH_BYTES: u64 = 64 << 10;
-/// A pack smaller than this is small.
+/// File size below which a pack is a candidate for merging with other small packs.
 const SMALL_PACK_BYTES: u64 = 1 << 20;
-/// So many small packs are fine; opening a folder of thousands is slow.
+/// Number of small packs above which they are merged. Opening a directory with thousands of packs is slow.
 const SMALL_PACKS_MAX: usize = 256;
-/// Most bytes written together: bounds the memory of a collection.
+/// Maximum size of the blobs that are merged into one pack. It limits the memory that garbage collection uses.
 const GROUP_BYTES: u64 = 64 << 20;

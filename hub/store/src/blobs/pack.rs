@@ -1,7 +1,9 @@
-//! The pack file: `header, contents, footer, trailer`.
+//! The format of a pack file, which stores a batch of blobs: `header, contents, footer, trailer`. Sizes are in bytes,
+//! and integers are big-endian.
 //!
-//! Header: magic (8), version (4). Footer: per blob name (32), offset (8), length (4), blake3 of the stored bytes (32).
-//! Trailer: count (4), blake3 of the footer and the count (32), magic (8). Integers are big-endian.
+//! - Header: magic (8), version (4).
+//! - Footer, for each blob: digest (32), offset (8), length (4), BLAKE3 of the stored bytes (32).
+//! - Trailer: blob count (4), BLAKE3 of the footer and the count (32), magic (8).
 
 use std::{
     fs::File,
@@ -22,12 +24,12 @@ pub(super) struct Pack {
     pub(super) number: u64,
     pub(super) path: PathBuf,
     pub(super) file_bytes: u64,
-    /// Bytes of the blobs for which the index points here.
+    /// Total size of the blobs in this pack that the index still refers to.
     pub(super) live_bytes: u64,
     pub(super) live_blobs: usize,
 }
 
-/// Where a blob lies, and what its bytes hash to.
+/// The position of a blob in a pack file, and the hash of its stored bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Location {
     pub(super) pack: u64,
@@ -37,7 +39,7 @@ pub(super) struct Location {
 }
 
 impl Pack {
-    /// Writes a pack durably: when this returns, it is on disk under its final name.
+    /// Writes a pack file. When this returns, the file is synced to disk under its final name.
     pub(super) fn write<'a>(
         directory: &Path,
         number: u64,
@@ -78,44 +80,45 @@ impl Pack {
         Ok((Self { number, path, file_bytes, live_bytes: 0, live_blobs: 0 }, located))
     }
 
-    /// Reads the footer. The inner error says why the pack is not whole.
+    /// Reads a pack's footer and returns the locations of its blobs. The outer error is an IO failure; the inner error
+    /// describes why the pack is damaged.
     pub(super) fn load(path: &Path, number: u64) -> Result<Result<Loaded, &'static str>, StoreError> {
         let failed = || StoreError::io("read", path);
         let mut file = File::open(path).map_err(failed())?;
         let file_bytes = file.metadata().map_err(failed())?.len();
         if file_bytes < HEADER_BYTES + TRAILER_BYTES {
-            return Ok(Err("it is cut"));
+            return Ok(Err("the file is truncated"));
         }
         let mut head = vec![0; HEADER_BYTES_USIZE];
         file.read_exact(&mut head).map_err(failed())?;
         if head != header() {
-            return Ok(Err("its header is not that of a pack this release can read"));
+            return Ok(Err("the header is invalid or has an unsupported version"));
         }
         let mut trailer = [0; TRAILER_BYTES_USIZE];
         file.read_exact_at(&mut trailer, file_bytes - TRAILER_BYTES).map_err(failed())?;
         let (count, rest) = trailer.split_at(4);
         let (sum, magic) = rest.split_at(32);
         if magic != TRAILER_MAGIC {
-            return Ok(Err("its end is missing"));
+            return Ok(Err("the trailer is missing"));
         }
         let entries = u64::from(count.try_into().map_or(0, u32::from_be_bytes));
         let Some(start) =
             (file_bytes - TRAILER_BYTES).checked_sub(entries * ENTRY_BYTES).filter(|s| *s >= HEADER_BYTES)
         else {
-            return Ok(Err("its footer does not fit into it"));
+            return Ok(Err("the footer is larger than the file"));
         };
         let mut footer = Vec::new();
         file.seek(SeekFrom::Start(start)).map_err(failed())?;
         file.take(entries * ENTRY_BYTES + 4).read_to_end(&mut footer).map_err(failed())?;
         if blake3::hash(&footer).as_bytes() != sum {
-            return Ok(Err("the checksum of its footer does not match"));
+            return Ok(Err("the footer checksum does not match"));
         }
         let located: Option<Vec<_>> = footer
             .chunks_exact(ENTRY_BYTES_USIZE)
             .map(|entry| decode(entry, number).filter(|(_, l)| l.offset + u64::from(l.length) <= start))
             .collect();
         let Some(located) = located else {
-            return Ok(Err("its footer names bytes outside of it"));
+            return Ok(Err("the footer lists a blob outside the content area"));
         };
         Ok(Ok((Self { number, path: path.into(), file_bytes, live_bytes: 0, live_blobs: 0 }, located)))
     }
@@ -123,7 +126,7 @@ impl Pack {
 
 type Loaded = (Pack, Vec<(BlobDigest, Location)>);
 
-/// Reads and verifies one blob; `None` when its bytes do not match.
+/// Reads one blob from a pack file. Returns `None` if it is truncated or does not match its hash.
 pub(super) fn read(path: &Path, location: &Location) -> Result<Option<Bytes>, StoreError> {
     let file = File::open(path).map_err(StoreError::io("open", path))?;
     let mut content = vec![0; usize::try_from(location.length).unwrap_or(usize::MAX)];
@@ -135,8 +138,8 @@ pub(super) fn read(path: &Path, location: &Location) -> Result<Option<Bytes>, St
     Ok((blake3::hash(&content).as_bytes() == &location.sum).then(|| content.into()))
 }
 
-/// Whether the first bytes of any blob in a pack, one that the index has forgotten too, are such as `is_meant` says. Yes for a
-/// pack that cannot be read.
+/// Returns whether `is_meant` accepts the first bytes of any blob in the pack, including blobs that are no longer in
+/// the index. Returns true for a damaged pack.
 pub(super) fn any_head(path: &Path, number: u64, is_meant: &dyn Fn(&[u8]) -> bool) -> Result<bool, StoreError> {
     let Ok((_, blobs)) = Pack::load(path, number)? else { return Ok(true) };
     let file = File::open(path).map_err(StoreError::io("open", path))?;
@@ -152,7 +155,7 @@ pub(super) fn any_head(path: &Path, number: u64, is_meant: &dyn Fn(&[u8]) -> boo
     Ok(false)
 }
 
-/// The number in a pack's file name.
+/// Parses the pack number from a pack's file name.
 pub(super) fn number(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("pack-")?.strip_suffix(".blobs")?;
     u64::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 16)
@@ -180,9 +183,9 @@ fn decode(entry: &[u8], pack: u64) -> Option<(BlobDigest, Location)> {
     Some((BlobDigest(*digest), location))
 }
 
-/// Suffix of a pack that is being written.
+/// File name suffix of a pack that is still being written.
 pub(super) const UNFINISHED: &str = ".unfinished";
-/// So much of a blob tells what it is sealed with.
+/// Number of leading bytes of a blob that are enough to identify its encryption key.
 const HEAD_BYTES: usize = 16;
 const HEADER_MAGIC: &[u8; 8] = b"WNDLPACK";
 const TRAILER_MAGIC: &[u8; 8] = b"WNDLPEND";

@@ -1,4 +1,4 @@
-//! Bytes of the journal: the head of a segment, and frames.
+//! The journal's file format: a segment header followed by frames, one per commit. Sizes are in bytes.
 //!
 //! ```text
 //! segment  magic 8 | version 4 | number 8 | store id 16 | sum 16 | frames
@@ -6,9 +6,10 @@
 //! operation  kind 1 | tree length 1 | key length 2 | content length 4 | tree | key | content
 //! ```
 //!
-//! Integers are big-endian. The sum of a frame covers all of it and is keyed with store and segment: a frame that turns
-//! up elsewhere, or that a user wrote into a record, is no frame. Each frame names the sum of the one before it, so that
-//! a missing, repeated or exchanged frame is found.
+//! Integers are big-endian. A frame's checksum ("sum") covers the whole frame and is keyed with the store ID and the
+//! segment number. A frame from another store or segment is therefore invalid, including one that a user embedded in a
+//! record. Each frame also contains the previous frame's checksum, which detects missing, repeated and reordered
+//! frames.
 
 use std::ops::Range;
 
@@ -17,7 +18,7 @@ use super::super::StoreId;
 pub(super) const SUM_BYTES: usize = 16;
 pub(super) type Sum = [u8; SUM_BYTES];
 
-/// What a frame does, in order.
+/// One operation in a journal frame. Operations are applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Operation<'a> {
     Put {
@@ -29,11 +30,11 @@ pub(super) enum Operation<'a> {
         tree: &'a str,
         key: &'a [u8],
     },
-    /// Segments below this number hold nothing any more.
+    /// Marks all segments below this number as obsolete.
     Base(u64),
 }
 
-/// Who writes: part of every sum.
+/// The store ID and segment number that key every frame checksum in a segment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seal {
     pub(super) store: StoreId,
@@ -51,7 +52,7 @@ impl Seal {
     }
 }
 
-/// The head of a segment.
+/// Encodes the header of a segment file.
 pub(super) fn segment_head(seal: Seal) -> Vec<u8> {
     let mut head = [SEGMENT_MAGIC.as_slice(), &VERSION.to_be_bytes(), &seal.segment.to_be_bytes()].concat();
     head.extend_from_slice(seal.store.as_bytes());
@@ -60,15 +61,15 @@ pub(super) fn segment_head(seal: Seal) -> Vec<u8> {
     head
 }
 
-/// What the head of a segment says.
+/// The result of checking the header of a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SegmentHead {
     Whole,
-    /// Cut or changed.
+    /// The header is truncated or corrupt.
     Broken,
-    /// Written by a later release.
+    /// The segment has this format version, which a newer Windlass version wrote.
     Newer(u32),
-    /// Whole, but of another store or another place.
+    /// The header is valid but has an unexpected store ID or segment number.
     Other(StoreId),
 }
 
@@ -91,7 +92,7 @@ pub(super) fn read_segment_head(bytes: &[u8], seal: Seal) -> SegmentHead {
     }
 }
 
-/// Puts a frame together.
+/// A builder for one journal frame.
 #[derive(Debug, Default)]
 pub(super) struct FrameWriter {
     bytes: Vec<u8>,
@@ -102,7 +103,8 @@ impl FrameWriter {
         Self { bytes: vec![0; FRAME_HEAD_BYTES] }
     }
 
-    /// Adds an operation whose sizes were checked; gives the place of its content within the frame.
+    /// Appends an operation and returns the byte range of its content within the frame. The caller must have checked
+    /// the size limits.
     pub(super) fn add(&mut self, operation: &Operation<'_>) -> Range<usize> {
         let number;
         let (kind, tree, key, content) = match operation {
@@ -124,7 +126,7 @@ impl FrameWriter {
         start..self.bytes.len()
     }
 
-    /// The bytes of the frame, and its sum.
+    /// Returns the encoded frame and its checksum.
     pub(super) fn finish(mut self, seal: Seal, sequence: u64, previous: &Sum) -> (Vec<u8>, Sum) {
         let length = u32::try_from(self.bytes.len() - FRAME_HEAD_BYTES).unwrap_or(u32::MAX);
         let head = [FRAME_MAGIC.as_slice(), &length.to_be_bytes(), &sequence.to_be_bytes(), previous].concat();
@@ -137,19 +139,19 @@ impl FrameWriter {
     }
 }
 
-/// A frame that was found whole.
+/// A decoded journal frame with a valid checksum.
 #[derive(Debug)]
 pub(super) struct Frame<'a> {
     pub(super) sequence: u64,
     pub(super) previous: Sum,
     pub(super) sum: Sum,
-    /// Each with the place of its content within the segment.
+    /// The frame's operations, each with the byte range of its content within the segment.
     pub(super) operations: Vec<(Operation<'a>, Range<usize>)>,
-    /// Where it ends in the segment.
+    /// Byte offset in the segment at which the frame ends.
     pub(super) end: usize,
 }
 
-/// The frame at `start` of a segment, when there is a whole one.
+/// Decodes the frame at offset `start` of a segment. Returns `None` if it is incomplete or invalid.
 pub(super) fn read_frame(segment: &[u8], start: usize, seal: Seal) -> Option<Frame<'_>> {
     let head = segment.get(start..start.checked_add(FRAME_HEAD_BYTES)?)?;
     let (body, sum) = head.split_last_chunk::<SUM_BYTES>()?;
@@ -176,7 +178,7 @@ pub(super) fn read_frame(segment: &[u8], start: usize, seal: Seal) -> Option<Fra
     Some(Frame { sequence: u64::from_be_bytes(*sequence), previous: *previous, sum: *sum, operations, end })
 }
 
-/// Whether a whole frame newer than `sequence` lies anywhere behind `start`.
+/// Returns whether the segment has a valid frame at or after offset `start` with a sequence number above `sequence`.
 pub(super) fn is_followed(segment: &[u8], start: usize, sequence: u64, seal: Seal) -> bool {
     let mut at = start;
     while let Some(found) = segment.get(at..).and_then(|rest| find(rest, FRAME_MAGIC)) {
@@ -216,7 +218,7 @@ fn frame_sum(seal: Seal, head: &[u8], operations: &[u8]) -> Sum {
     sum
 }
 
-/// The sum of a record's content.
+/// Returns the checksum of a record's content or a segment header.
 pub(super) fn sum_of(bytes: &[u8]) -> Sum {
     let mut sum = [0; SUM_BYTES];
     blake3::Hasher::new().update(bytes).finalize_xof().fill(&mut sum);
@@ -226,7 +228,7 @@ pub(super) fn sum_of(bytes: &[u8]) -> Sum {
 const SEGMENT_MAGIC: &[u8; 8] = b"WNDLJRNL";
 const FRAME_MAGIC: &[u8; 4] = b"\xf7WJ\x1e";
 const VERSION: u32 = 1;
-/// Newest version of segments that this release reads.
+/// Newest segment format version that this binary can read.
 pub(super) const SUPPORTED: u32 = VERSION;
 pub(super) const SEGMENT_HEAD_BYTES: usize = 8 + 4 + 8 + 16 + SUM_BYTES;
 const FRAME_HEAD_BYTES: usize = 4 + 4 + 8 + SUM_BYTES + SUM_BYTES;

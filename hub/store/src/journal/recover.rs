@@ -1,8 +1,8 @@
-//! Reading a journal back: what is whole, what a crash cut, and what is damaged. Nothing is changed before all of it
-//! is known to be good.
+//! Reads the journal at startup and distinguishes an interrupted write from corruption. Nothing on disk is changed
+//! until the whole journal has been verified.
 //!
-//! At most one frame is ever on its way to the disk, so whatever lies behind the last whole frame was never
-//! acknowledged, unless a later whole frame, a later segment or the acknowledgement marker says otherwise.
+//! At most one frame is being written at any time. Bytes after the last valid frame were therefore never acknowledged,
+//! unless a later valid frame, a later segment or the acknowledgement marker shows that they were.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use super::{
     table::{Location, Segment, Table},
 };
 
-/// A journal that was read and found good, up to a tail that a crash may have left.
+/// A journal that has been read and verified but is not writable yet. It may still end in a partial write from a crash.
 #[derive(Debug)]
 pub(crate) struct Recovered {
     directory: PathBuf,
@@ -28,15 +28,15 @@ pub(crate) struct Recovered {
     sequence: u64,
     previous: Sum,
     active: u64,
-    /// Behind the last whole frame of the active segment: where to cut.
+    /// Offset at which the active segment must be truncated to remove a partial write, if there is one.
     torn_at: Option<u64>,
     /// Segment, offset and length of the newest frame.
     last_frame: (u64, u64, usize),
-    /// Files that count for nothing any more, or that were never finished.
+    /// Obsolete or unfinished segment files, which are deleted at startup.
     leftovers: Vec<PathBuf>,
 }
 
-/// One segment as it was read.
+/// The content of a segment file and the result of checking its header.
 struct Found {
     path: PathBuf,
     bytes: Vec<u8>,
@@ -44,10 +44,11 @@ struct Found {
 }
 
 impl Recovered {
-    /// Reads the journal in `directory`. `None` when there is none.
+    /// Reads and verifies the journal in `directory`. Returns `None` if it has no segments.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] and its kin, one for each reason not to start from it.
+    /// Returns [`StoreError::Damaged`], [`StoreError::Newer`] or [`StoreError::Swapped`] if the journal must not be
+    /// used.
     pub(crate) fn read(directory: &Path, store: StoreId) -> Result<Option<Self>, StoreError> {
         let mut files = list(directory)?;
         let Some(newest) = files.last_key_value().map(|(number, _)| *number) else {
@@ -75,7 +76,7 @@ impl Recovered {
             this.take(number, &found, number == newest, &mut is_first)?;
         }
         if is_first {
-            return Err(this.damaged("it holds nothing at all"));
+            return Err(this.damaged("it contains no commits"));
         }
         Ok(Some(this))
     }
@@ -91,16 +92,16 @@ impl Recovered {
         super::load(&self.directory, tree, key, location, super::file_of(&self.table, location).as_deref()).map(Some)
     }
 
-    /// Cuts what a crash left behind the last frame, and makes the journal writable.
+    /// Removes leftover files and any partial write after the last frame, and returns the writable journal.
     pub(crate) fn start(self, segment_bytes: u64) -> Result<Journal, StoreError> {
         for path in &self.leftovers {
             disk::remove_file(path)?;
         }
         if let Some(end) = self.torn_at {
             let path = super::segment_path(&self.directory, self.active);
-            tracing::warn!(segment = %path.display(), end, "a write that a crash cut short is dropped; it was never acknowledged");
+            tracing::warn!(segment = %path.display(), end, "discarding an incomplete journal write from a crash; it was never acknowledged");
             let file = File::options().write(true).open(&path).map_err(StoreError::io("open", &path))?;
-            file.set_len(end).and_then(|()| file.sync_all()).map_err(StoreError::io("cut", &path))?;
+            file.set_len(end).and_then(|()| file.sync_all()).map_err(StoreError::io("truncate", &path))?;
         }
         self.write_again()?;
         disk::sync_directory(&self.directory)?;
@@ -115,8 +116,8 @@ impl Recovered {
         )
     }
 
-    /// Writes the newest frame once more, as it is: after a sync that failed, a frame may be readable here and not be on
-    /// the disk, and no later sync would write it.
+    /// Rewrites and syncs the newest frame. After a failed fsync, a frame can be readable from the page cache without
+    /// being on disk, and later fsyncs would not write it.
     fn write_again(&self) -> Result<(), StoreError> {
         let path = super::segment_path(&self.directory, self.last_frame.0);
         let failed = || StoreError::io("write", &path);
@@ -131,9 +132,9 @@ impl Recovered {
         if found.head != SegmentHead::Whole {
             let lost = frame::is_followed(&found.bytes, 0, self.sequence, seal);
             if !newest || lost || *is_first {
-                return Err(self.damaged(&format!("the head of segment {number:016x} is not readable")));
+                return Err(self.damaged(&format!("the header of segment {number:016x} is invalid")));
             }
-            // It was being made when the power went: nothing was ever acknowledged in it.
+            // A crash interrupted the creation of this segment, so it contains no acknowledged writes.
             self.leftovers.push(found.path.clone());
             return Ok(());
         }
@@ -155,7 +156,7 @@ impl Recovered {
         if at < found.bytes.len() {
             if !newest || frame::is_followed(&found.bytes, at, self.sequence, seal) {
                 let next = self.sequence + 1;
-                return Err(self.damaged(&format!("frame {next} in segment {number:016x} is changed or cut")));
+                return Err(self.damaged(&format!("frame {next} in segment {number:016x} is corrupt or truncated")));
             }
             self.torn_at = Some(u64::try_from(at).unwrap_or(u64::MAX));
         }
@@ -205,7 +206,7 @@ impl Found {
     }
 }
 
-/// The segments of a folder by number.
+/// Returns the paths of the segment files in `directory`, keyed by segment number.
 fn list(directory: &Path) -> Result<BTreeMap<u64, PathBuf>, StoreError> {
     let entries = match std::fs::read_dir(directory) {
         Ok(entries) => entries,
@@ -223,10 +224,11 @@ fn list(directory: &Path) -> Result<BTreeMap<u64, PathBuf>, StoreError> {
     Ok(files)
 }
 
-/// The oldest segment that counts. Segments below it may be left over from an interrupted removal, any of them.
+/// Returns the number of the oldest segment that is still needed. An interrupted deletion may have left any of the
+/// older segments behind.
 fn base_of(files: &BTreeMap<u64, PathBuf>, store: StoreId) -> Result<u64, StoreError> {
     let mut base = 0;
-    // A base is written into the first frame of a segment, so that one look at each is enough.
+    // `Base` operations only occur in a segment's first frame, so the other frames need not be decoded.
     for (number, path) in files {
         let seal = Seal { store, segment: *number };
         let found = Found::read(path, seal)?;

@@ -1,4 +1,4 @@
-//! What the journal holds, in memory: where each record lies, and how much of each segment still counts.
+//! The journal's in-memory index: the location of each record and the amount of live data in each segment.
 
 use std::{
     collections::BTreeMap,
@@ -9,10 +9,10 @@ use std::{
 
 use super::frame::Sum;
 
-/// Where the content of a record is.
+/// The location of a record's content.
 #[derive(Debug, Clone)]
 pub(super) enum Location {
-    /// Not written yet: it goes with the next frame.
+    /// The content is only in memory and will be written with the next frame.
     Memory(Arc<[u8]>),
     Disk {
         segment: u64,
@@ -25,9 +25,9 @@ pub(super) enum Location {
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) file: Arc<File>,
-    /// Bytes that were written.
+    /// Size of the segment file in bytes.
     pub(super) bytes: u64,
-    /// Bytes of content that still count.
+    /// Total size of the segment's records that have not been overwritten or removed.
     pub(super) live: u64,
 }
 
@@ -67,7 +67,7 @@ impl Table {
         self.release(key, old.as_ref());
     }
 
-    /// Every record whose content lies in one of `segments`.
+    /// Returns every live record that is stored in one of `segments`.
     pub(super) fn records_of(&self, segments: &Range<u64>) -> Vec<(String, Vec<u8>, Location)> {
         let mut found = Vec::new();
         for (tree, records) in &self.trees {
@@ -89,7 +89,8 @@ impl Table {
     }
 }
 
-/// What a record counts, so that an empty one counts as well.
+/// Returns the size that a record adds to its segment's live bytes. It is at least 1, so that empty records also keep a
+/// segment live.
 fn record_bytes(key: &[u8], length: usize) -> u64 {
     u64::try_from(key.len() + length).unwrap_or(u64::MAX).saturating_add(1)
 }

@@ -1,4 +1,4 @@
-//! Every byte of the journal counts, and no space is kept for what does not.
+//! Tests of the journal: corruption detection, crash recovery and reclaiming space.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ fn filled(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     contents(&store).unwrap()
 }
 
-/// What a directory holds, file by file.
+/// Returns the content of each file in the journal directory.
 fn bytes_of(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(directory.join("journal")).unwrap() {
@@ -48,7 +48,7 @@ fn bytes_of(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn no_flipped_bit_loses_or_changes_a_record_and_the_disk_stays_as_it_is() {
+fn flipped_bits_are_detected_without_changing_the_files() {
     let directory = tempfile::tempdir().unwrap();
     let expected = filled(directory.path());
     let segment = segments(directory.path()).remove(0);
@@ -82,7 +82,7 @@ fn a_tail_that_was_never_acknowledged_is_dropped_wherever_it_was_torn() {
     for end in before.len()..after.len() {
         let mut cut = after[..end].to_vec();
         if end % 2 == 0 {
-            // A hole in the middle instead of a cut.
+            // Simulate a write that extended the file but left zeros at its end.
             cut.resize(after.len(), 0);
         }
         std::fs::write(&segment, cut).unwrap();
@@ -90,7 +90,7 @@ fn a_tail_that_was_never_acknowledged_is_dropped_wherever_it_was_torn() {
         assert_eq!(contents(&open(directory.path()).unwrap()).unwrap(), expected, "torn at {end}");
         assert_eq!(std::fs::metadata(&segment).unwrap().len(), before.len() as u64);
     }
-    // The same tail with the marker that its acknowledgement left is a loss.
+    // If the marker shows that the write was acknowledged, the same truncation is data loss.
     put(&open(directory.path()).unwrap(), "kept", vec![9; 500]);
     let bytes = std::fs::read(&segment).unwrap();
     std::fs::write(&segment, &bytes[..bytes.len() - 1]).unwrap();
@@ -98,11 +98,11 @@ fn a_tail_that_was_never_acknowledged_is_dropped_wherever_it_was_torn() {
 }
 
 #[test]
-fn a_frame_inside_of_a_record_is_no_frame() {
+fn a_frame_embedded_in_a_record_is_ignored() {
     let directory = tempfile::tempdir().unwrap();
     filled(directory.path());
     let segment = segments(directory.path()).remove(0);
-    // The whole journal of another store as the content of a record that was torn.
+    // Store another store's whole journal as a record, then corrupt the frame that contains it.
     let content = std::fs::read(&segment).unwrap();
     let other = tempfile::tempdir().unwrap();
     let store = small(other.path());
@@ -119,7 +119,7 @@ fn a_frame_inside_of_a_record_is_no_frame() {
 }
 
 #[test]
-fn space_comes_back_and_what_counts_is_carried_on() {
+fn old_segments_are_deleted_and_live_records_are_copied() {
     let directory = tempfile::tempdir().unwrap();
     let store = small(directory.path());
     put(&store, "vote", b"kept from the beginning".to_vec());
@@ -140,7 +140,7 @@ fn space_comes_back_and_what_counts_is_carried_on() {
     assert_eq!(contents(&store).unwrap(), expected);
     drop(store);
 
-    // A segment that is missing is a hole; one that a crash left behind is not.
+    // A missing segment is an error, but an obsolete segment that a crash left behind is not.
     let kept = segments(directory.path());
     std::fs::write(directory.path().join("journal/segment-0000000000000003.journal"), "left over").unwrap();
     assert_eq!(contents(&small(directory.path())).unwrap(), expected);
@@ -158,7 +158,7 @@ fn space_comes_back_and_what_counts_is_carried_on() {
 }
 
 #[tokio::test]
-async fn what_may_wait_is_readable_at_once_and_kept_with_the_next_commit() {
+async fn unsynced_writes_are_readable_and_persist_with_the_next_sync() {
     let directory = tempfile::tempdir().unwrap();
     let store = create(directory.path());
     let mut batch = Batch::new();
@@ -174,7 +174,7 @@ async fn what_may_wait_is_readable_at_once_and_kept_with_the_next_commit() {
 }
 
 #[test]
-fn an_older_or_newer_segment_is_named_as_such() {
+fn a_newer_segment_format_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     filled(directory.path());
     let segment = segments(directory.path()).remove(0);
