@@ -1,8 +1,10 @@
-//! Bytes of log entries, votes, memberships and peer messages.
+//! Binary encoding of Raft log entries, votes, memberships and peer messages.
 //!
-//! Written by hand, big-endian, each top-level value behind a version byte: what lies in the log must outlive the
-//! library's types. Decoding checks every length against what is left and every count against a limit, and never
-//! panics on input. Fields are only ever appended, under a new version.
+//! The encoding is hand-written so that stored logs stay readable when openraft's types change. Integers are
+//! big-endian, and each top-level value starts with a version byte. New fields may only be appended, under a new
+//! version.
+//!
+//! Decoding checks every length and count against the remaining input and never panics.
 
 #[cfg(test)]
 mod tests;
@@ -16,12 +18,12 @@ use openraft::{CommittedLeaderId, EntryPayload};
 
 use super::types::{Commands, Entry, LogId, Membership, NodeId, Peer, StoredMembership, Vote};
 
-/// The bytes are not what they should be.
+/// A decoding error. It contains the name of the value that was being decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {0}")]
 pub(super) struct Malformed(pub(super) &'static str);
 
-/// Appends values to a buffer.
+/// An encoder that appends values to a byte buffer.
 #[derive(Debug, Default)]
 pub(super) struct Writer(pub(super) Vec<u8>);
 
@@ -47,7 +49,8 @@ impl Writer {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Lengths and counts. All are far below the limit of 32 bits; one that is not makes a value that cannot be read.
+    /// Writes a length or count as 32 bits. Real values are far smaller; one that overflows is written as `u32::MAX`,
+    /// which fails to decode.
     pub(super) fn count(&mut self, count: usize) {
         self.0.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_be_bytes());
     }
@@ -108,7 +111,7 @@ impl Writer {
     }
 }
 
-/// Takes values from a buffer.
+/// A decoder that consumes values from a byte slice.
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
@@ -120,7 +123,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes, what }
     }
 
-    /// Reads the version byte and refuses one that is not `version`.
+    /// Creates a reader and consumes the version byte. Fails if that byte is not `version`.
     pub(super) fn versioned(bytes: &'a [u8], version: u8, what: &'static str) -> Result<Self, Malformed> {
         let mut reader = Self::new(bytes, what);
         if reader.u8()? != version {
@@ -133,7 +136,7 @@ impl<'a> Reader<'a> {
         Malformed(self.what)
     }
 
-    /// Ends the reading: nothing may be left.
+    /// Finishes decoding. Fails if any input remains.
     pub(super) fn end(self) -> Result<(), Malformed> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.malformed()) }
     }
@@ -160,7 +163,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A count of things that take at least `least` bytes each, so that a lie cannot ask for memory.
+    /// Reads the number of items that follow, each at least `least` bytes long. Fails if they cannot fit into the
+    /// remaining input, so that a forged count cannot cause a large allocation.
     pub(super) fn count(&mut self, least: usize) -> Result<usize, Malformed> {
         let count = usize::try_from(u32::from_be_bytes(self.array()?)).map_err(|_| self.malformed())?;
         if count.checked_mul(least).is_none_or(|bytes| bytes > self.rest.len()) {
@@ -207,7 +211,7 @@ impl<'a> Reader<'a> {
         let nodes = (0..nodes)
             .map(|_| Ok((self.u64()?, Peer { name: self.text()?, address: self.text()? })))
             .collect::<Result<BTreeMap<NodeId, Peer>, Malformed>>()?;
-        // The library asserts that every voter has a node.
+        // openraft panics if a voter has no node entry.
         if !configs.iter().flatten().all(|voter| nodes.contains_key(voter)) {
             return Err(self.malformed());
         }
@@ -235,7 +239,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// An entry as it lies in the log.
+/// Encodes a Raft log entry for storage on disk.
 pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
     let mut writer = Writer::versioned(ENTRY_VERSION);
     writer.entry(entry);

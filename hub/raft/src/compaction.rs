@@ -1,7 +1,7 @@
-//! When to make a snapshot because of bytes, and how far to purge.
+//! Log compaction: triggers snapshots by log size and purges old entries.
 //!
-//! The library makes snapshots by number of entries; this task adds the bound in bytes, and purges the log up to the
-//! older of the two snapshots that are kept, so that a damaged newest snapshot costs a replay and not the node.
+//! openraft triggers snapshots by number of entries; this task adds a limit in bytes. It purges the log only up to the
+//! older of the two retained snapshots, so a node can recover from a damaged newest snapshot by replaying the log.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ pub(super) struct Compaction {
 }
 
 impl Compaction {
-    /// Runs until `stop` or until the node ends. Level-triggered: every change of the node's metrics is a look at
-    /// everything.
+    /// Triggers snapshots and purges the log until `stop` is cancelled or the node stops. Both conditions are checked
+    /// whenever the Raft metrics change.
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut metrics = self.raft.metrics();
-        // What was asked for last: asking again before it happened changes nothing.
+        // Remember the last requests to avoid repeating them while they are still in progress.
         let mut asked_after = None;
         let mut asked_purge = None;
         loop {
@@ -33,7 +33,7 @@ impl Compaction {
             let full = applied > snapshot && self.log.bytes_after(snapshot) >= self.bytes_max;
             if full && asked_after != Some(snapshot) {
                 asked_after = Some(snapshot);
-                tracing::debug!(applied, "the log is full, asking for a snapshot");
+                tracing::debug!(applied, "Raft log reached its size limit; requesting a snapshot");
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }

@@ -1,33 +1,38 @@
-//! Settings of a Raft node, with their defaults and why.
+//! Settings of a Raft node and the reasons for their defaults.
 
 use std::{path::PathBuf, time::Duration};
 
-/// How a node takes part. All limits are per node.
+/// Timeouts and limits of one Raft node.
 #[derive(Debug, Clone)]
 pub struct RaftConfig {
-    /// Folder of the snapshots; made when missing.
+    /// Directory for snapshot files. It is created if it does not exist.
     pub snapshots: PathBuf,
-    /// The leader says that it lives this often, 100 ms: a lost leader is noticed by three missed beats.
+    /// Interval between the leader's heartbeats. The default of 100 ms lets followers detect a lost leader after three
+    /// missed heartbeats.
     pub heartbeat: Duration,
-    /// A follower without a leader for this long, plus a random part up to `election_max`, stands for election. 300 ms
-    /// leaves room for a slow sync and for three lost beats.
+    /// Lower bound of the random election timeout, after which a follower without a leader starts an election. The
+    /// default of 300 ms tolerates a slow fsync or three lost heartbeats.
     pub election_min: Duration,
-    /// 600 ms: the spread makes split votes rare.
+    /// Upper bound of the random election timeout. The default of 600 ms gives enough spread to make split votes rare.
     pub election_max: Duration,
-    /// A snapshot is made after so many entries, 20,000: bounds the replay at start to seconds.
+    /// Number of log entries after which a snapshot is taken. The default of 20,000 limits the replay at startup to
+    /// seconds.
     pub compact_entries: u64,
-    /// A snapshot is made after so many bytes of log, 64 MiB, whichever is first. The log since the snapshot before
-    /// the newest one is kept, so that one damaged snapshot can be survived: expect twice this on disk.
+    /// Log size in bytes after which a snapshot is taken, if `compact_entries` is not reached first. The default is 64
+    /// MiB.
+    ///
+    /// Expect twice this size on disk: the log since the previous snapshot is kept in case the newest one is damaged.
     pub compact_bytes: u64,
-    /// Largest command, 1 MiB.
+    /// Maximum size of one command in bytes. The default is 1 MiB.
     pub command_bytes_max: usize,
-    /// Commands proposed here that have no answer yet, 4,096; more are refused as overload.
+    /// Maximum number of pending proposals on this node. Further proposals fail as overloaded. The default is 4,096.
     pub in_flight_max: usize,
-    /// Bytes of all commands that wait, 64 MiB.
+    /// Maximum total size of pending proposals in bytes. The default is 64 MiB.
     pub in_flight_bytes_max: usize,
-    /// A proposal or read without an answer for this long ends as a timeout, 10 s.
+    /// Timeout for a proposal or a linearizable read. The default is 10 s.
     pub answer_timeout: Duration,
-    /// A snapshot stream without progress on the receiver's side ends after this long, 60 s; the next one resumes.
+    /// Time after which the receiver aborts a snapshot transfer that makes no progress. The next transfer resumes where
+    /// it stopped. The default is 60 s.
     pub snapshot_timeout: Duration,
 }
 
@@ -58,12 +63,14 @@ impl RaftConfig {
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.election_max),
             install_snapshot_timeout: millis(self.snapshot_timeout),
-            // Our own bound is bytes (see the log store); this many small entries are one round trip.
+            // The log store also limits messages by size. This many small entries fit into one round trip.
             max_payload_entries: 1_024,
-            // Must exceed the distance between two snapshots, else a snapshot may not cure the lag that asked for it.
+            // Must exceed the distance between two snapshots, or a follower could still lag too far after installing
+            // one.
             replication_lag_threshold: self.compact_entries.saturating_mul(2).saturating_add(1_000),
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.compact_entries),
-            // The compaction task purges: up to the snapshot before the newest, which the library cannot express.
+            // Disable openraft's purging. The compaction task keeps the log back to the previous snapshot, which
+            // openraft cannot be configured to do.
             max_in_snapshot_log_to_keep: u64::MAX,
             ..openraft::Config::default()
         }

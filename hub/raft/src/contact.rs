@@ -1,17 +1,19 @@
-//! How long ago this node last heard of a leader that works.
+//! Measures the time since this node last had contact with a working leader.
 
 use std::time::Duration;
 
 use super::{Role, node::RaftNode};
 
-/// The engine answers at once unless the disk holds it up.
+/// Timeout for querying openraft's state. The query returns immediately unless openraft is blocked on disk IO.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl RaftNode {
-    /// On the leader, how long ago a quorum last confirmed it; elsewhere, the age of the leader's last message. `None` while no
-    /// leader is known. Heartbeats keep it far below a second.
+    /// Returns the time since the leader's last message or, on the leader, since a quorum last acknowledged it.
+    /// Heartbeats normally keep this well below one second.
+    ///
+    /// Returns `None` if no leader is known or the query times out.
     pub async fn leader_contact(&self) -> Option<Duration> {
-        let quorum_age = {
+        let last_message_age = {
             let status = self.status();
             let status = status.borrow();
             status.leader?;
@@ -20,6 +22,6 @@ impl RaftNode {
             }
             self.raft().with_raft_state(|state| state.vote_last_modified().map(|at| at.elapsed()))
         };
-        tokio::time::timeout(PATIENCE, quorum_age).await.ok()?.ok()?
+        tokio::time::timeout(PATIENCE, last_message_age).await.ok()?.ok()?
     }
 }

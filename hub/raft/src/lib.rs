@@ -1,21 +1,21 @@
-//! Raft: the replicated log under the hub's state.
+//! The Raft log that replicates the hub's state, and the QUIC transport between hubs ([`peers`]).
 //!
 //! ```text
 //! propose() -> batcher -> openraft core -> log store -> store committer (one sync per group)
 //!                              |  ^
 //!                              v  | PeerLink (opaque bytes; QUIC in production, memory in tests)
-//!                     state replicated adapter -> Replicated::apply (the pure core, in order)
+//!                     state machine adapter -> Replicated::apply (in log order)
 //!                              |
 //!                              v
 //!                     snapshot files (checksummed blocks) -> compaction of the log
 //! ```
 //!
-//! The rest of the hub sees [`RaftNode`], the trait [`Replicated`] that it implements, and the traits [`PeerNetwork`] and
-//! [`PeerLink`] that a transport implements; commands, answers and messages between peers are bytes here.
+//! Other crates use [`RaftNode`] and implement [`Replicated`] for their state. A transport implements [`PeerNetwork`]
+//! and [`PeerLink`].
 //!
-//! Architecture invariants: no other module of the hub names openraft; every byte on disk and between peers has a
-//! version and is encoded by this module's own [`codec`], never by a derived format of the library; nothing here
-//! assumes that the group has one node.
+//! This crate never interprets commands or their results: both are opaque bytes. It never exposes openraft, so no other
+//! crate depends on it, and it never assumes that the Raft cluster has a single node. Raft data on disk and on the wire
+//! is versioned and encoded by [`codec`], never by openraft's derived serialization.
 
 #[cfg(test)]
 extern crate self as windlass_raft;

@@ -1,11 +1,12 @@
-//! The Raft log, the vote and the committed index as records of the store.
+//! Stores the Raft log, the vote and the committed index as records in the [`Store`].
 //!
-//! Order on disk is what makes a crash harmless: entries are written upwards, truncated from the end down, and the
-//! purge point is written before the entries under it go; each prefix of those writes is a sound log. Writes reach the
-//! committer thread in the order openraft makes them, and an append is reported when its sync is done.
+//! The write order makes crashes safe. Entries are appended in ascending order and truncated in descending order, and
+//! the purge point is written before the purged entries are removed. Every prefix of those writes is therefore a valid
+//! log. Writes reach the committer thread in the order in which openraft issues them, and an append completes after its
+//! fsync.
 //!
-//! The committed index is written without waiting: it is on disk no later than the next append. It only says how far a
-//! restart may replay at once, and that a log which ends before it has lost something.
+//! The committed index is written without waiting and is durable by the next append. It is only used at startup, to
+//! decide how far the log can be replayed immediately and to detect a log that has lost committed entries.
 
 mod index;
 #[cfg(test)]
@@ -21,7 +22,7 @@ use openraft::{
     AnyError, LogState, RaftLogId, RaftLogReader,
     storage::{LogFlushed, RaftLogStorage},
 };
-use windlass_store::{Batch, Durability, Store, StoreError};
+use windlass_store::{Batch, Durability, RECOVERY_ADVICE, Store, StoreError};
 
 use self::index::LogIndex;
 use super::{
@@ -29,35 +30,38 @@ use super::{
     types::{Config, Entry, LogId, StorageError, StorageIoError, Vote},
 };
 
-/// Why a log cannot be used.
+/// An error that makes the Raft log unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The store failed, or found damage.
+    /// The underlying store failed or detected corruption.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A record that is whole but means nothing.
+    /// A record has a valid checksum but cannot be decoded.
     #[error(
-        "{what} of the Raft log cannot be decoded; it was written by a newer release or is damaged: start the newer release, or run `windlass hub remove` for this node on another hub, empty its data directory and join it again (the only hub of a group: restore a backup)"
+        "cannot decode {what} of the Raft log: it is damaged or was written by a newer Windlass version. If this \
+         hub was downgraded, start the newer version. {RECOVERY_ADVICE}"
     )]
     Malformed { what: String },
-    /// Entries are missing in the middle.
+    /// Entries are missing from the start or the middle of the log.
     #[error(
-        "the Raft log has a hole: entry {expected} is missing before entry {found}; this node may not vote: run `windlass hub remove` for this node on another hub, empty its data directory and join it again (the only hub of a group: restore a backup)"
+        "the Raft log is incomplete: entry {expected} is missing before entry {found}, so this hub may not vote. \
+         {RECOVERY_ADVICE}"
     )]
     Hole { expected: u64, found: u64 },
-    /// Entries are missing at the end.
+    /// The log ends before the committed index.
     #[error(
-        "the Raft log ends at entry {last}, but entry {committed} was committed; this node lost acknowledged entries and may not vote: run `windlass hub remove` for this node on another hub, empty its data directory and join it again (the only hub of a group: restore a backup)"
+        "the Raft log ends at entry {last}, but entry {committed} was committed: this hub has lost acknowledged \
+         entries and may not vote. {RECOVERY_ADVICE}"
     )]
     Short { last: u64, committed: u64 },
-    /// Terms go back.
+    /// An entry has a lower term than the entry before it.
     #[error(
-        "entry {at} of the Raft log is of an older term than the entry before it; the log is damaged: run `windlass hub remove` for this node on another hub, empty its data directory and join it again (the only hub of a group: restore a backup)"
+        "the Raft log is damaged: entry {at} has a lower term than the entry before it. {RECOVERY_ADVICE}"
     )]
     Unordered { at: u64 },
 }
 
-/// The log of one node. Clones share everything.
+/// The Raft log storage of one node. Clones refer to the same log.
 #[derive(Debug, Clone)]
 pub(super) struct LogStore {
     shared: Arc<Shared>,
@@ -70,7 +74,7 @@ struct Shared {
 }
 
 impl LogStore {
-    /// Reads and verifies the whole log. Blocks; the log is bounded by the compaction limits.
+    /// Reads and verifies the whole log, blocking on disk IO. The compaction limits bound its size.
     pub(super) fn load(store: Store) -> Result<Self, LogError> {
         let purged = read_log_id(&store, PURGED)?;
         let committed = read_log_id(&store, COMMITTED)?;
@@ -81,7 +85,7 @@ impl LogStore {
             let entry = codec::decode_entry(&bytes).ok().filter(|entry| key(entry.log_id.index) == at);
             match entry {
                 None => broken = broken.take().or_else(|| Some(malformed("an entry"))),
-                // What a crash left behind in the middle of a purge.
+                // A crash interrupted the purge of this entry.
                 Some(entry) if index.is_purged(entry.log_id.index) => stale.remove(LOG, at),
                 Some(entry) => {
                     if broken.is_none() {
@@ -98,8 +102,11 @@ impl LogStore {
         Ok(Self { shared: Arc::new(Shared { store, index: Mutex::new(index) }) })
     }
 
-    /// Gives up a log that does not lead to `snapshot`, the last entry in the newest good snapshot: what a crash leaves
-    /// between a snapshot of another leader and the removal of the entries that it replaces. Blocks.
+    /// Discards the log if it does not contain `snapshot`, the last entry of the newest valid snapshot. Blocks on disk
+    /// IO.
+    ///
+    /// This happens when a node crashes after receiving a snapshot from a new leader but before removing the entries
+    /// that the snapshot replaces.
     pub(super) fn reconcile(&self, snapshot: Option<&LogId>) -> Result<(), LogError> {
         let mut index = self.index();
         let Some(snapshot) = snapshot.filter(|snapshot| index.purged.as_ref() < Some(snapshot)) else {
@@ -114,12 +121,12 @@ impl LogStore {
             batch.remove(LOG, &key(at));
         }
         index.purge(*snapshot);
-        tracing::warn!(index = snapshot.index, "the log was replaced by a newer snapshot");
+        tracing::warn!(index = snapshot.index, "discarded the Raft log because a newer snapshot replaces it");
         Ok(self.shared.store.commit(batch)?)
     }
 
-    /// Refuses a log that does not continue at `snapshot`, the last entry in the newest good snapshot, or that ends
-    /// before what was committed.
+    /// Checks that there is no gap between `snapshot` (the last entry of the newest valid snapshot) and the log, and
+    /// that together they reach the committed index.
     pub(super) fn check_against(&self, snapshot: Option<&LogId>) -> Result<(), LogError> {
         let index = self.index();
         let next = |id: Option<&LogId>| id.map_or(0, |id| id.index + 1);
@@ -136,7 +143,7 @@ impl LogStore {
         }
     }
 
-    /// Bytes of the entries behind `index` (`None`: of all).
+    /// Returns the total size of the entries after `index`, or of all entries if `index` is `None`.
     pub(super) fn bytes_after(&self, index: Option<u64>) -> u64 {
         self.index().bytes_after(index)
     }
@@ -145,17 +152,18 @@ impl LogStore {
         self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads entries of `[start, end)`, stopping before `bytes_max` is exceeded but never before the first entry. On
-    /// the caller's thread: almost always from the cache, else from the journal.
+    /// Reads the entries in `[start, end)` up to a total of `bytes_max`, but always at least one entry.
+    ///
+    /// Runs on the caller's thread. Entries almost always come from the cache, and otherwise from disk.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, LogError> {
-        // What is found only on disk is read without the lock: the committer needs it to report.
+        // Release the lock before reading from disk: the committer thread needs it to complete appends.
         let found = self.index().lookup(start, end, bytes_max);
         let mut entries = Vec::with_capacity(found.len());
         for (at, cached) in found {
             if let Some(entry) = cached {
                 entries.push(entry);
             } else if let Some(bytes) = self.shared.store.get(LOG, &key(at))? {
-                // What is not there any more was purged since the look-up.
+                // An entry that is no longer in the store was purged after the lookup and is skipped.
                 entries.push(codec::decode_entry(&bytes).map_err(|_| malformed("an entry"))?);
             }
         }
@@ -223,9 +231,9 @@ impl RaftLogStorage<Config> for LogStore {
                 return Ok(None);
             };
             let vote = codec::decode_vote(&bytes).map_err(|_| malformed("the vote"))?;
-            // The library lets a leader that restarts lead on without an election, and then answers linearizable reads
-            // up to the committed index that it remembers, which may be behind what it acknowledged before. As one that
-            // only stood for election it has to win a new term, as any other.
+            // openraft lets a restarted leader resume without an election. It would then serve linearizable reads from
+            // its stored committed index, which can be behind writes that it has acknowledged. Returning the vote as
+            // uncommitted forces it to win a new election first.
             let own = vote.committed && vote.leader_id.node_id == self.shared.store.identity().node;
             Ok(Some(if own { Vote::new(vote.leader_id.term, vote.leader_id.node_id) } else { vote }))
         };
@@ -236,7 +244,7 @@ impl RaftLogStorage<Config> for LogStore {
         self.index().committed = committed;
         let mut batch = Batch::new();
         batch.put(META, COMMITTED, codec::encode_log_id(committed.as_ref()));
-        // A failure stops the store, so the next append reports it.
+        // The result can be ignored: a failure stops the store, so the next append reports it.
         self.shared.store.submit(batch, Durability::Ordered, Box::new(|_| ())).await.map_err(write_failed)
     }
 
@@ -254,7 +262,7 @@ impl RaftLogStorage<Config> for LogStore {
         {
             let mut index = self.index();
             for entry in entries {
-                // Covered by an installed snapshot: committed and applied already.
+                // An installed snapshot covers this entry, so it is already committed and applied.
                 if index.is_purged(entry.log_id.index) {
                     continue;
                 }
@@ -319,14 +327,15 @@ fn key(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()
 }
 
-/// Tree of the entries, by index.
+/// Name of the store tree (key space) for log entries, keyed by index.
 const LOG: &str = "raft-log";
-/// Tree of vote, committed index and purge point.
+/// Name of the store tree (key space) for the vote, the committed index and the purge point.
 const META: &str = "raft-meta";
 const VOTE: &[u8] = b"vote";
 const COMMITTED: &[u8] = b"committed";
 const PURGED: &[u8] = b"purged";
-/// Entries removed in one commit: bounds how long an append waits behind a purge.
+/// Maximum number of entries removed in one commit. It limits how long a purge can delay an append.
 const REMOVE_BATCH: usize = 512;
-/// Entries sent to a peer in one message: with the excess of one entry far below the limit of a frame.
+/// Maximum total size of the entries in one replication message. Even with one oversized entry, a message stays well
+/// below the transport's frame limit.
 const MESSAGE_BYTES: usize = 1 << 20;

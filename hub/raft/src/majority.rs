@@ -10,21 +10,22 @@ use tokio::time::Instant;
 
 use super::{Role, Status};
 
-/// A majority is lost after this time without evidence. It covers one idle period and an election.
+/// Time without a quorum acknowledgement or a new commit after which the majority is considered lost. It covers the
+/// leader's idle commit interval plus an election.
 const LOST_AFTER: Duration = Duration::from_secs(6);
 
-/// The state of the voting majority, as one node sees it.
+/// This node's view of whether a majority of the Raft voters is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Majority {
-    /// A majority has answered recently.
+    /// A majority has responded recently.
     Confirmed,
-    /// The node has just started and has no evidence yet.
+    /// The node has just started and has not seen a majority yet.
     Pending,
-    /// There has been no evidence for several seconds.
+    /// The node has not seen a majority for several seconds.
     Lost,
 }
 
-/// The time of the newest evidence of a majority.
+/// Tracks when this node last saw evidence of a majority: a quorum acknowledgement or a newly committed entry.
 #[derive(Debug)]
 pub(super) struct MajorityTracker {
     started: Instant,

@@ -1,4 +1,4 @@
-//! Members of the group: who takes part, who votes, who leads. All but [`RaftNode::campaign`] work on the leader only.
+//! Membership changes and leadership transfer. Membership can only be changed on the leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,35 +17,37 @@ use super::{
     types::{NodeId, Peer},
 };
 
-/// Why the members were not changed.
+/// An error from changing the Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
     #[error(transparent)]
     Raft(#[from] ProposeError),
-    /// A change before it is not finished, or the change makes no sense.
+    /// openraft rejected the change because it is invalid or an earlier change is still in progress.
     #[error("{0}")]
     Refused(String),
 }
 
 impl RaftNode {
-    /// Makes a node follow without a vote. It must be reachable at the address; it gets log and snapshots.
+    /// Adds a node as a learner, which receives the log and snapshots but does not vote. The node must be reachable at
+    /// the address in `peer`.
     pub async fn add_learner(&self, node: NodeId, peer: Peer) -> Result<(), MembersError> {
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(node, peer)]))).await
     }
 
-    /// Gives a learner a vote.
+    /// Promotes a learner to a voter.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembersError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node]))).await
     }
 
-    /// Takes a node out, whatever it was. A leader that is taken out leads until that is committed.
+    /// Removes a voter or learner from the Raft cluster. A leader that removes itself keeps leading until the removal
+    /// is committed.
     pub async fn expel(&self, node: NodeId) -> Result<(), MembersError> {
         let voter = self.status().borrow().voters.contains_key(&node);
         let nodes = BTreeSet::from([node]);
         self.change(if voter { ChangeMembers::RemoveVoters(nodes) } else { ChangeMembers::RemoveNodes(nodes) }).await
     }
 
-    /// Changes name and address of a member.
+    /// Changes the name and address of a member.
     pub async fn relocate(&self, node: NodeId, peer: Peer) -> Result<(), MembersError> {
         self.change(ChangeMembers::SetNodes(BTreeMap::from([(node, peer)]))).await
     }
@@ -65,17 +67,18 @@ impl RaftNode {
         }
     }
 
-    /// Asks for votes at once. They are refused while the others hear from a leader.
+    /// Starts an election immediately. Other nodes reject it while they still receive heartbeats from a leader.
     pub async fn campaign(&self) -> Result<(), ProposeError> {
         let asked = self.raft().trigger().elect().await;
         asked.map_err(|fatal| ProposeError::Stopped { reason: stopped(&fatal) })
     }
 
-    /// Lets go of the leadership: writes wait, the others hear nothing for as long as their lease on this leader lasts,
-    /// then `campaign` is called, which must make another member stand for election. Returns once this node leads no
-    /// more, or says that it still does; writes go on in either case.
+    /// Tries to hand leadership to another member, and returns whether this node is no longer the leader.
     ///
-    /// The library has no transfer of its own; this costs one lease, without the randomness of an election timeout.
+    /// Pauses writes and heartbeats until the followers' leader lease has expired, then awaits `campaign`, which must
+    /// make another member start an election. Writes and heartbeats resume afterwards in either case.
+    ///
+    /// openraft has no leadership transfer. This method takes one lease period and avoids the random election timeout.
     pub async fn yield_leadership(&self, campaign: impl Future<Output = ()> + Send) -> bool {
         let mut status = self.status();
         if status.borrow_and_update().role != Role::Leader {
@@ -92,7 +95,7 @@ impl RaftNode {
         yielded
     }
 
-    /// Waits until the state here holds everything up to `index`.
+    /// Waits until this node has applied the log up to `index`. Returns `false` if that takes longer than `limit`.
     pub async fn wait_applied(&self, index: u64, limit: Duration) -> bool {
         let mut status = self.status();
         let applied = status.wait_for(|status| status.applied >= Some(index));
@@ -100,7 +103,7 @@ impl RaftNode {
     }
 }
 
-/// Beyond the lease: clocks of two processes and a message.
+/// Extra wait after the leader lease expires, to allow for timer differences and message delay.
 const LEASE_MARGIN: Duration = Duration::from_millis(20);
-/// Another leader is known within this time, or the old one goes on.
+/// Time to wait for another member to be elected before this node resumes as leader.
 const YIELD_TIME_MAX: Duration = Duration::from_secs(2);

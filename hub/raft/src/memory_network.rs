@@ -1,4 +1,4 @@
-//! A network of nodes in one process, for tests: bytes go straight to the other node, unless a test cuts the way.
+//! An in-process Raft network for tests. Requests call the target node directly, unless a test injects a fault.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt;
 
 use super::{LinkError, NodeId, Peer, PeerFuture, PeerLink, PeerNetwork, RaftNode, SnapshotStream};
 
-/// Nodes that can reach each other.
+/// A set of in-process Raft nodes that can reach each other.
 #[derive(Debug, Default)]
 pub(super) struct MemoryNetwork {
     state: Mutex<State>,
@@ -21,9 +21,9 @@ pub(super) struct MemoryNetwork {
 struct State {
     nodes: BTreeMap<NodeId, RaftNode>,
     isolated: BTreeSet<NodeId>,
-    /// Snapshot streams break after so many bytes, once per number.
+    /// Injected faults: each value breaks one snapshot stream after that many bytes.
     breaks: Vec<u64>,
-    /// Bytes of every snapshot stream that was started.
+    /// Number of bytes transferred by each snapshot stream so far.
     streams: Vec<u64>,
 }
 
@@ -52,7 +52,7 @@ impl MemoryNetwork {
         self.state().streams.clone()
     }
 
-    /// The network as `node` sees it.
+    /// Returns the network that `node` uses to reach the other nodes.
     pub(super) fn of(self: &Arc<Self>, node: NodeId) -> Arc<dyn PeerNetwork> {
         Arc::new(View { network: Arc::clone(self), from: node })
     }
@@ -94,7 +94,7 @@ impl PeerLink for Link {
             match tokio::time::timeout(limit, node.serve(self.from, &request)).await {
                 Ok(Ok(response)) => Ok(response),
                 Ok(Err(error)) => Err(LinkError::Refused(error.to_string())),
-                Err(_) => Err(LinkError::Failed("time is up".into())),
+                Err(_) => Err(LinkError::Failed("timed out".into())),
             }
         })
     }

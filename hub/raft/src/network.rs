@@ -1,9 +1,8 @@
-//! What a transport between hubs must offer, and the adapter that makes openraft use it.
+//! The traits that a transport between hubs implements, and their adapter for openraft.
 //!
-//! A transport carries bytes: one request with one response, and one stream of a snapshot with one response. It knows
-//! nothing of Raft. It authenticates the other side (mutual TLS, cluster, node and store id) before it carries
-//! anything; the envelope inside of the bytes names cluster, sender and receiver once more, so that a wrong address
-//! ends in a refusal and never in a wrong vote.
+//! A transport carries opaque bytes: either one request or one snapshot stream, followed by one response. It first
+//! authenticates the peer (mutual TLS, plus cluster, node and store ID). Each message also names the cluster, sender
+//! and receiver, so a message sent to the wrong address is rejected and can never cause a wrong vote.
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
@@ -23,41 +22,41 @@ use super::{
 
 pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, LinkError>> + Send + 'a>>;
 
-/// The bytes of a snapshot, from where the receiver asked for.
+/// The content of a snapshot file, starting at the offset that the receiver requested.
 pub type SnapshotStream = Box<dyn AsyncRead + Send + Sync + Unpin>;
 
 pub trait PeerNetwork: Send + Sync + 'static {
-    /// A link to `node`. Must not connect yet: openraft asks for links to nodes that may be down, and asks again when
-    /// an address changes.
+    /// Returns a link to `node` without connecting. openraft requests links to nodes that may be down, and requests a
+    /// new link when an address changes.
     fn link(&self, node: NodeId, peer: &Peer) -> Arc<dyn PeerLink>;
 }
 
-/// A way to one peer. Used by several tasks at once.
+/// A channel for Raft messages to one peer. Several tasks use it concurrently.
 pub trait PeerLink: Send + Sync + 'static {
-    /// Sends `request` (at most 1 MiB plus one entry) and waits for the response, at most for `limit`. On the other
-    /// side the bytes go to [`super::RaftNode::serve`].
+    /// Sends `request` (at most 1 MiB plus one log entry) and waits up to `limit` for the response. The peer passes the
+    /// request to [`super::RaftNode::serve`].
     fn call(&self, request: Bytes, limit: Duration) -> PeerFuture<'_>;
 
-    /// Sends `header` and then all of `content` on one stream and waits for the response, with no limit but that it
-    /// must make progress. On the other side: [`super::RaftNode::serve_snapshot`].
+    /// Sends `header` followed by `content` on one stream and waits for the response. Times out only if the transfer
+    /// stops making progress. The peer passes the stream to [`super::RaftNode::serve_snapshot`].
     fn stream(&self, header: Bytes, content: SnapshotStream) -> PeerFuture<'_>;
 }
 
-/// Why a peer did not answer.
+/// An error from a request to another hub.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
-    /// It cannot be reached: wait before trying again.
+    /// The peer is unreachable. The caller should back off before retrying.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// This call failed (cut stream, time is up): another may succeed at once.
+    /// This request failed, for example with a broken stream or a timeout. An immediate retry may succeed.
     #[error("failed: {0}")]
     Failed(String),
-    /// The peer refused: wrong cluster, node or version.
+    /// The peer rejected the request, for example because of a wrong cluster, node or version.
     #[error("refused: {0}")]
     Refused(String),
 }
 
-/// The network of a group of one: there is nobody to reach.
+/// A network without peers, for a single-node Raft cluster. Every request fails as unreachable.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
@@ -81,7 +80,7 @@ fn no_peers() -> LinkError {
     LinkError::Unreachable("this hub was started without a peer network".into())
 }
 
-/// Makes openraft's clients from a [`PeerNetwork`].
+/// Creates openraft network clients on top of a [`PeerNetwork`].
 pub(super) struct Factory {
     pub(super) network: Arc<dyn PeerNetwork>,
     pub(super) cluster: [u8; 16],
@@ -97,7 +96,7 @@ impl RaftNetworkFactory<Config> for Factory {
     }
 }
 
-/// One peer, as openraft sees it.
+/// The openraft network client for one peer.
 pub(super) struct Client {
     link: Arc<dyn PeerLink>,
     envelope: Envelope,
@@ -119,7 +118,7 @@ impl Client {
     async fn send(&self, vote: Vote, snapshot: Snapshot<Config>, limit: Duration) -> Result<Vote, SendError> {
         let file = snapshot.snapshot;
         let offer = Offer { vote, meta: snapshot.meta, length: file.length };
-        // Where to start: a broken stream leaves its bytes on the receiver.
+        // Request the start offset first: the receiver keeps the bytes of an interrupted transfer.
         let from = match self.call(Request::Offer(offer.clone()), limit).await.map_err(send_error)? {
             Response::Offered { vote: theirs, from } if theirs <= vote => from.min(file.length),
             Response::Offered { vote: theirs, .. } => return Ok(theirs),
@@ -129,7 +128,8 @@ impl Client {
             openraft::StorageIOError::read_snapshot(Some(offer.meta.signature()), openraft::AnyError::new(error))
         };
         let mut content = tokio::fs::File::open(&file.path).await.map_err(|error| {
-            // Replaced by a newer snapshot meanwhile: not a damaged store, the next attempt sends that one.
+            // A missing file is not a storage failure: a newer snapshot replaced it, and the next attempt sends that
+            // one.
             if error.kind() == std::io::ErrorKind::NotFound {
                 send_error(LinkError::Failed("the snapshot was replaced by a newer one".into()))
             } else {
@@ -193,7 +193,7 @@ impl RaftNetwork<Config> for Client {
 }
 
 fn unexpected() -> LinkError {
-    LinkError::Refused("the response is not one to this request".into())
+    LinkError::Refused("the peer's response does not match the type of the request".into())
 }
 
 fn rpc_error(error: LinkError) -> RpcError {
@@ -216,6 +216,6 @@ impl fmt::Debug for Client {
     }
 }
 
-/// Pause before an unreachable peer is tried again: two heartbeats, so that a peer that is back is noticed before it
-/// stands for election.
+/// Delay before retrying an unreachable peer. It is two heartbeat intervals, so a peer that returns hears from the
+/// leader before its election timeout.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(200);

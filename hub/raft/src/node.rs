@@ -1,4 +1,4 @@
-//! One member of the group: start, propose, read, stop.
+//! [`RaftNode`], one member of the Raft cluster: startup, proposals, linearizable reads and shutdown.
 
 use std::{
     collections::BTreeMap,
@@ -26,57 +26,59 @@ use super::{
     types::{NodeId, Peer, Raft},
 };
 
-/// Why a node did not start. Nothing was changed on disk, but for damaged files that were set aside.
+/// An error from starting a Raft node. A failed start changes nothing on disk, except that damaged files may be
+/// renamed.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("the Raft settings contradict each other: {0}")]
+    #[error("invalid Raft settings: {0}")]
     Config(String),
-    /// The log cannot be trusted.
+    /// The Raft log is unreadable or inconsistent.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The snapshots cannot be read.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The newest snapshot could not become the state.
+    /// The state could not be restored from the newest snapshot.
     #[error(transparent)]
     Restore(#[from] InstallError),
-    #[error("Raft did not start: {0}")]
+    #[error("failed to start Raft: {0}")]
     Raft(String),
 }
 
-/// Why a group was not founded.
+/// An error from bootstrapping a new Raft cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// There is a log or a vote already.
-    #[error("this node already belongs to a group; a node with data never founds one")]
+    /// The node already has a log or a vote.
+    #[error("cannot bootstrap a new hub cluster: this hub already has Raft data")]
     HasData,
-    /// This node is not in the list.
-    #[error("node {0} is not among the members to found the group with")]
+    /// This node is not in the list of initial members.
+    #[error("cannot bootstrap a new hub cluster: this hub (node {0}) is not one of the initial members")]
     NotAMember(NodeId),
     #[error("this hub stopped ({0})")]
     Stopped(String),
 }
 
-/// Why a read cannot be said to be current.
+/// An error from confirming that this node's state is current enough for a linearizable read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     #[error("this hub is not the leader{}", at_leader(leader.as_ref(), address.as_deref()))]
     NotLeader {
-        /// Who leads, when that is known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
-        /// Where its peers reach it.
+        /// The leader's peer address, if known.
         address: Option<String>,
     },
-    /// It leads, but cannot prove it.
-    #[error("no quorum of hubs answers; the state here may be old")]
+    /// This node believes that it is the leader, but a quorum did not confirm that.
+    #[error("a quorum of hubs is not responding, so this hub's state may be stale")]
     NoQuorum,
-    #[error("no quorum of hubs answered in time; the state here may be old")]
+    #[error("timed out waiting for a quorum of hubs, so this hub's state may be stale")]
     Timeout,
     #[error("this hub stopped ({0})")]
     Stopped(String),
 }
 
-/// A running member. Cheap to clone. Ends with [`RaftNode::shutdown`], or when the last clone is dropped.
+/// A running member of the Raft cluster. Cheap to clone. It stops on [`RaftNode::shutdown`] or when the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct RaftNode {
     inner: Arc<Inner>,
@@ -98,11 +100,11 @@ struct Inner {
 }
 
 impl RaftNode {
-    /// Verifies log and snapshots, rebuilds the state of `replicated` (the newest snapshot and the committed log behind
-    /// it), and takes part in the group. Node and cluster ids are those of `store`.
+    /// Verifies the log and snapshots, rebuilds `replicated` from the newest snapshot and the committed entries after
+    /// it, and starts the node. The node and cluster IDs come from `store`.
     ///
     /// # Errors
-    /// [`StartError`] when log and snapshots do not make a whole history: such a node may not vote.
+    /// Returns [`StartError`] if the log and snapshots do not form a complete history. Such a node must not vote.
     pub async fn start(
         config: RaftConfig,
         store: Store,
@@ -115,7 +117,7 @@ impl RaftNode {
         let load = move || -> Result<_, StartError> {
             let log = LogStore::load(log_of)?;
             let folder = Arc::new(SnapshotFolder::open(&snapshots)?);
-            // Before the state is touched: a node with a hole does not even show its state.
+            // Check before restoring, so that a node with a gap in its log never exposes its state.
             let snapshot = folder.newest().and_then(|(meta, _)| meta.last_log_id);
             log.check_against(snapshot.as_ref())?;
             log.reconcile(snapshot.as_ref())?;
@@ -124,7 +126,8 @@ impl RaftNode {
         };
         let (log, folder, state) =
             tokio::task::spawn_blocking(load).await.map_err(|error| StartError::Raft(error.to_string()))??;
-        tracing::info!(node = identity.node, snapshot = ?state.applied().map(|id| id.index), "state restored");
+        let snapshot = state.applied().map(|id| id.index);
+        tracing::info!(node = identity.node, snapshot, "state restored");
         let factory = Factory { network, cluster: *identity.cluster.as_bytes(), node: identity.node };
         let raft = Raft::new(identity.node, Arc::new(settings), factory, log.clone(), state)
             .await
@@ -169,8 +172,8 @@ impl RaftNode {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Founds the group: every node of `members` may call this once with the same members, before any of them has
-    /// data. A single member leads at once.
+    /// Initializes a new Raft cluster. Each node in `members` may call this once, with the same members, before any of
+    /// them has data. A single member becomes leader immediately.
     pub async fn bootstrap(&self, members: BTreeMap<NodeId, Peer>) -> Result<(), BootstrapError> {
         self.inner.raft.initialize(members).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => BootstrapError::HasData,
@@ -181,8 +184,8 @@ impl RaftNode {
         })
     }
 
-    /// Proposes one command and returns its answer, once the command is on disk on a quorum and applied
-    /// here.
+    /// Proposes a command and returns its encoded result once the command is durable on a quorum and applied on this
+    /// node.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
         let answer = self.inner.proposer.queue(command)?;
         match tokio::time::timeout(self.inner.config.answer_timeout, answer).await {
@@ -192,8 +195,8 @@ impl RaftNode {
         }
     }
 
-    /// Read barrier: when it returns, the state here holds everything that was acknowledged anywhere before the
-    /// call. Returns the index up to which that is. Only on the leader.
+    /// Waits until this node has applied every write that was acknowledged before the call, and returns that log index.
+    /// This makes the next read linearizable. Works only on the leader.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
         let confirmed = tokio::time::timeout(self.inner.config.answer_timeout, self.inner.raft.ensure_linearizable());
         match confirmed.await {
@@ -208,12 +211,13 @@ impl RaftNode {
         }
     }
 
-    /// Keeps proposals waiting until the guard is dropped; those before it are under way.
+    /// Pauses new proposals until the returned guard is dropped. Proposals that were already passed to openraft
+    /// continue.
     pub(super) async fn hold_proposals(&self) -> tokio::sync::OwnedRwLockWriteGuard<()> {
         self.inner.proposer.hold().await
     }
 
-    /// What this node says about itself, now and at each change.
+    /// Returns a receiver for this node's current Raft status and its changes.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
@@ -230,18 +234,18 @@ impl RaftNode {
         self.inner.identity
     }
 
-    /// Stops taking part, ends all tasks and closes the store. Commands in flight end as [`ProposeError::Stopped`].
+    /// Stops the node and its tasks and closes the store. Pending proposals fail with [`ProposeError::Stopped`].
     pub async fn shutdown(&self) {
-        // It may hold this node in turn.
+        // The gate can refer back to this node, so drop it to break the reference cycle.
         drop(self.inner.gate.write().unwrap_or_else(PoisonError::into_inner).take());
         self.inner.stop.cancel();
         if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::error!(error = &error as &dyn std::error::Error, "the Raft task did not end well");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to shut down Raft");
         }
         let tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         for task in tasks {
             if let Err(error) = task.await {
-                tracing::error!(error = &error as &dyn std::error::Error, "a Raft task did not end well");
+                tracing::error!(error = &error as &dyn std::error::Error, "a Raft background task failed");
             }
         }
         let (store, folder) = (self.inner.store.clone(), self.folder());
@@ -250,14 +254,14 @@ impl RaftNode {
             store.close();
         };
         if tokio::task::spawn_blocking(close).await.is_err() {
-            tracing::error!("the store did not close well");
+            tracing::error!("failed to close the store");
         }
     }
 
-    /// Has a snapshot made now, after which the log behind the one before it goes.
+    /// Triggers a snapshot now. The log up to the previous snapshot is purged afterwards.
     pub async fn compact(&self) {
         if let Err(error) = self.inner.raft.trigger().snapshot().await {
-            tracing::debug!(%error, "no snapshot");
+            tracing::debug!(%error, "failed to trigger a Raft snapshot");
         }
     }
 
@@ -273,7 +277,8 @@ impl RaftNode {
         Arc::clone(&self.inner.folder)
     }
 
-    /// Asks `gate` before each snapshot that is received from now on, until the shutdown.
+    /// Registers `gate`, which must approve each received snapshot before it is installed. It stays registered until
+    /// shutdown.
     pub fn gate_snapshots(&self, gate: Arc<dyn SnapshotGate>) {
         *self.inner.gate.write().unwrap_or_else(PoisonError::into_inner) = Some(gate);
     }
@@ -290,7 +295,7 @@ impl RaftNode {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.stop.cancel();
-        // The library's task does not end with its handles; without a runtime it is gone already.
+        // Dropping the handles does not stop openraft's task. Without a runtime, the task has already stopped.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let raft = self.raft.clone();
             runtime.spawn(async move { drop(raft.shutdown().await) });
@@ -307,7 +312,7 @@ impl fmt::Debug for RaftNode {
 async fn publish_status(raft: Raft, publish: watch::Sender<Status>, majority: Arc<Mutex<MajorityTracker>>) {
     let mut metrics = raft.metrics();
     drop(raft);
-    // Ends with the node: the last change says that it stopped.
+    // The loop ends when the node stops, after publishing the stopped status.
     while metrics.changed().await.is_ok() {
         let status = Status::of(&metrics.borrow_and_update());
         majority.lock().unwrap_or_else(PoisonError::into_inner).observe(Instant::now(), &status);

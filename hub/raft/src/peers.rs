@@ -1,4 +1,4 @@
-//! Hubs among themselves: one QUIC socket (7444/udp), mutual TLS, and a thread pool of its own.
+//! The transport between hubs: one QUIC socket (7444/udp) with mutual TLS, on a dedicated thread pool.
 //!
 //! ```text
 //! RaftNode ----- PeerLink ---.                       .--> PeerService::call(Raft | Service | Bulk)
@@ -6,13 +6,13 @@
 //! blobs ----------- bulk() ---'   (one per peer)      '--> PeerService::stranger (a hub that joins)
 //! ```
 //!
-//! Every call is a QUIC stream of its own, so none waits for another; votes and entries go first, snapshots and blobs
-//! last, and each class has its own bound. Both sides of a connection say who they are before anything else ([`hello`]):
-//! a peer of another cluster, node or store is refused with a sentence that says what to do.
+//! Each request uses its own QUIC stream, so requests do not block each other. Votes and log entries have the highest
+//! priority, blobs and snapshots the lowest, and each class has its own concurrency limit. Every connection starts with
+//! a handshake ([`hello`]) that rejects a peer with the wrong cluster, node or store ID.
 //!
-//! What is carried is opaque here: Raft messages belong to [`crate`], everything else to the
-//! [`PeerService`]. A runtime of two threads does the work of this module and whatever is spawned in it
-//! ([`Peers::runtime`]), so that a storm of agents cannot unseat a leader.
+//! Payloads are opaque to this module and are passed to the [`PeerService`]. The transport and the tasks spawned on
+//! [`Peers::runtime`] run on two dedicated threads, so that heavy agent traffic cannot delay heartbeats and cause an
+//! election.
 
 mod hello;
 mod join;
@@ -53,13 +53,14 @@ pub use self::limits::BULK_CALLS_MAX;
 pub use self::link::{PeerStatus, PeerStream};
 pub use self::service::{CallKind, Expected, PeerService};
 
-/// Says what is expected of a node that answers or calls, by its number and the key that issued its certificate.
+/// A callback that looks up a peer's membership status, given its node ID and the digest of the key that issued its
+/// certificate.
 pub type Expectations = Arc<dyn Fn(NodeId, Digest) -> Expected + Send + Sync>;
 
-/// Says where a node can be dialled (`host:port`).
+/// A callback that returns the peer address (`host:port`) of a node.
 pub type Directory = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
 
-/// Our certificate and whom we believe.
+/// This hub's certificate and the root certificates that it trusts for peer connections.
 #[derive(Debug, Clone)]
 pub struct PeerTls {
     /// Certificate and key of this hub.
@@ -68,43 +69,44 @@ pub struct PeerTls {
     pub bundle: TrustBundle,
 }
 
-/// What a peer transport needs to start.
+/// Configuration of the transport between hubs.
 #[derive(Clone)]
 pub struct PeersConfig {
     /// UDP address to bind (`listen_peers`).
     pub listen: SocketAddr,
-    /// Cluster, node and store of this hub.
+    /// The cluster, node and store IDs of this hub.
     pub identity: Identity,
-    /// Name and version of this build, told to the peers.
+    /// Name and version of this binary, sent to peers in the handshake.
     pub software: String,
     pub tls: PeerTls,
-    /// Called at each hello; must be quick.
+    /// Looks up a peer's membership status. It is called during each handshake and must not block.
     pub expectations: Expectations,
-    /// Called before each dial; must be quick.
+    /// Looks up a peer's address. It is called before each connection attempt and must not block.
     pub directory: Directory,
 }
 
-/// Why the peer transport did not start, or certificates were not replaced.
+/// An error from starting the peer transport or replacing its certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum PeersError {
-    /// The operating system gives no threads.
+    /// The transport's threads could not be started.
     #[error("cannot start the threads of the peer transport")]
     Threads(#[source] std::io::Error),
     /// The socket cannot be bound, or TLS cannot be set up.
     #[error("cannot listen for other hubs")]
     Endpoint(#[from] EndpointError),
-    /// The certificate and the bundle do not belong together.
-    #[error("the certificate for other hubs cannot be used")]
+    /// The certificate is not valid for the trust bundle.
+    #[error("cannot use this hub's certificate for connections to other hubs")]
     Tls(#[from] IdentityError),
-    /// After [`Peers::shutdown`].
+    /// [`Peers::shutdown`] has already been called.
     #[error("the peer transport was shut down")]
     ShutDown,
-    /// The certificate names somebody else.
-    #[error("the certificate for other hubs is that of {found}, this is node {node}")]
+    /// The certificate was issued to another hub or to an agent.
+    #[error("this hub is node {node}, but its certificate for connections to other hubs was issued to {found}")]
     Certificate { found: String, node: NodeId },
 }
 
-/// The ways to all peers. Cheap to clone. Ends with [`Peers::shutdown`], or when the last clone is dropped.
+/// The transport that connects this hub to all other hubs. Cheap to clone. It stops on [`Peers::shutdown`] or when the
+/// last clone is dropped.
 #[derive(Clone)]
 pub struct Peers {
     owner: Arc<Owner>,
@@ -115,17 +117,17 @@ struct Owner {
     threads: Mutex<Threads>,
 }
 
-/// The runtime, dropped in a way that never waits: that may happen on an async thread.
+/// The transport's runtime. Dropping it does not wait for its threads, so it can be dropped in async code.
 struct Threads(Option<Runtime>);
 
-/// The socket in its two roles; let go at the shutdown, so that the port is free then.
+/// The listening and dialling handles of the UDP socket. Shutdown drops them to free the port.
 #[derive(Clone)]
 struct Socket {
     control: ListenerControl,
     dialer: Dialer,
 }
 
-/// What the tasks share. Never holds the runtime: tasks must not keep it alive.
+/// State shared by the transport's tasks. It must not own the runtime, or the tasks would keep the runtime alive.
 struct Shared {
     identity: Identity,
     software: String,
@@ -137,16 +139,17 @@ struct Shared {
     tls: RwLock<ClientTls>,
     service: RwLock<Option<Arc<dyn PeerService>>>,
     slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
-    /// Connections that peers opened, by a number of their own.
+    /// Inbound connections, keyed by the peer's node ID and a connection counter.
     accepted: Mutex<BTreeMap<(NodeId, u64), Connection>>,
     notes: Notes,
 }
 
 impl Peers {
-    /// Binds the socket and starts the threads. Until [`Peers::serve`], peers are told that this hub is starting.
+    /// Binds the socket and starts the transport's threads. Requests are rejected with "this hub is starting" until
+    /// [`Peers::serve`] is called.
     ///
     /// # Errors
-    /// [`PeersError`] when the port is taken or the certificate is not this node's.
+    /// Returns [`PeersError`] if the port is in use or the certificate does not belong to this node.
     pub fn start(config: PeersConfig) -> Result<Self, PeersError> {
         Self::looking(config, limits::LOOK_EVERY)
     }
@@ -182,63 +185,65 @@ impl Peers {
         Ok(Self { owner: Arc::new(Owner { shared, threads: Mutex::new(threads) }) })
     }
 
-    /// Who answers peers from now on. Held until [`Peers::shutdown`].
+    /// Registers the handler for requests from peers. It is kept until [`Peers::shutdown`].
     pub fn serve(&self, service: Arc<dyn PeerService>) {
         *self.shared().service.write().unwrap_or_else(PoisonError::into_inner) = Some(service);
     }
 
-    /// The threads of the peer transport: run Raft in here.
+    /// Returns the transport's dedicated runtime. Raft should run on it too.
     #[must_use]
     pub fn runtime(&self) -> Handle {
         self.shared().runtime.clone()
     }
 
-    /// The network for [`crate::RaftNode::start`]. Does not keep the transport alive.
+    /// Returns the network to pass to [`crate::RaftNode::start`]. It does not keep the transport alive.
     #[must_use]
     pub fn network(&self) -> Arc<dyn PeerNetwork> {
         Arc::new(network::Network(Arc::clone(self.shared())))
     }
 
-    /// The bound address.
+    /// Returns the local address of the peer socket.
     ///
     /// # Errors
-    /// [`PeersError::Endpoint`] when the system does not tell, and after the shutdown.
+    /// Returns [`PeersError`] after shutdown or if the operating system cannot report the address.
     pub fn local_address(&self) -> Result<SocketAddr, PeersError> {
         let socket = self.shared().socket().ok_or(PeersError::ShutDown)?;
         Ok(socket.control.local_address()?)
     }
 
-    /// Asks a peer's [`PeerService`] ([`CallKind::Service`]); at most [`SERVICE_CALLS_MAX`] at a time per peer.
+    /// Sends a small request ([`CallKind::Service`]) to the [`PeerService`] of `node` and waits up to `limit` for the
+    /// response. At most `SERVICE_CALLS_MAX` run concurrently per peer.
     ///
     /// # Errors
-    /// [`LinkError::Refused`] carries what the service said.
+    /// Returns [`LinkError::Refused`] with the service's error message, or another [`LinkError`] if the transport
+    /// fails.
     pub async fn service(&self, node: NodeId, request: Bytes, limit: Duration) -> Result<Bytes, LinkError> {
         self.shared().call(node, Class::Service, &request, limit).await
     }
 
-    /// As [`Peers::service`], behind everything else ([`CallKind::Bulk`]); at most [`BULK_CALLS_MAX`] at a time per
-    /// peer.
+    /// Sends a large, low-priority request ([`CallKind::Bulk`]) to `node` and waits up to `limit` for the response. At
+    /// most [`BULK_CALLS_MAX`] run concurrently per peer.
     ///
     /// # Errors
-    /// [`LinkError::Refused`] carries what the service said.
+    /// Same as [`Peers::service`].
     pub async fn bulk(&self, node: NodeId, request: Bytes, limit: Duration) -> Result<Bytes, LinkError> {
         self.shared().call(node, Class::Bulk, &request, limit).await
     }
 
-    /// Asks a peer's [`PeerService::stream`], behind everything but snapshots; at most [`STREAMED_CALLS_MAX`] at a time per peer.
-    /// `limit` is for the way to the peer, not for its answer.
+    /// Sends a low-priority request to [`PeerService::stream`] on `node` and returns the streamed response. At most
+    /// `STREAMED_CALLS_MAX` run concurrently per peer. `limit` applies to connecting and sending, not to the response.
     ///
     /// # Errors
-    /// [`LinkError`] when the peer cannot be asked.
+    /// Returns [`LinkError`] if the request cannot be sent.
     pub async fn stream(&self, node: NodeId, request: Bytes, limit: Duration) -> Result<PeerStream, LinkError> {
         let shared = self.shared();
         shared.slot(node).open(shared, &request, limit).await
     }
 
-    /// Replaces certificate and trust bundle for connections made from now on; open ones live on.
+    /// Replaces the certificate and trust bundle for new connections. Existing connections stay open.
     ///
     /// # Errors
-    /// [`PeersError`] when they cannot be used; nothing has changed then.
+    /// Returns [`PeersError`] and changes nothing if the new values are unusable.
     pub fn set_tls(&self, tls_: &PeerTls) -> Result<(), PeersError> {
         let (server, client) = tls(tls_, self.shared().identity.node)?;
         self.shared().socket().ok_or(PeersError::ShutDown)?.control.update_tls(&server)?;
@@ -246,7 +251,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Closes all connections with a peer, in both directions, as a network does that fails for a moment.
+    /// Closes all inbound and outbound connections with a peer, to simulate a brief network failure.
     #[cfg(test)]
     fn disconnect(&self, node: NodeId) {
         let shared = self.shared();
@@ -258,23 +263,24 @@ impl Peers {
         }
     }
 
-    /// What is known of each peer that was ever called.
+    /// Returns the connection status of every peer that this hub has been in contact with.
     #[must_use]
     pub fn status(&self) -> Vec<PeerStatus> {
         let slots: Vec<Arc<Slot>> = self.shared().slots().values().cloned().collect();
         slots.iter().map(|slot| slot.status()).collect()
     }
 
-    /// Tells the peers, ends all connections and the threads, and lets go of service and port. Stop Raft before. Must
-    /// not be called on the threads of [`Peers::runtime`].
+    /// Closes all peer connections, stops the threads, drops the service and frees the port.
+    ///
+    /// Stop Raft first. Do not call this from a task on [`Peers::runtime`].
     pub async fn shutdown(&self) {
         let shared = self.shared();
         let service = shared.service.write().unwrap_or_else(PoisonError::into_inner).take();
         let socket = shared.socket.write().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(Socket { control, .. }) = socket {
-            control.close(CloseCode::DONE, "the hub shuts down");
+            control.close(CloseCode::DONE, "the hub is shutting down");
             if tokio::time::timeout(limits::GOODBYE, control.wait_idle()).await.is_err() {
-                tracing::debug!("some peers were not told of the shutdown");
+                tracing::debug!("timed out notifying other hubs of the shutdown");
             }
         }
         let runtime = self.owner.threads.lock().unwrap_or_else(PoisonError::into_inner).0.take();
@@ -285,9 +291,9 @@ impl Peers {
             }
         };
         if tokio::task::spawn_blocking(stop).await.is_err() {
-            tracing::error!("the threads of the peer transport did not end well");
+            tracing::error!("failed to stop the threads of the peer transport");
         }
-        // Connections hold the socket, too.
+        // Open connections also keep the socket bound.
         shared.accepted().clear();
         shared.slots().values().for_each(|slot| slot.shut_down());
     }
@@ -316,7 +322,7 @@ impl Shared {
         self.slot(node).call(self, class, request, limit).await
     }
 
-    /// The slot of a peer, made when it is asked for first.
+    /// Returns the connection state for `node`, creating it on first use.
     fn slot(&self, node: NodeId) -> Arc<Slot> {
         Arc::clone(self.slots().entry(node).or_insert_with(|| Arc::new(Slot::new(node))))
     }
@@ -342,7 +348,8 @@ impl Shared {
     }
 }
 
-/// Cluster and store id are random and known to the hubs alone, who may end each other's connections.
+/// Derives the QUIC stateless reset key from the cluster and store IDs. They are random and known only to the hubs,
+/// which are trusted to close each other's connections.
 fn restart_key(identity: &Identity) -> RestartKey {
     let secret = [identity.cluster.as_bytes().as_slice(), identity.store.as_bytes()].concat();
     RestartKey::new(blake3::derive_key("windlass 2026 peer listener stateless reset", &secret))

@@ -1,7 +1,7 @@
-//! Commands on their way into the log: bounded, and written in groups.
+//! Queues proposed commands and writes them to the Raft log in batches.
 //!
-//! The library appends and syncs one entry at a time, so an entry carries every command that came in while the entry
-//! before it was written. A group is never held back to grow.
+//! openraft appends and syncs one entry at a time, so each entry carries all commands that arrived while the previous
+//! entry was being written. A batch is never delayed to collect more commands.
 
 use std::sync::Arc;
 
@@ -11,44 +11,46 @@ use tokio_util::sync::CancellationToken;
 
 use super::types::{Commands, NodeId, Peer, Raft};
 
-/// Why a command has no answer. Only [`ProposeError::Timeout`] and [`ProposeError::Stopped`] leave open whether it was
-/// or will be applied: the caller's request id decides when it tries again.
+/// An error from proposing a command.
+///
+/// After [`ProposeError::Timeout`] or [`ProposeError::Stopped`], the command may still be applied. A retry must then
+/// use the same request ID so that it is not applied twice.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This node does not lead; nothing was applied.
+    /// This node is not the leader. The command was not applied.
     #[error("this hub is not the leader{}", at_leader(leader.as_ref(), address.as_deref()))]
     NotLeader {
-        /// Who leads, when that is known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
-        /// Where its peers reach it.
+        /// The leader's peer address, if known.
         address: Option<String>,
     },
-    /// Too much is waiting; nothing was applied.
-    #[error("too many commands are waiting (limit {limit}); try again later")]
+    /// Too many proposals are pending. The command was not applied.
+    #[error("the hub is overloaded: too many writes are pending (limit {limit}); try again later")]
     Overloaded { limit: &'static str },
-    /// The command breaks the limit; nothing was applied.
-    #[error("the command has {size} bytes, the limit raft.command_bytes is {maximum}")]
+    /// The command exceeds the size limit and was not applied.
+    #[error("the write is too large: it is {size} bytes, and the limit raft.command_bytes is {maximum}")]
     TooLarge { size: usize, maximum: usize },
-    /// No answer in time, probably for want of a quorum; it may still be applied.
-    #[error("no quorum answered in time; the command may or may not take effect")]
+    /// The proposal timed out, probably because there is no quorum. The command may still be applied.
+    #[error("timed out waiting for a quorum of hubs; the change may or may not take effect")]
     Timeout,
-    /// The node stopped; it may still be applied by the others.
-    #[error("this hub stopped ({reason}); the command may or may not take effect")]
+    /// This node stopped. The other nodes may still apply the command.
+    #[error("this hub stopped ({reason}); the change may or may not take effect")]
     Stopped {
-        /// What stopped it.
+        /// The reason why the node stopped.
         reason: String,
     },
 }
 
 pub(super) fn at_leader(leader: Option<&NodeId>, address: Option<&str>) -> String {
     match (leader, address) {
-        (Some(node), Some(address)) => format!(", node {node} at {address} is"),
-        (Some(node), None) => format!(", node {node} is"),
+        (Some(node), Some(address)) => format!("; the leader is node {node} at {address}"),
+        (Some(node), None) => format!("; the leader is node {node}"),
         (None, _) => ", and there is no leader at the moment".into(),
     }
 }
 
-/// The leader as an error of the library names it.
+/// Returns the leader's ID and address from openraft's "forward to leader" error.
 pub(super) fn leader_of(forward: ForwardToLeader<NodeId, Peer>) -> (Option<NodeId>, Option<String>) {
     (forward.leader_id, forward.leader_node.map(|peer| peer.address))
 }
@@ -65,22 +67,23 @@ type Reply = oneshot::Sender<Result<Vec<u8>, ProposeError>>;
 struct Proposal {
     command: Arc<[u8]>,
     reply: Reply,
-    /// Held until the answer: what is in flight counts, not what is queued.
+    /// Permits for the count and size limits. They are kept until the command completes, so the limits cover all
+    /// pending commands and not only queued ones.
     permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
 
-/// Puts commands that arrive together into one entry of the log.
+/// Batches concurrently proposed commands into one Raft log entry.
 pub(super) struct Proposer {
     queue: mpsc::Sender<Proposal>,
     commands: Arc<Semaphore>,
     kibibytes: Arc<Semaphore>,
     command_bytes_max: usize,
-    /// Read by each group that is written; written to hold them.
+    /// Pauses proposals: submitting a batch takes the read lock, and pausing takes the write lock.
     gate: Arc<RwLock<()>>,
 }
 
 impl Proposer {
-    /// A proposer and the task that writes for it.
+    /// Returns a proposer and the future that writes its batches, which the caller must spawn.
     pub(super) fn start(
         raft: Raft,
         in_flight_max: usize,
@@ -101,12 +104,12 @@ impl Proposer {
         (proposer, write_groups(raft, proposals, gate, stop))
     }
 
-    /// Groups wait while the guard lives.
+    /// Pauses the submission of batches until the returned guard is dropped.
     pub(super) async fn hold(&self) -> OwnedRwLockWriteGuard<()> {
         Arc::clone(&self.gate).write_owned().await
     }
 
-    /// Queues a command; the receiver yields its answer.
+    /// Queues a command and returns a receiver for its result.
     pub(super) fn queue(
         &self,
         command: Vec<u8>,
@@ -123,7 +126,7 @@ impl Proposer {
             .map_err(overloaded("raft.in_flight_bytes"))?;
         let (reply, answer) = oneshot::channel();
         let proposal = Proposal { command: command.into(), reply, permits: (count, bytes) };
-        // The queue holds as many as may be in flight, so it is only ever closed, not full.
+        // The queue's capacity equals the in-flight limit, so it can be closed but should never be full.
         self.queue.try_send(proposal).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded { limit: "raft.in_flight" },
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped { reason: "it is shutting down".into() },
@@ -175,7 +178,7 @@ async fn write_groups(
             () = stop.cancelled() => return,
             open = gate.read() => open,
         };
-        // Queued here and not in the task below, so that groups keep their order.
+        // Submit here and not in the spawned task, so that batches keep their order.
         let commands = Commands(group.iter().map(|proposal| Arc::clone(&proposal.command)).collect());
         let written = raft.client_write_ff(commands).await;
         drop(open);
@@ -209,19 +212,19 @@ fn answer(group: Vec<Proposal>, outcome: Result<Vec<Vec<u8>>, ProposeError>) {
         let one = match &outcome {
             Err(error) => Err(error.clone()),
             Ok(_) => {
-                answers.next().cloned().ok_or_else(|| ProposeError::Stopped { reason: "an answer is missing".into() })
+                answers.next().cloned().ok_or_else(|| ProposeError::Stopped { reason: "the state machine returned no result for the command".into() })
             }
         };
         drop(proposal.permits);
-        // The caller may have given up.
+        // The caller may have timed out and dropped the receiver.
         drop(proposal.reply.send(one));
     }
 }
 
-/// Entries that may be under way at once: one is synced here while the one before it travels to the peers. More only
-/// make smaller groups, since the library syncs one entry after the other.
+/// Maximum number of uncommitted entries: one is synced locally while the previous one is replicated. A higher value
+/// would only make batches smaller, because openraft syncs entries one at a time.
 const PIPELINE: usize = 2;
-/// Most commands in one entry.
+/// Maximum number of commands in one log entry.
 const GROUP_COMMANDS: usize = 500;
-/// Most bytes in one entry, but for a single command that is larger.
+/// Maximum total size of the commands in one log entry. A single larger command gets an entry of its own.
 const GROUP_BYTES: usize = 1 << 20;

@@ -1,42 +1,46 @@
-//! What the replicated state must offer to Raft.
+//! The interface between Raft and the replicated state.
 
 use std::io::{Read, Write};
 
-/// The replicated state. It lives in memory only: it is rebuilt from the newest snapshot and the log behind it.
+/// The state machine that Raft replicates. It exists only in memory and is rebuilt from the newest snapshot and the log
+/// entries after it.
 pub trait Replicated: Send + Sync + 'static {
-    /// Applies one committed command and returns the answer for its proposer.
+    /// Applies one committed command and returns the encoded result for its proposer.
     ///
-    /// Called in log order from one task, on every node with the same arguments, also again after a restart. Total: it
-    /// must not panic, errors travel in the answer. Several commands may share one `index`: those of one entry, in
-    /// their order. It runs on the async runtime, so it must be short (well below a millisecond).
+    /// One task calls this in log order, with the same arguments on every node, and again during replay after a
+    /// restart. Commands from the same log entry share an `index`.
+    ///
+    /// It must not panic: errors belong in the result. It runs on the async runtime, so it must take well under a
+    /// millisecond.
     fn apply(&self, index: u64, term: u64, command: &[u8]) -> Vec<u8>;
 
-    /// A cheap and consistent picture of the state after the last applied command, to be written while commands are
-    /// applied. Called between two calls of [`Replicated::apply`].
+    /// Returns a cheap, consistent copy of the current state, which is written to disk while later commands are
+    /// applied. It is never called concurrently with [`Replicated::apply`].
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
 
-    /// Replaces the whole state by what a [`SnapshotSource`] wrote, or leaves it untouched. The input was verified
-    /// against its checksums before.
+    /// Replaces the whole state with a snapshot that a [`SnapshotSource`] wrote. On error, the state is unchanged. The
+    /// input's checksums have already been verified.
     fn restore(&self, input: &mut dyn Read) -> Result<(), RestoreError>;
 }
 
-/// A picture of the state that can be written to a file.
+/// A point-in-time copy of the state that can be written to a snapshot file.
 pub trait SnapshotSource: Send {
-    /// Writes the state; the bytes may depend on nothing but the state. Runs on a thread that may block.
+    /// Serializes the state. Equal states must produce equal bytes. Runs on a thread that may block.
     fn write(self: Box<Self>, out: &mut dyn Write) -> std::io::Result<()>;
 }
 
-/// Why a state could not be restored.
+/// An error from restoring the state from a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The state was written by a release that this one cannot read.
-    #[error("the state has version {found}, this release reads up to {supported}; start the newer release")]
+    /// The state was written by a newer Windlass version.
+    #[error("the snapshot has state version {found}, but this Windlass version supports up to {supported}; start the \
+         newer version")]
     Newer {
         found: u32,
-        /// Newest version that can be read.
+        /// The newest state version that this binary can read.
         supported: u32,
     },
-    #[error("the state cannot be read: {0}")]
+    #[error("cannot decode the state in the snapshot: {0}")]
     Malformed(String),
     #[error("cannot read the snapshot")]
     Io(#[from] std::io::Error),

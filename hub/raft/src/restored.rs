@@ -1,7 +1,7 @@
-//! The first member of a group that begins with a state instead of an empty log: a snapshot, and nothing else.
+//! Bootstraps a single-node Raft cluster from an existing state, such as a restored backup.
 //!
-//! The snapshot stands where the first entry of a new group would: at index 0 of term 0, with this node as the only voter. A
-//! node that finds it and no log elects itself and goes on behind it.
+//! The state is written as a snapshot at index 0 of term 0, with this node as the only voter. A node that starts with
+//! this snapshot and no log elects itself and continues from there.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,10 +14,11 @@ use super::{
     types::{LogId, Membership, NodeId, Peer, SnapshotMeta, StoredMembership},
 };
 
-/// Writes the snapshot of a new group of one into an empty folder. Blocks.
+/// Writes `state` into the empty directory `snapshots` as the initial snapshot of a new single-node Raft cluster.
+/// Blocks on disk IO.
 ///
 /// # Errors
-/// [`SnapshotError`] when it cannot be written.
+/// Returns [`SnapshotError`] if the snapshot cannot be written.
 pub fn found_from(
     snapshots: &Path,
     node: NodeId,

@@ -1,8 +1,7 @@
-//! The receiving side of a peer's requests.
+//! Handles Raft requests and snapshots from other nodes.
 //!
-//! A transport hands the bytes of an authenticated peer to [`RaftNode::serve`] and [`RaftNode::serve_snapshot`] and
-//! sends back what they return. An error means that the bytes were not for this node: the transport closes the
-//! connection.
+//! The transport passes an authenticated peer's bytes to [`RaftNode::serve`] or [`RaftNode::serve_snapshot`] and sends
+//! back the result. An error means that the request is malformed or was not meant for this node.
 
 use std::{collections::BTreeSet, io::Read};
 
@@ -18,29 +17,31 @@ use super::{
     wire::{Envelope, Offer, Request, Response},
 };
 
-/// Why a peer's bytes were refused.
+/// The reason why a Raft request from a peer was rejected before it reached openraft.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServeError {
-    #[error("the request cannot be decoded ({0}); the peer runs a release that this one does not understand")]
+    #[error("cannot decode the Raft request ({0}); the sending hub may run an incompatible Windlass version")]
     Malformed(String),
-    /// Another group's member is talking.
-    #[error("the request is for another cluster; check the peer addresses")]
+    /// The sender belongs to a different hub cluster.
+    #[error("the Raft request is for a different hub cluster; check the peer addresses")]
     OtherCluster,
-    /// Somebody has a wrong address.
-    #[error("the request is for node {wanted}, this is node {this}; check the peer addresses")]
+    /// The request is addressed to another node, so the sender has a wrong peer address.
+    #[error("the Raft request is for node {wanted} but reached node {this}; check the peer addresses")]
     OtherNode { wanted: u64, this: u64 },
-    /// The sender is not who it says, as far as the transport knows.
-    #[error("the request says it is from node {claimed}, the connection is that of node {authenticated}")]
+    /// The sender named in the request is not the node that the transport authenticated.
+    #[error("the Raft request names node {claimed} as its sender, but the connection is authenticated as node \
+         {authenticated}")]
     OtherSender { claimed: u64, authenticated: u64 },
 }
 
-/// Opens the state in a received snapshot for reading. Blocks.
+/// A function that opens the state inside a received snapshot for reading. It blocks on disk IO.
 pub type OpenSnapshot = Box<dyn FnOnce() -> std::io::Result<Box<dyn Read + Send>> + Send>;
 
-/// Asked before a received snapshot is installed: has this node everything else that the state needs?
+/// A hook that delays the installation of a received snapshot until this node has the data that the snapshot refers to.
 pub trait SnapshotGate: Send + Sync + 'static {
-    /// Returns when the snapshot may be installed; an error is a sentence why it may not, and the sender tries again.
-    /// `members` are those that the snapshot knows. Dropped when the sender gives up.
+    /// Completes when the snapshot may be installed. An error rejects the snapshot, and the sender retries.
+    ///
+    /// `members` are the Raft members recorded in the snapshot. The future is dropped if the sender aborts.
     fn before_install(
         &self,
         from: NodeId,
@@ -50,7 +51,7 @@ pub trait SnapshotGate: Send + Sync + 'static {
 }
 
 impl RaftNode {
-    /// Answers one request of the authenticated peer `from`.
+    /// Handles one Raft request from the authenticated peer `from` and returns the encoded response.
     pub async fn serve(&self, from: u64, request: &[u8]) -> Result<Bytes, ServeError> {
         let response = match self.accept(from, request)? {
             Request::Append(request) => match self.raft().append_entries(request).await {
@@ -63,14 +64,14 @@ impl RaftNode {
             },
             Request::Offer(offer) => self.consider(&offer).await.unwrap_or_else(Response::Failed),
             Request::Stream { .. } => {
-                return Err(ServeError::Malformed("a snapshot outside of a stream".into()));
+                return Err(ServeError::Malformed("a snapshot header was sent as an ordinary request".into()));
             }
         };
         Ok(response.encode().into())
     }
 
-    /// Receives a snapshot from the authenticated peer `from` and installs it. A stream that breaks leaves what it
-    /// brought, and the next one continues there.
+    /// Receives a snapshot from the authenticated peer `from` and installs it. If the stream breaks, the received bytes
+    /// are kept and the next transfer resumes after them.
     pub async fn serve_snapshot(
         &self,
         from: u64,
@@ -79,12 +80,12 @@ impl RaftNode {
     ) -> Result<Bytes, ServeError> {
         let sender = from;
         let Request::Stream { offer, from } = self.accept(sender, header)? else {
-            return Err(ServeError::Malformed("a stream that is not a snapshot".into()));
+            return Err(ServeError::Malformed("the stream does not start with a snapshot header".into()));
         };
-        // One at a time: two streams would write into one file.
+        // Receive one snapshot at a time, or two streams could write to the same file.
         let _receiving = self.receiving().lock().await;
         let response = self.receive(sender, offer, from, content).await.unwrap_or_else(|reason| {
-            tracing::warn!(reason, "a snapshot was not installed");
+            tracing::warn!(reason, "failed to install a snapshot from another hub");
             Response::Failed(reason)
         });
         Ok(response.encode().into())
@@ -120,7 +121,7 @@ impl RaftNode {
         let from = blocking(move || {
             let (file, partial) = folder.resume(&id).map_err(|error| error.to_string())?;
             if partial.length > length {
-                // Not a part of this snapshot, whatever it is.
+                // The partial file is longer than the snapshot, so it cannot be a prefix of it.
                 file.set_len(0).map_err(|error| error.to_string())?;
                 return Ok(0);
             }
@@ -144,7 +145,7 @@ impl RaftNode {
         let (folder, id) = (self.folder(), offer.meta.snapshot_id.clone());
         let (file, mut partial) = blocking(move || folder.resume(&id).map_err(|error| error.to_string())).await?;
         if partial.length != from {
-            return Err(format!("the stream starts at byte {from}, {} are here", partial.length));
+            return Err(format!("cannot resume the snapshot transfer at byte {from}: the receiver has {} bytes", partial.length));
         }
         let mut file = tokio::fs::File::from_std(file);
         let mut chunk = vec![0; CHUNK_BYTES];
@@ -152,23 +153,23 @@ impl RaftNode {
             let read = tokio::time::timeout(self.config().snapshot_timeout, content.read(&mut chunk));
             let count = match read.await {
                 Ok(Ok(0)) => {
-                    return Err(format!("the stream ended at byte {} of {}", partial.length, offer.length));
+                    return Err(format!("the snapshot transfer ended at byte {} of {}", partial.length, offer.length));
                 }
                 Ok(Ok(count)) => count,
                 Ok(Err(error)) => return Err(error.to_string()),
-                Err(_) => return Err("the stream made no progress".into()),
+                Err(_) => return Err("the snapshot transfer has stalled".into()),
             };
             partial.length += u64::try_from(count).unwrap_or(u64::MAX);
             if partial.length > offer.length {
-                return Err("the stream is longer than the snapshot".into());
+                return Err("received more bytes than the announced size of the snapshot".into());
             }
             file.write_all(chunk.get(..count).unwrap_or_default()).await.map_err(|error| error.to_string())?;
-            // Buffered bytes would be lost for the next stream if this one breaks.
+            // Flush so that the next transfer can resume after these bytes if this one breaks.
             file.flush().await.map_err(|error| error.to_string())?;
         }
         drop(file);
         let path = partial.path.clone();
-        // A damaged file handed to the library would stop this node; here it only costs another transfer.
+        // Verify first: openraft would stop the node on a damaged file, while failing here only repeats the transfer.
         blocking(move || {
             snapshot::verify(&path).map(|_| ()).map_err(|error| {
                 drop(std::fs::remove_file(&path));
@@ -185,7 +186,7 @@ impl RaftNode {
             let members = offer.meta.last_membership.nodes().map(|(node, _)| *node).collect();
             gate.before_install(sender, members, open).await?;
         }
-        // Only now: what the gate refuses is offered again, and goes on from here.
+        // Rename only after the gate agrees, so that a rejected snapshot need not be transferred again.
         let folder = self.folder();
         let accepted = blocking(move || folder.accept(&partial).map_err(|error| error.to_string())).await?;
         let snapshot = Snapshot { meta: offer.meta, snapshot: Box::new(accepted) };
@@ -199,5 +200,5 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
-/// Bytes read from a stream at once.
+/// Size of the buffer for reading a snapshot stream.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -1,11 +1,13 @@
-//! Snapshot files: checksummed blocks, so that a file can be written, sent and verified without ever being in memory.
+//! The snapshot file format. It consists of checksummed blocks, so a snapshot can be written, sent and verified without
+//! loading it into memory.
 //!
-//! File: magic (8), then blocks of `kind (1), version (1), length (4), payload, checksum (16)`. The checksum covers the
-//! one before it, so a missing, repeated or exchanged block is damage. Kinds: 1 header (id, last entry, membership),
-//! 2 state (at most 256 KiB each), 3 end (bytes of state). A file without its end is cut. Integers are big-endian.
+//! A file has an 8-byte magic number followed by blocks of `kind (1), version (1), length (4), payload, checksum (16)`.
+//! Each checksum covers the previous one, which detects missing, repeated and reordered blocks. The kinds are 1 for the
+//! header (ID, last entry, membership), 2 for state (at most 256 KiB each) and 3 for the end marker (total bytes of
+//! state). A file without the end marker is truncated. Integers are big-endian.
 //!
-//! A file gets its final name only after it was synced. At most two are kept: the older one, with the log behind it,
-//! is what a node falls back to when the newest turns out to be damaged.
+//! A file gets its final name only after it has been synced. At most two snapshots are kept. If the newest is damaged,
+//! the node falls back to the older one and replays the log after it.
 
 mod block;
 mod folder;
@@ -28,24 +30,25 @@ use super::{
 
 pub(super) use self::folder::SnapshotFolder;
 
-/// A snapshot as openraft hands it around: a file, not bytes.
+/// A reference to a snapshot file. openraft passes this around instead of the snapshot's content.
 #[derive(Debug, Clone)]
 pub(super) struct SnapshotFile {
     pub(super) path: PathBuf,
-    /// Bytes of the whole file.
+    /// Size of the file in bytes.
     pub(super) length: u64,
 }
 
-/// Why a snapshot cannot be used.
+/// An error from reading or writing a snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file is cut, or a checksum does not match.
+    /// The file is truncated or corrupt.
     #[error("snapshot {} is damaged: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    /// Written by a later release.
-    #[error("snapshot {} has format {found}, this release reads up to {supported}; start the newer release", path.display())]
+    /// The file was written by a newer Windlass version.
+    #[error("snapshot {} has format {found}, but this Windlass version supports up to {supported}; start the newer \
+         version", path.display())]
     Newer { path: PathBuf, found: u8, supported: u8 },
-    /// The operating system failed.
+    /// A file operation failed.
     #[error("cannot {action} snapshot {}", path.display())]
     Io { action: &'static str, path: PathBuf, source: std::io::Error },
     #[error(transparent)]
@@ -56,14 +59,15 @@ impl SnapshotError {
     fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| match source.downcast::<Self>() {
-            // Verification errors travel through `Read` and come out as themselves.
+            // `Read` wraps verification errors in `io::Error`, so unwrap them here.
             Ok(inner) => inner,
             Err(source) => Self::Io { action, path, source },
         }
     }
 }
 
-/// Writes a whole snapshot into `file`, unless `stop` becomes true. Blocks. The caller syncs and publishes.
+/// Writes a complete snapshot to `file`, blocking on disk IO. Aborts if `stop` becomes true. The caller must sync and
+/// rename the file.
 pub(super) fn write(
     file: File,
     path: &Path,
@@ -79,7 +83,7 @@ pub(super) fn write(
     out.into_inner().map_err(|error| failed()(error.into_error()))
 }
 
-/// Opens a snapshot and reads its header; the reader then yields the state and fails at the first damaged block.
+/// Opens a snapshot and returns its metadata and a reader for the state. The reader fails at the first damaged block.
 pub(super) fn open(path: &Path) -> Result<(SnapshotMeta, impl Read + use<>), SnapshotError> {
     let file = File::open(path).map_err(SnapshotError::io("open", path))?;
     let mut blocks = BlockReader::start(BufReader::new(file), path)?;
@@ -89,7 +93,7 @@ pub(super) fn open(path: &Path) -> Result<(SnapshotMeta, impl Read + use<>), Sna
     Ok((meta, blocks))
 }
 
-/// Reads the whole file and checks every block. Blocks.
+/// Verifies every block of a snapshot file and returns its metadata. Blocks on disk IO.
 pub(super) fn verify(path: &Path) -> Result<SnapshotMeta, SnapshotError> {
     let (meta, mut state) = open(path)?;
     std::io::copy(&mut state, &mut std::io::sink()).map_err(SnapshotError::io("read", path))?;

@@ -1,7 +1,7 @@
-//! Between openraft and the [`Replicated`]: applies entries in order, makes and installs snapshots.
+//! Adapts [`Replicated`] to openraft: applies entries in order, and builds and installs snapshots.
 //!
-//! What is applied lives in memory only; last applied entry and membership are part of each snapshot's header, so that
-//! state and position can never disagree.
+//! The applied state exists only in memory. Each snapshot's header stores the last applied entry and the membership, so
+//! the state and its log position always match.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -26,7 +26,7 @@ pub(super) struct StateMachine {
     membership: StoredMembership,
 }
 
-/// Why a snapshot did not become the state.
+/// An error from loading a snapshot into the state machine.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
     #[error(transparent)]
@@ -35,13 +35,13 @@ pub enum InstallError {
     Restore { id: String, source: RestoreError },
 }
 
-/// The state broke its promise.
+/// The error for a panic in [`Replicated::apply`].
 #[derive(Debug, thiserror::Error)]
 #[error("the state machine panicked on this entry; this is a bug: stop this hub and report it")]
 struct Panicked;
 
 impl StateMachine {
-    /// A state machine that stands where the newest whole snapshot of `folder` ends. Blocks.
+    /// Creates a state machine from the newest complete snapshot in `folder`, if there is one. Blocks on disk IO.
     pub(super) fn restore(
         node: NodeId,
         replicated: Arc<dyn Replicated>,
@@ -55,7 +55,7 @@ impl StateMachine {
         Ok(this)
     }
 
-    /// The last entry that is part of the state.
+    /// Returns the ID of the last applied log entry.
     pub(super) fn applied(&self) -> Option<&LogId> {
         self.applied.as_ref()
     }
@@ -66,7 +66,8 @@ impl StateMachine {
     }
 
     fn apply_commands(&self, at: &LogId, commands: &[Arc<[u8]>]) -> Result<Answers, Panicked> {
-        // A panic in `apply` would leave every caller waiting: the node stops instead, and says at which entry.
+        // An uncaught panic would leave all proposers waiting. Instead, the node stops with an error that names the
+        // entry.
         let apply = || {
             let apply = |command: &Arc<[u8]>| self.replicated.apply(at.index, at.leader_id.term, command);
             Answers(commands.iter().map(apply).collect())
@@ -101,7 +102,7 @@ impl RaftStateMachine<Config> for StateMachine {
             };
             self.applied = Some(entry.log_id);
             answers.push(answer);
-            // A long replay must not hold the runtime's thread.
+            // Yield regularly so that a long replay does not block the runtime's thread.
             tokio::task::consume_budget().await;
         }
         Ok(answers)
@@ -119,7 +120,7 @@ impl RaftStateMachine<Config> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        // Only asked for by the library's own chunked transport, which is not used.
+        // Only openraft's built-in chunked transport calls this, and Windlass does not use that transport.
         let (_, file) = self.folder.resume("").map_err(|error| snapshot_failed(&error))?;
         Ok(Box::new(file))
     }
@@ -133,7 +134,7 @@ impl RaftStateMachine<Config> for StateMachine {
         };
         let installed = blocking(install).await?.map_err(|error| snapshot_failed(&error))?;
         if installed.last_log_id != meta.last_log_id {
-            let reason = AnyError::error("the received snapshot is not the one that was offered");
+            let reason = AnyError::error("the received snapshot does not match the one that the leader announced");
             return Err(StorageIoError::write_snapshot(Some(meta.signature()), reason).into());
         }
         self.stand_at(installed);
@@ -145,10 +146,10 @@ impl RaftStateMachine<Config> for StateMachine {
     }
 }
 
-/// Writes one picture of the state, beside the task that applies.
+/// Writes one copy of the state to a snapshot file while later entries are being applied.
 pub(super) struct Builder {
     meta: SnapshotMeta,
-    /// In a lock only because the library wants builders to be shareable; nobody shares this one.
+    /// The state to write. The mutex is only there because openraft requires builders to be `Sync`.
     source: Mutex<Option<Box<dyn SnapshotSource>>>,
     folder: Arc<SnapshotFolder>,
 }
@@ -156,7 +157,7 @@ pub(super) struct Builder {
 impl RaftSnapshotBuilder<Config> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Config>, StorageError> {
         let Some(source) = self.source.get_mut().unwrap_or_else(PoisonError::into_inner).take() else {
-            let reason = AnyError::error("a snapshot builder builds once");
+            let reason = AnyError::error("internal error: the snapshot builder was used twice");
             return Err(StorageIoError::write_snapshot(Some(self.meta.signature()), reason).into());
         };
         let (folder, meta) = (Arc::clone(&self.folder), self.meta.clone());

@@ -1,4 +1,4 @@
-//! What a node says about its part in the group.
+//! The Raft status that a node reports: role, log positions and membership.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,48 +9,48 @@ use openraft::{RaftMetrics, ServerState};
 
 use super::types::{NodeId, Peer};
 
-/// What a node is in the group.
+/// A node's role in the Raft cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Follows without a vote.
+    /// Receives the log but does not vote.
     #[default]
     Learner,
-    /// Follows a leader, or waits for one.
+    /// Votes and receives the log from the leader, or waits for a leader.
     Follower,
-    /// Stands for election.
+    /// Is requesting votes to become the leader.
     Candidate,
-    /// Orders the log.
+    /// Accepts proposals and replicates the log.
     Leader,
-    /// Stopped, by request or by a failure.
+    /// Has stopped, on request or because of a failure.
     Stopped,
 }
 
-/// One look at a node. Indexes are those of log entries.
+/// The Raft status of a node at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {
     pub node: NodeId,
     /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
     pub term: u64,
-    /// Newest entry in the log.
+    /// Index of the newest entry in the log.
     pub last_log: Option<u64>,
-    /// Newest entry in the state.
+    /// Index of the newest entry that has been applied to the state.
     pub applied: Option<u64>,
-    /// Newest entry in a snapshot.
+    /// Index of the last entry in the newest snapshot.
     pub snapshot: Option<u64>,
-    /// Newest entry that was removed from the log.
+    /// Index of the newest entry that has been purged from the log.
     pub purged: Option<u64>,
     pub voters: BTreeMap<NodeId, Peer>,
-    /// The sets of voters of which each needs a majority: one, or two while the membership changes.
+    /// The voter sets that must each reach a majority. There is one set, or two during a membership change.
     pub quorums: Vec<BTreeSet<NodeId>>,
-    /// Members that only follow.
+    /// Members that receive the log but do not vote.
     pub learners: BTreeMap<NodeId, Peer>,
     pub role: Role,
-    /// On the leader: how long ago a quorum last confirmed it, as of this look.
+    /// Time since a quorum last acknowledged this node as leader. Set only on the leader.
     pub quorum_age: Option<Duration>,
-    /// On the leader: the newest entry each follower is known to hold.
+    /// Index of the newest entry that each follower is known to have. Set only on the leader.
     pub replicated: BTreeMap<NodeId, Option<u64>>,
-    /// Why the node stopped, when it was not asked to.
+    /// The error that stopped the node, if it failed.
     pub failure: Option<String>,
 }
 

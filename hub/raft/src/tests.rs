@@ -1,4 +1,5 @@
-//! Nodes as their users see them: one alone, three over a memory network, and what is left of one after a crash.
+//! Tests of [`RaftNode`] through its public API: a single node, three nodes on an in-memory network, and crash
+//! recovery.
 
 mod slow_disk;
 
@@ -27,7 +28,7 @@ use super::{
 };
 use crate::testing;
 
-/// Keeps every command: the state is the history.
+/// A state machine that records every applied command.
 #[derive(Default)]
 struct History(Mutex<Vec<Vec<u8>>>);
 
@@ -87,7 +88,7 @@ fn config(directory: &Path) -> RaftConfig {
     RaftConfig { answer_timeout: PATIENCE, ..RaftConfig::new(directory.join("snapshots")) }
 }
 
-/// Small enough that a test sees several snapshots.
+/// Returns a configuration with a log size limit so small that a test triggers several snapshots.
 fn compacting(directory: &Path) -> RaftConfig {
     RaftConfig { compact_entries: 1_000_000, compact_bytes: 64 << 10, ..config(directory) }
 }
@@ -196,7 +197,7 @@ async fn one_node_writes_reads_and_restarts() {
     assert_eq!(node.bootstrap(members(&[1])).await.unwrap_err(), BootstrapError::HasData);
     lead(&node).await;
     assert_eq!(node.propose(b"a".to_vec()).await.unwrap(), 1_u64.to_be_bytes());
-    // Together, so that some share an entry.
+    // Propose concurrently, so that some commands share a log entry.
     let many = (0..200).map(|number| node.propose(command(number)));
     let answers = futures::future::join_all(many).await;
     let mut positions: Vec<Vec<u8>> = answers.into_iter().map(Result::unwrap).collect();
@@ -216,14 +217,14 @@ async fn one_node_writes_reads_and_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_is_in_a_copy_taken_while_the_node_runs() {
+async fn acknowledged_writes_survive_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let copy = tempfile::tempdir().unwrap();
     let (node, _machine) = start_alone(config(directory.path())).await;
     node.bootstrap(members(&[1])).await.unwrap();
     lead(&node).await;
     write(&node, 0..30).await;
-    // What a killed process leaves: files as they are, nothing closed.
+    // Simulate a killed process by copying the files without closing them.
     copy_directory(directory.path(), copy.path());
     drop(node);
     let (survivor, replicated) = start_alone(config(copy.path())).await;
@@ -233,7 +234,7 @@ async fn what_was_acknowledged_is_in_a_copy_taken_while_the_node_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_newest_snapshot_costs_a_replay_and_nothing_else() {
+async fn a_node_recovers_from_a_damaged_newest_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let (node, _machine) = start_alone(compacting(directory.path())).await;
     node.bootstrap(members(&[1])).await.unwrap();
@@ -253,10 +254,10 @@ async fn a_damaged_newest_snapshot_costs_a_replay_and_nothing_else() {
     let (node, replicated) = start_alone(compacting(directory.path())).await;
     lead(&node).await;
     assert_eq!(replicated.commands(), commands(0..written));
-    assert_eq!(files(&snapshots, ".damaged").len(), 1, "set aside, not deleted");
+    assert_eq!(files(&snapshots, ".damaged").len(), 1, "the damaged snapshot must be renamed, not deleted");
     node.shutdown().await;
 
-    // Without any snapshot the log has lost its beginning: no node may start from that.
+    // With all snapshots damaged, the purged entries are lost, so the node must refuse to start.
     for snapshot in files(&snapshots, ".windlass") {
         flip_middle_byte(&snapshot);
     }
@@ -268,13 +269,13 @@ async fn a_damaged_newest_snapshot_costs_a_replay_and_nothing_else() {
         Arc::new(NoPeers),
     )
     .await;
-    let error = started.unwrap_err().to_string();
-    assert!(error.contains("has a hole: entry 0 is missing"), "{error}");
+    let error = started.unwrap_err();
+    assert!(matches!(error, StartError::Log(LogError::Hole { expected: 0, .. })), "{error}");
     assert!(replicated.commands().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_panic_in_the_machine_stops_the_node_and_says_where() {
+async fn a_state_machine_panic_stops_the_node() {
     let directory = tempfile::tempdir().unwrap();
     let (node, _machine) = start_alone(config(directory.path())).await;
     node.bootstrap(members(&[1])).await.unwrap();
@@ -305,7 +306,7 @@ async fn a_failing_disk_stops_the_node_and_acknowledges_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn limits_are_refused_by_name() {
+async fn exceeded_limits_are_named_in_the_error() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let network = Arc::new(MemoryNetwork::default());
     let limited = |directory: &Path| RaftConfig {
@@ -360,10 +361,10 @@ impl Three {
         self.nodes.remove(&node).unwrap().0.shutdown().await;
     }
 
-    /// The one of `among` that leads.
+    /// Waits until one of the nodes in `among` is the leader, and returns it.
     async fn leader(&self, among: &[NodeId]) -> RaftNode {
-        // One on a slow disk may long take itself for the leader, and be as slow to learn better: all are asked, and the one that a
-        // quorum confirms is meant.
+        // A node with a slow disk can wrongly believe for a long time that it is the leader. Query all nodes and take
+        // the one that a quorum confirms.
         let confirmed = |node: &NodeId| {
             let node = self.nodes[node].0.clone();
             Box::pin(async move {
@@ -403,7 +404,7 @@ async fn three_nodes_elect_replicate_and_survive_a_follower() {
 
     three.stop_node(follower).await;
     write(&leader, 10..20).await;
-    // The largest command there may be: an entry of many records on every node.
+    // Replicate a command of the maximum size to every node.
     let large = vec![0x5a; 1 << 20];
     leader.propose(large.clone()).await.unwrap();
     three.start_node(follower).await;
@@ -445,18 +446,18 @@ async fn a_follower_behind_the_purged_log_resumes_a_broken_snapshot() {
     three.start_node(follower).await;
     write(&leader, written..written + 5).await;
     three.caught_up(follower, &commands(0..written + 5)).await;
-    until(&three.nodes[&follower].0, "has it", |status| status.snapshot.is_some()).await;
+    until(&three.nodes[&follower].0, "installs the snapshot", |status| status.snapshot.is_some()).await;
     let streams = three.network.streams();
     assert_eq!(streams.first(), Some(&10_000));
     assert!(streams.len() >= 2, "{streams:?}");
 
-    // And it starts again from what it was sent.
+    // The follower must also be able to restart from the received snapshot.
     three.stop_node(follower).await;
     three.start_node(follower).await;
     three.caught_up(follower, &commands(0..written + 5)).await;
 }
 
-/// Refuses the first snapshot, and notes what it was asked.
+/// A snapshot gate that rejects the first snapshot and records the arguments of every call.
 #[derive(Default)]
 struct Gate(Mutex<Vec<(NodeId, BTreeSet<NodeId>, usize)>>);
 
@@ -503,7 +504,7 @@ async fn a_snapshot_is_installed_when_the_gate_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_for_somebody_else_are_refused() {
+async fn misaddressed_and_malformed_requests_are_rejected() {
     use super::wire::{Envelope, Request};
 
     let directory = tempfile::tempdir().unwrap();
@@ -519,6 +520,6 @@ async fn bytes_for_somebody_else_are_refused() {
     for cut in 0..whole.len() {
         assert!(matches!(node.serve(2, &whole[..cut]).await, Err(ServeError::Malformed(_))));
     }
-    assert_eq!(node.status().borrow().term, 0, "nothing of that reached Raft");
+    assert_eq!(node.status().borrow().term, 0, "rejected requests must not reach openraft");
     assert!(node.serve(2, &whole).await.is_ok());
 }

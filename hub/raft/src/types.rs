@@ -1,4 +1,4 @@
-//! The types openraft is instantiated with.
+//! The type parameters and aliases for openraft.
 
 use std::sync::Arc;
 
@@ -6,29 +6,29 @@ use serde::{Deserialize, Serialize};
 
 use super::snapshot::SnapshotFile;
 
-/// A member's number, given once and never again, also not after a disk was wiped.
+/// The ID of a Raft member. An ID is never reused, even by the same hub after its disk was wiped.
 pub type NodeId = u64;
 
-/// A member of the group, as membership entries carry it.
+/// The name and address of a Raft member, as stored in membership entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// For people; nodes are told apart by their ids.
+    /// The display name. Nodes are identified by their ID, not by this name.
     pub name: String,
-    /// Where its peers reach it, `host:port` (7444/udp by default).
+    /// The address at which other hubs reach this member, as `host:port` (7444/udp by default).
     pub address: String,
 }
 
-/// The application data of one log entry: commands that were proposed at about the same time. One entry costs one sync
-/// on every node, so a group of writers shares it.
+/// The payload of one log entry: a batch of concurrently proposed commands. Each entry costs an fsync on every node, so
+/// batching shares that cost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Commands(pub(super) Vec<Arc<[u8]>>);
 
-/// The answers to the commands of one entry, in their order.
+/// The encoded results of the commands in one log entry, in the same order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Answers(pub(super) Vec<Vec<u8>>);
 
 openraft::declare_raft_types!(
-    /// Windlass' instance of openraft.
+    /// The openraft type configuration for Windlass.
     pub(super) Config:
         D = Commands,
         R = Answers,

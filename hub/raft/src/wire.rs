@@ -1,7 +1,7 @@
-//! Messages between peers as bytes.
+//! Binary encoding of Raft requests and responses.
 //!
-//! Every request starts with version, cluster, sender and receiver; what does not match is refused before it reaches
-//! openraft, which takes a message from a wrong group for a fact.
+//! Every request starts with the version, cluster ID, sender and receiver. A mismatch is rejected before the request
+//! reaches openraft, which would accept messages from a different Raft cluster.
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 
@@ -18,7 +18,7 @@ pub(super) struct Envelope {
     pub(super) to: NodeId,
 }
 
-/// A snapshot that a leader wants to send.
+/// The description of a snapshot that the leader wants to send to a follower.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) vote: Vote,
@@ -30,9 +30,9 @@ pub(super) struct Offer {
 pub(super) enum Request {
     Append(AppendEntriesRequest<Config>),
     Vote(VoteRequest<NodeId>),
-    /// Asks from which byte a snapshot is needed.
+    /// Announces a snapshot and requests the byte offset at which the transfer should start.
     Offer(Offer),
-    /// Header of a stream with the bytes of a snapshot from `from` on.
+    /// The header of a stream that carries a snapshot, starting at byte offset `from`.
     Stream {
         offer: Offer,
         from: u64,
@@ -48,7 +48,7 @@ pub(super) enum Response {
         from: u64,
     },
     Installed(Vote),
-    /// The peer is there, but cannot do it.
+    /// The peer received the request but could not handle it. Contains the reason.
     Failed(String),
 }
 
@@ -189,5 +189,5 @@ const VOTE: u8 = 2;
 const OFFER: u8 = 3;
 const STREAM: u8 = 4;
 const FAILED: u8 = 5;
-/// A blank entry: log id and kind.
+/// Size of the smallest encoded entry, which has only a log ID and a payload kind.
 const ENTRY_BYTES_MIN: usize = 25;

@@ -1,4 +1,4 @@
-//! The bytes of the log never change, and no bytes make the decoder panic.
+//! Tests that the log encoding is stable and that no input makes the decoder panic.
 
 use super::*;
 
@@ -59,7 +59,7 @@ fn votes_and_positions_have_their_golden_bytes() {
 }
 
 #[test]
-fn cut_or_changed_bytes_are_refused_and_never_panic() {
+fn truncated_or_corrupt_entries_never_cause_a_panic() {
     for (entry, _) in entries() {
         let bytes = encode_entry(&entry);
         for cut in 0..bytes.len() {
@@ -69,7 +69,7 @@ fn cut_or_changed_bytes_are_refused_and_never_panic() {
             for value in [0, 1, 0x7f, 0xff] {
                 let mut changed = bytes.clone();
                 changed[at] = value;
-                // Some changes mean something else; the checksum of the record catches those.
+                // Some changes decode to a different valid entry. The record checksum detects those.
                 drop(decode_entry(&changed));
             }
         }

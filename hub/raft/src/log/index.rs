@@ -1,8 +1,8 @@
-//! The log's table of contents in memory, and its newest entries.
+//! An in-memory index of the Raft log, with a cache of the newest entries.
 //!
-//! The table knows each entry's id and size, so that log state, compaction by bytes and the check for holes cost no
-//! read. Entries stay cached at least until they are on disk, and beyond that up to a few megabytes: what is applied
-//! and replicated is almost always what was just appended.
+//! The index has each entry's ID and size, so log state queries, size-based compaction and gap checks need no disk
+//! reads. Entries stay cached at least until they are on disk. A few more megabytes are cached because apply and
+//! replication almost always read recently appended entries.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,9 @@ pub(super) struct LogIndex {
     entries: BTreeMap<u64, Position>,
     cache: BTreeMap<u64, Entry>,
     cache_bytes: usize,
-    /// Newest entry on disk.
+    /// Index of the newest entry that has been synced to disk.
     flushed: u64,
-    /// Bytes of all entries ever seen by this process: the end of the newest position.
+    /// Running total of entry sizes in bytes, up to and including the newest entry.
     end: u64,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct LogIndex {
 struct Position {
     id: LogId,
     bytes: usize,
-    /// Running total behind this entry; differences between two positions are sizes of ranges.
+    /// Running total of entry sizes up to and including this entry. Subtracting two totals gives the size of a range.
     end: u64,
 }
 
@@ -41,17 +41,18 @@ impl LogIndex {
         self.purged.is_some_and(|purged| index <= purged.index)
     }
 
-    /// The newest entry, or the purge point of an empty log.
+    /// Returns the ID of the newest entry, or of the last purged entry if the log is empty.
     pub(super) fn last_id(&self) -> Option<LogId> {
         self.entries.last_key_value().map(|(_, position)| position.id).or(self.purged)
     }
 
-    /// Whether the entry `id` is part of this log, so that what follows it here follows it rightly.
+    /// Returns whether the log contains the entry `id`, which means that the later entries are a valid continuation of
+    /// it.
     pub(super) fn leads_to(&self, id: &LogId) -> bool {
         self.entries.get(&id.index).is_some_and(|position| position.id == *id)
     }
 
-    /// Takes up an entry that was read from disk: nothing may be missing before it.
+    /// Adds an entry that was read from disk. Fails if it does not directly follow the previous entry.
     pub(super) fn load(&mut self, id: LogId, bytes: usize) -> Result<(), LogError> {
         let expected = self.last_id().map_or(0, |last| last.index + 1);
         if id.index != expected {
@@ -62,10 +63,10 @@ impl LogIndex {
         Ok(())
     }
 
-    /// Takes up a new entry, not on disk yet.
+    /// Adds and caches a new entry that is not on disk yet.
     pub(super) fn append(&mut self, entry: Entry, bytes: usize) -> Result<(), LogError> {
         let id = entry.log_id;
-        // An empty log takes any first entry: its purge point may not be known yet.
+        // An empty log accepts any first index, because its purge point may not be known yet.
         if let Some((last, _)) = self.entries.last_key_value()
             && id.index != last + 1
         {
@@ -86,7 +87,7 @@ impl LogIndex {
         Ok(())
     }
 
-    /// Everything up to `index` is on disk.
+    /// Records that all entries up to `index` are on disk, and evicts old entries if the cache is too large.
     pub(super) fn flushed(&mut self, index: u64) {
         self.flushed = self.flushed.max(index);
         while self.cache_bytes > CACHE_BYTES {
@@ -99,7 +100,8 @@ impl LogIndex {
         }
     }
 
-    /// Entries of `[start, end)` with their cached content, stopping before `bytes_max` but never before the first.
+    /// Returns the indexes in `[start, end)`, each with its entry if that is cached. Stops before the total size
+    /// exceeds `bytes_max`, but always includes the first entry.
     pub(super) fn lookup(&self, start: u64, end: u64, bytes_max: usize) -> Vec<(u64, Option<Entry>)> {
         let mut found = Vec::new();
         let mut bytes = 0_usize;
@@ -116,7 +118,7 @@ impl LogIndex {
         found
     }
 
-    /// Forgets the entries from `index` on; returns their indexes, ascending.
+    /// Removes the entries from `index` onwards and returns their indexes in ascending order.
     pub(super) fn truncate(&mut self, index: u64) -> Vec<u64> {
         let removed = self.entries.split_off(&index);
         self.cache.split_off(&index);
@@ -126,7 +128,7 @@ impl LogIndex {
         removed.into_keys().collect()
     }
 
-    /// Forgets the entries up to `id`; returns their indexes, ascending.
+    /// Removes the entries up to and including `id` and returns their indexes in ascending order.
     pub(super) fn purge(&mut self, id: LogId) -> Vec<u64> {
         let next = id.index.saturating_add(1);
         let kept = self.entries.split_off(&next);
@@ -142,7 +144,7 @@ impl LogIndex {
             Some(index) => self.entries.range(..=index).next_back().map(|(_, position)| position.end),
             None => None,
         };
-        // Nothing at or below `index` is left: everything that is left lies behind it.
+        // If no entry at or below `index` remains, count from the first remaining entry.
         let before = before.or_else(|| {
             let (_, first) = self.entries.first_key_value()?;
             Some(first.end.saturating_sub(u64::try_from(first.bytes).unwrap_or(u64::MAX)))
@@ -155,5 +157,5 @@ impl LogIndex {
     }
 }
 
-/// Cached content beyond what still waits for its sync.
+/// Target size of the entry cache in bytes. Entries that are not yet on disk stay cached even above this size.
 const CACHE_BYTES: usize = 4 << 20;

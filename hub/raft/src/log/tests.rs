@@ -1,4 +1,4 @@
-//! What a log must look like to be started from.
+//! Tests for loading and validating the Raft log at startup.
 
 use openraft::{CommittedLeaderId, EntryPayload, storage::RaftLogStorageExt};
 use tempfile::TempDir;
@@ -22,7 +22,7 @@ fn entry(term: u64, index: u64) -> Entry {
     Entry { log_id: id(term, index), payload: EntryPayload::Blank }
 }
 
-/// A log of `(term, index)` written behind the back of the log store.
+/// Returns a store with the given `(term, index)` entries, written directly to bypass the checks of `LogStore`.
 fn written(entries: &[(u64, u64)], meta: &[(&'static [u8], LogId)]) -> (TempDir, Store) {
     let (directory, store) = store();
     let mut batch = Batch::new();
@@ -37,7 +37,7 @@ fn written(entries: &[(u64, u64)], meta: &[(&'static [u8], LogId)]) -> (TempDir,
 }
 
 #[test]
-fn a_hole_is_refused_and_named() {
+fn a_gap_in_the_log_is_rejected_with_its_position() {
     let (_directory, store) = written(&[(1, 0), (1, 1), (1, 3)], &[]);
     let error = LogStore::load(store).unwrap_err();
     assert!(matches!(error, LogError::Hole { expected: 2, found: 3 }), "{error}");
@@ -48,13 +48,13 @@ fn a_hole_is_refused_and_named() {
 }
 
 #[test]
-fn terms_that_go_back_are_refused() {
+fn decreasing_terms_are_rejected() {
     let (_directory, store) = written(&[(2, 0), (1, 1)], &[]);
     assert!(matches!(LogStore::load(store).unwrap_err(), LogError::Unordered { at: 1 }));
 }
 
 #[test]
-fn an_entry_that_means_nothing_is_refused() {
+fn an_undecodable_entry_is_rejected() {
     let (_directory, store) = written(&[(1, 0)], &[]);
     let mut batch = Batch::new();
     batch.put(LOG, &key(1), b"from the future".to_vec());
@@ -72,7 +72,7 @@ fn a_log_shorter_than_committed_is_refused_unless_a_snapshot_reaches_further() {
 }
 
 #[test]
-fn a_log_that_starts_behind_the_snapshot_is_refused() {
+fn a_gap_between_snapshot_and_log_is_rejected() {
     let (_directory, store) = written(&[(1, 6)], &[(PURGED, id(1, 5))]);
     let log = LogStore::load(store).unwrap();
     assert!(matches!(log.check_against(Some(&id(1, 4))).unwrap_err(), LogError::Hole { expected: 5, found: 6 }));
@@ -80,7 +80,7 @@ fn a_log_that_starts_behind_the_snapshot_is_refused() {
 }
 
 #[tokio::test]
-async fn what_a_crash_left_of_a_purge_is_removed() {
+async fn an_interrupted_purge_is_completed_on_load() {
     let (_directory, store) = written(&[(1, 1), (1, 2), (1, 3)], &[(PURGED, id(1, 2))]);
     let mut log = LogStore::load(store.clone()).unwrap();
     let state = log.get_log_state().await.unwrap();
@@ -108,7 +108,7 @@ async fn a_reopened_log_continues_and_counts_its_bytes() {
         entries.iter().map(|entry| entry.log_id).collect::<Vec<_>>(),
         [id(1, 4), id(1, 5), id(1, 6), id(1, 7), id(2, 8)]
     );
-    assert!(again.blocking_append([entry(2, 10)]).await.is_err(), "no hole is ever written");
+    assert!(again.blocking_append([entry(2, 10)]).await.is_err(), "an append that leaves a gap must fail");
 }
 
 #[tokio::test]
@@ -126,11 +126,11 @@ async fn a_message_is_bounded_in_bytes_but_never_empty() {
 }
 
 #[tokio::test]
-async fn a_log_that_a_snapshot_of_another_leader_replaces_is_given_up() {
+async fn a_log_that_conflicts_with_a_newer_snapshot_is_discarded() {
     let (_directory, store) = written(&[(1, 0), (1, 1), (1, 2), (1, 3), (1, 4)], &[(COMMITTED, id(1, 1))]);
     let mut log = LogStore::load(store.clone()).unwrap();
     log.reconcile(Some(&id(1, 3))).unwrap();
-    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(1, 4)), "this one leads to it");
+    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(1, 4)), "a log that contains the snapshot's last entry must be kept");
     log.reconcile(Some(&id(2, 3))).unwrap();
     for mut log in [log, LogStore::load(store).unwrap()] {
         let state = log.get_log_state().await.unwrap();

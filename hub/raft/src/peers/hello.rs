@@ -1,7 +1,7 @@
-//! Who is who: said by both sides of a connection before anything else, and checked by both (pure).
+//! The handshake in which two hubs identify themselves at the start of a connection. This module does no IO.
 //!
-//! Certificates prove the node; the hello adds what they cannot know: which cluster and which disk. A node whose disk was
-//! wiped must not come back under its old number: it would deny votes and entries that it has acknowledged.
+//! The certificate authenticates the node ID; the handshake adds the cluster ID and the store ID. A node whose disk was
+//! wiped must not rejoin under its old node ID, because it has forgotten votes and entries that it acknowledged.
 
 use serde::{Deserialize, Serialize};
 use windlass_store::{Identity, StoreId};
@@ -9,28 +9,28 @@ use windlass_store::{Identity, StoreId};
 use super::service::Expected;
 use crate::NodeId;
 
-/// Oldest and newest protocol between hubs that this build speaks.
+/// Oldest and newest version of the hub-to-hub protocol that this binary supports.
 const VERSIONS: (u16, u16) = (1, 1);
 
-/// Longest name of a build that is believed.
+/// Maximum length of the software name in a handshake. Longer names are truncated.
 const SOFTWARE_BYTES: usize = 64;
 
-/// What a side says of itself. Append-only.
+/// The handshake message with which a hub identifies itself. For wire compatibility, only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Hello {
     V1 { versions: (u16, u16), cluster: [u8; 16], node: NodeId, store: [u8; 16], software: String },
 }
 
-/// The listener's answer. Append-only.
+/// The listening hub's response to a handshake. For wire compatibility, only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// The same about the listener; the dialler checks it in turn.
+    /// The handshake is accepted. Contains the listening hub's identity, which the dialling hub checks in turn.
     Welcome(Hello),
-    /// With a sentence that says why.
+    /// The handshake is rejected, with the reason.
     Refused(String),
 }
 
-/// A peer that may stay.
+/// Information about a peer whose handshake was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Greeted {
     pub(super) software: String,
@@ -47,7 +47,8 @@ impl Hello {
         }
     }
 
-    /// Checks what the holder of the certificate of node `certified` says of itself. The sentence is for both sides.
+    /// Validates the handshake of a peer whose certificate was issued to node `certified`. The error message is logged
+    /// by both hubs, so it names nodes by ID.
     pub(super) fn check(
         &self,
         own: &Identity,
@@ -59,14 +60,15 @@ impl Hello {
         let software: String = software.chars().filter(|c| !c.is_control()).take(SOFTWARE_BYTES).collect();
         if *newest < VERSIONS.0 || *oldest > VERSIONS.1 {
             return Err(format!(
-                "node {node} ({software}) speaks versions {oldest} to {newest} of the protocol between hubs, node {} \
-                 ({own_software}) speaks {} to {}; upgrade the older one",
+                "node {node} ({software}) supports hub-to-hub protocol versions {oldest} to {newest}, but node {} \
+                 ({own_software}) supports {} to {}; upgrade the older hub",
                 own.node, VERSIONS.0, VERSIONS.1
             ));
         }
         if cluster != own.cluster.as_bytes() {
             return Err(format!(
-                "node {node} belongs to cluster {}, node {} to cluster {}; check the peer addresses",
+                "node {node} belongs to hub cluster {}, but node {} belongs to hub cluster {}; check the peer \
+                 addresses",
                 StoreId::from_bytes(*cluster),
                 own.node,
                 own.cluster
@@ -74,25 +76,25 @@ impl Hello {
         }
         if *node != certified {
             return Err(format!(
-                "the hub says it is node {node}, its certificate is that of node {certified}; its data directory or \
-                 its certificate belongs to another node"
+                "a hub identifies itself as node {node}, but its certificate was issued to node {certified}; its \
+                 data directory or its certificate belongs to another hub"
             ));
         }
         if *node == own.node {
             return Err(format!(
-                "another hub says it is node {node}, as this one does; a data directory was copied, or a peer address \
-                 leads back here: stop one of the two, or correct the address"
+                "two hubs identify themselves as node {node}: a data directory was copied, or a peer address \
+                 points to the hub itself; stop one of the two hubs or correct the address"
             ));
         }
         match expected {
             Expected::Known(known) if known.as_bytes() != store => Err(format!(
-                "node {node} answers with another store ({}, known is {known}): its disk was wiped or replaced; remove \
-                 it with `windlass hub remove {node}` and let it join again",
+                "node {node} has store ID {} instead of {known}, so its disk was wiped or replaced; remove it \
+                 with `windlass hub remove {node}` and join it again",
                 StoreId::from_bytes(*store)
             )),
             Expected::Impostor => Err(format!(
-                "the certificate of node {node} was not issued by node {node}: another hub, perhaps one that was removed, \
-                 poses as it"
+                "the certificate of node {node} was not signed with that node's issuing key: another hub, \
+                 possibly a removed one, is impersonating it"
             )),
             Expected::Removed => Err(removed(*node)),
             Expected::Known(_) | Expected::Unknown => Ok(Greeted { software }),
@@ -100,11 +102,11 @@ impl Hello {
     }
 }
 
-/// What a removed node is told.
+/// Returns the message that is sent to a node that has been removed from the hub cluster.
 pub(super) fn removed(node: NodeId) -> String {
     format!(
-        "node {node} was removed from this cluster; it comes back only with an empty data directory and a new token \
-         (`windlass hub token`)"
+        "node {node} was removed from this hub cluster; to rejoin, it needs an empty data directory and a new \
+         token from `windlass hub token`"
     )
 }
 
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mismatch_has_its_own_sentence() {
+    fn every_mismatch_has_a_distinct_message() {
         let known = Expected::Known(StoreId::from_bytes([2; 16]));
         let sound = Hello::new(&identity(1, 2, 2), "windlass-hub 1");
         let own = identity(1, 1, 1);
@@ -130,18 +132,18 @@ mod tests {
             assert_eq!(sound.check(&own, "x", 2, expected).unwrap().software, "windlass-hub 1");
         }
         let cases = [
-            (refusal(&Hello::new(&identity(9, 2, 2), "s"), 2, known), "belongs to cluster 0909"),
-            (refusal(&sound, 3, known), "its certificate is that of node 3"),
+            (refusal(&Hello::new(&identity(9, 2, 2), "s"), 2, known), "hub cluster 0909"),
+            (refusal(&sound, 3, known), "issued to node 3"),
             (refusal(&Hello::new(&identity(1, 1, 2), "s"), 1, known), "a data directory was copied"),
             (refusal(&Hello::new(&identity(1, 2, 7), "s"), 2, known), "`windlass hub remove 2`"),
-            (refusal(&sound, 2, Expected::Impostor), "poses as it"),
-            (refusal(&sound, 2, Expected::Removed), "was removed from this cluster"),
+            (refusal(&sound, 2, Expected::Impostor), "impersonating"),
+            (refusal(&sound, 2, Expected::Removed), "node 2 was removed"),
         ];
-        for (said, expected) in cases {
-            assert!(said.contains(expected), "{said}");
+        for (message, expected) in cases {
+            assert!(message.contains(expected), "{message}");
         }
         let Hello::V1 { cluster, node, store, software, .. } = sound;
         let newer = Hello::V1 { versions: (2, 3), cluster, node, store, software };
-        assert!(refusal(&newer, 2, known).contains("speaks versions 2 to 3"));
+        assert!(refusal(&newer, 2, known).contains("versions 2 to 3"));
     }
 }

@@ -1,4 +1,4 @@
-//! The first call of a hub that has no certificate yet.
+//! Sends the join request of a new hub, which has no certificate yet.
 
 use std::time::Duration;
 
@@ -12,36 +12,36 @@ use windlass_transport::{
 
 use super::limits::{self, JOIN_LIFETIME, JOIN_REQUEST_BYTES_MAX};
 
-/// Why a join request has no answer. The request may have been carried out: repeat it with the same key.
+/// An error from sending a join request. The request may still have taken effect, so retry with the same issuing key.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinCallError {
-    #[error("cannot dial other hubs")]
+    #[error("cannot open a socket to connect to other hubs")]
     Socket(#[from] EndpointError),
-    /// Nobody there, or not a hub below the pinned root.
-    #[error("cannot reach a hub to join")]
+    /// The address is unreachable, or the server's certificate does not chain to the pinned root.
+    #[error("cannot connect to the hub to join")]
     Dial(#[from] DialError),
-    /// The request breaks the limit.
-    #[error("the request to join has {size} bytes, the limit is {JOIN_REQUEST_BYTES_MAX}")]
+    /// The request exceeds the size limit.
+    #[error("the join request is {size} bytes, which exceeds the limit of {JOIN_REQUEST_BYTES_MAX}")]
     TooLarge { size: usize },
-    /// The hub said no, or not now.
-    #[error("the hub at {address} refused: {reason}")]
+    /// The hub rejected the request, permanently or temporarily.
+    #[error("the hub at {address} rejected the join request: {reason}")]
     Refused { address: String, reason: String },
     /// The connection or the stream broke.
-    #[error("the hub at {address} did not answer")]
+    #[error("the hub at {address} did not respond to the join request")]
     Stream {
         address: String,
         #[source]
         source: StreamError,
     },
-    #[error("the hub at {address} did not answer within {after:?}")]
+    #[error("the hub at {address} did not respond to the join request within {after:?}")]
     Timeout { address: String, after: Duration },
 }
 
-/// Sends one request to [`super::PeerService::stranger`] of the hub at `address` (`host:port`), which must show a
-/// certificate below the pinned root, and returns its answer. To be called inside a tokio runtime.
+/// Sends a join request to the hub at `address` (`host:port`) and returns its response. The hub's certificate must
+/// chain to the root identified by `pin`. Must be called inside a tokio runtime.
 ///
 /// # Errors
-/// [`JoinCallError`]; whether the request was carried out is then open.
+/// Returns [`JoinCallError`]. The request may or may not have taken effect.
 pub async fn join_call(address: &str, pin: RootPin, request: Bytes) -> Result<Bytes, JoinCallError> {
     if request.len() > JOIN_REQUEST_BYTES_MAX {
         return Err(JoinCallError::TooLarge { size: request.len() });
@@ -60,7 +60,7 @@ pub async fn join_call(address: &str, pin: RootPin, request: Bytes) -> Result<By
     let answer = match answer {
         Err(_) => Err(JoinCallError::Timeout { address, after: JOIN_LIFETIME }),
         Ok(Ok(Some(answer))) => Ok(answer.into()),
-        // The hub closes without an answer when it says no: its words come with the end.
+        // The hub rejects a request by closing the connection, with the reason in the close frame.
         Ok(Ok(None)) => Err(refused(address, timeout(limits::GOODBYE, connection.closed()).await.ok())),
         Ok(Err(StreamError::Connection(closed @ Closed::Peer { .. }))) => Err(refused(address, Some(closed))),
         Ok(Err(source)) => Err(JoinCallError::Stream { address, source }),
@@ -73,7 +73,7 @@ fn refused(address: String, closed: Option<Closed>) -> JoinCallError {
     let reason = match closed {
         Some(Closed::Peer { reason, .. }) => reason,
         Some(other) => other.to_string(),
-        None => "it gave no answer".to_owned(),
+        None => "the stream was closed without a response".to_owned(),
     };
     JoinCallError::Refused { address, reason }
 }

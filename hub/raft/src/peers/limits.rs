@@ -1,74 +1,78 @@
-//! Every bound of the peer transport, and why it has its value.
+//! Limits and timeouts of the transport between hubs, with the reasons for their values.
 
 use std::time::Duration;
 
 use windlass_transport::endpoint::{FrameLimits, ListenerLimits, RestartKey, Tuning, UnauthenticatedLimits};
 
-/// Raft calls to one peer at a time. Replication uses one, an election one; the rest is for calls that time out.
+/// Maximum concurrent Raft requests to one peer. Replication and an election need one each; the rest allows for
+/// requests that are about to time out.
 pub(super) const RAFT_CALLS_MAX: usize = 32;
-/// Service calls to one peer at a time: forwarded proposals and reads.
+/// Maximum concurrent service requests, such as forwarded proposals and reads, to one peer.
 pub(super) const SERVICE_CALLS_MAX: usize = 64;
-/// Bulk calls to one peer at a time.
+/// Maximum concurrent bulk requests (blob transfers) to one peer.
 pub const BULK_CALLS_MAX: usize = 8;
-/// Streamed answers of one peer at a time: followed logs and other questions to the agents of that hub.
+/// Maximum concurrent streamed responses from one peer, such as Pod logs from agents that are connected to that hub.
 pub(super) const STREAMED_CALLS_MAX: usize = 32;
-/// Snapshots on their way to one peer: one, and one that is being given up.
+/// Maximum concurrent snapshot transfers to one peer: the current one and one that is being aborted.
 pub(super) const SNAPSHOT_STREAMS_MAX: usize = 2;
-/// Largest request or answer: 1 MiB of entries plus one entry of 1 MiB, with room for envelopes.
+/// Maximum size of a request or response. It fits 1 MiB of log entries, one more entry of 1 MiB, and headers.
 pub(super) const PEER_FRAME_BYTES_MAX: usize = 4 << 20;
-/// Largest request of a hub that joins.
+/// Maximum size of a join request.
 pub(super) const JOIN_REQUEST_BYTES_MAX: usize = 16 << 10;
-/// Largest answer to it: certificates, and the addresses of the members.
+/// Maximum size of a join response, which contains certificates.
 pub(super) const JOIN_ANSWER_BYTES_MAX: usize = 64 << 10;
-/// A hub that joins has an answer after this time, or none: a join goes through Raft, perhaps across an election.
+/// Total timeout for a join request. A join goes through Raft and may have to wait for an election.
 pub(super) const JOIN_LIFETIME: Duration = Duration::from_secs(15);
 
 pub(super) const THREADS: usize = 2;
-/// One attempt to connect to one address, with the hello: three round trips between continents.
+/// Timeout for connecting to one address, including the handshake. It allows three intercontinental round trips.
 pub(super) const DIAL: Duration = Duration::from_secs(2);
-/// After a failed attempt, calls fail at once for so long; the next one dials again.
+/// Time after a failed connection attempt during which requests fail immediately. The first request after that
+/// reconnects.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// How often it is looked whether a connected peer was removed.
+/// Interval between checks whether a connected peer has been removed from the hub cluster.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Looks that find a peer removed before it is cut off: one more, so that a leader that is removed can still commit that.
+/// Number of consecutive checks that must find a peer removed before it is disconnected. The second check gives a
+/// removed leader time to commit its own removal.
 pub(super) const LOOKS: u32 = 2;
-/// A peer says who it is within this time.
+/// Timeout for receiving a peer's handshake.
 pub(super) const HELLO: Duration = Duration::from_secs(2);
-/// A request that has begun is complete after this time.
+/// Timeout for sending or receiving one complete request.
 pub(super) const REQUEST: Duration = Duration::from_secs(30);
-/// A service answers within this time, or the caller is told that it did not.
+/// Timeout for the local service to handle a peer's request. The peer receives an error after that.
 pub(super) const ANSWER: Duration = Duration::from_secs(60);
-/// While a snapshot is received and installed, the sender hears this often that it is still under way.
+/// Interval between the keep-alive messages that a receiver sends while it receives and installs a snapshot.
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(5);
-/// A sender that heard nothing for so long gives up on the snapshot.
+/// Time without a message from the receiver after which the sender aborts a snapshot transfer.
 pub(super) const PROGRESS: Duration = Duration::from_secs(60);
-/// A stranger's request is complete after this time.
+/// Timeout for receiving a join request on an unauthenticated connection.
 pub(super) const JOIN_REQUEST: Duration = Duration::from_secs(5);
-/// Its answer is made within this time; the rest of [`JOIN_LIFETIME`] is for sending it.
+/// Timeout for handling a join request. The rest of [`JOIN_LIFETIME`] is left for sending the response.
 pub(super) const JOIN_ANSWER: Duration = Duration::from_secs(8);
-/// Last words are delivered within this time.
+/// Timeout for delivering the final message before a connection is closed.
 pub(super) const GOODBYE: Duration = Duration::from_secs(1);
-/// Bytes of a sentence in a close frame, which must fit into one packet.
+/// Maximum size of the reason in a QUIC close frame, which must fit into one packet.
 pub(super) const REASON_BYTES: usize = 900;
 
-/// Bytes on one stream ahead of its reader.
+/// Flow control window of one QUIC stream in bytes.
 const STREAM_WINDOW: u32 = 2 << 20;
-/// Streams of all classes together, the hello, and those whose end was not yet noticed.
+/// Maximum open streams per connection. It covers all request classes, the handshake, and finished streams that have
+/// not been released yet.
 const STREAMS: u32 = 160;
 
-/// Behaviour of connections between hubs.
+/// Returns the QUIC settings for connections between hubs.
 pub(super) fn tuning() -> Tuning {
     Tuning {
-        // A dead peer is noticed after 3 s, and every call to it fails at its own deadline long before.
+        // A dead peer is detected after 3 s. Raft requests to it reach their own timeouts much earlier.
         keep_alive: Duration::from_secs(1),
         idle_timeout: Duration::from_secs(3),
-        // A lost first packet must not cost an election: sent again after 0.3 s.
+        // A lost first packet is resent after 0.3 s, which is soon enough not to delay an election.
         initial_rtt: Duration::from_millis(100),
         bidirectional_streams: STREAMS,
         unidirectional_streams: 0,
         stream_window: STREAM_WINDOW,
-        // Both above what all streams may hold together: no class can ever use up another's room. These are bounds of
-        // a sick connection; a sound one holds next to nothing.
+        // Both windows cover all streams together, so one request class cannot starve another. Only a stalled
+        // connection fills them; a healthy one buffers very little.
         connection_window: STREAMS * STREAM_WINDOW,
         send_window: STREAMS * STREAM_WINDOW,
         frames: FrameLimits {
@@ -85,13 +89,13 @@ pub(super) fn listener(restart_key: RestartKey) -> ListenerLimits {
     ListenerLimits {
         tuning: tuning(),
         unauthenticated: UnauthenticatedLimits {
-            // Header and stream bytes on top of the payload.
+            // The largest join request plus framing overhead.
             bytes: 17 << 10,
             answer: JOIN_ANSWER_BYTES_MAX,
             lifetime: JOIN_LIFETIME,
             connections: 32,
         },
-        // Five hubs, their reconnects, and strangers.
+        // Enough for five hubs, their reconnects, and unauthenticated connections.
         connections: 128,
         handshakes: 32,
         handshakes_per_second: 200,

@@ -1,12 +1,12 @@
-//! The way to one peer: a cached connection, dialled when a call needs it, and bounded calls over it.
+//! The outbound connection to one peer. It is opened on demand and limits the number of concurrent requests.
 //!
 //! ```text
 //! Idle --call--> Dialling --hello--> Up --closed--> Idle
 //!                   '---failed--> Down --call after 100 ms--> Dialling
 //! ```
 //!
-//! While a peer is down, calls fail at once with the reason of the last attempt; nothing here backs off for longer,
-//! since an election must not wait for it.
+//! While a peer is down, requests fail immediately with the last connection error. The backoff never grows, because a
+//! longer one would delay elections.
 
 mod dial;
 
@@ -35,24 +35,24 @@ use super::{
 };
 use crate::{LinkError, NodeId};
 
-/// What is known of one peer.
+/// The status of the outbound connection to one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
     pub node: NodeId,
-    /// Whether there is a connection to it.
+    /// Whether the connection is open.
     pub connected: bool,
-    /// Its round trip, when connected.
+    /// Round-trip time to the peer, if connected.
     pub rtt: Option<Duration>,
-    /// Its build, when connected.
+    /// The peer's software name and version, if connected.
     pub software: Option<String>,
-    /// Why it was not reached at the last attempt.
+    /// The error of the last connection attempt, if it failed.
     pub problem: Option<String>,
 }
 
-/// One peer. Lives as long as the transport.
+/// The connection state, addresses and concurrency limits for one peer. It lives as long as the transport.
 pub(super) struct Slot {
     node: NodeId,
-    /// Also the lock of the state machine above.
+    /// The connection state. The watch channel also serves as the lock for state transitions.
     link: watch::Sender<Link>,
     addresses: Mutex<Addresses>,
     raft: Semaphore,
@@ -72,11 +72,12 @@ enum Link {
 
 #[derive(Debug, Default)]
 struct Addresses {
-    /// From the membership entry, as Raft knows it.
+    /// The peer's address in the Raft membership.
     member: Option<String>,
-    /// Where it answered last.
+    /// The address of the last successful connection.
     good: Option<String>,
-    /// Where it called from: hubs dial from the socket that they listen on.
+    /// The source address of the peer's last inbound connection. It can be dialled because hubs connect from their
+    /// listening socket.
     seen: Option<String>,
     attempts: u64,
 }
@@ -95,7 +96,7 @@ impl Slot {
         }
     }
 
-    /// Notes where the peer is; a new address ends the connection to the old one.
+    /// Records the peer's address from the Raft membership. If it changed, closes the connection to the old address.
     pub(super) fn move_to(&self, address: &str) {
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
         let moved = addresses.member.as_deref().is_some_and(|known| known != address);
@@ -108,12 +109,12 @@ impl Slot {
         }
     }
 
-    /// Notes where the peer called from, for a hub that has not heard of it otherwise.
+    /// Records the source address of an inbound connection, as a fallback when no other address of the peer works.
     pub(super) fn seen_at(&self, address: SocketAddr) {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner).seen = Some(address.to_string());
     }
 
-    /// Ends the connection; the next call dials.
+    /// Closes the connection. The next request opens a new one.
     pub(super) fn redial(&self, reason: &str) {
         self.link.send_modify(|link| {
             if let Link::Up { connection, .. } = std::mem::replace(link, Link::Idle) {
@@ -122,7 +123,7 @@ impl Slot {
         });
     }
 
-    /// Lets go of the connection for good.
+    /// Drops the connection because the transport is shutting down.
     pub(super) fn shut_down(&self) {
         let error = LinkError::Unreachable(SHUT_DOWN.to_owned());
         self.link.send_replace(Link::Down { since: Instant::now(), error });
@@ -141,7 +142,7 @@ impl Slot {
         PeerStatus { node: self.node, connected: rtt.is_some(), rtt, software, problem }
     }
 
-    /// One request, one answer, within `limit`.
+    /// Sends one request to the peer and waits up to `limit` for the response.
     pub(super) async fn call(
         self: &Arc<Self>,
         shared: &Arc<Shared>,
@@ -161,10 +162,11 @@ impl Slot {
         };
         timeout_at(deadline, exchange)
             .await
-            .unwrap_or_else(|_| Err(LinkError::Failed(format!("node {} did not answer within {limit:?}", self.node))))
+            .unwrap_or_else(|_| Err(LinkError::Failed(format!("node {} did not respond within {limit:?}", self.node))))
     }
 
-    /// One header with content, and the answer. Ends when it makes no progress.
+    /// Sends a snapshot header and its content, and waits for the response. Times out if the transfer makes no
+    /// progress.
     pub(super) async fn stream(
         self: &Arc<Self>,
         shared: &Arc<Shared>,
@@ -181,18 +183,18 @@ impl Slot {
             stream.set_priority(Class::Snapshot.priority());
             stream.send(&Class::Snapshot.request(header)).await?;
             stream.send_content(content).await?;
-            // Delivered or not: it is whole, and no longer to be reset.
+            // All content has been written, so the stream must no longer be reset on drop.
             send.0 = None;
             Ok(())
         };
-        // Both at once: a peer that does not want the rest says so early.
+        // Receive while sending: the peer may respond before it has read all content.
         let answering = async {
             loop {
                 match timeout(limits::PROGRESS, receive.recv::<Answer>()).await {
                     Ok(Ok(Some(Answer::Working))) => {}
                     Ok(frame) => return of_answer(frame),
                     Err(_) => {
-                        let reason = format!("node {} makes no progress with the snapshot", self.node);
+                        let reason = format!("the snapshot transfer to node {} has stalled", self.node);
                         return Err(LinkError::Failed(reason));
                     }
                 }
@@ -202,14 +204,14 @@ impl Slot {
         tokio::select! {
             answered = &mut answering => answered,
             sent = &mut sending => match sent {
-                // Stopped: the answer says why.
+                // If the peer stopped the stream, its response contains the reason.
                 Ok(()) | Err(StreamError::Stopped { .. }) => answering.await,
                 Err(error) => Err(failed(error)),
             },
         }
     }
 
-    /// One request whose answer comes in parts. `limit` is for the way to the peer.
+    /// Sends one request and returns its streamed response. `limit` applies to connecting and sending only.
     pub(super) async fn open(
         self: &Arc<Self>,
         shared: &Arc<Shared>,
@@ -219,7 +221,7 @@ impl Slot {
         let deadline = Instant::now() + limit;
         let Ok(place) = Arc::clone(&self.streamed).try_acquire_owned() else {
             let (node, most) = (self.node, STREAMED_CALLS_MAX);
-            let reason = format!("{most} streamed answers of node {node} are under way (limit peers.streamed_calls)");
+            let reason = format!("{most} streamed responses from node {node} are already in progress (limit peers.streamed_calls)");
             return Err(LinkError::Failed(reason));
         };
         let connection = self.connection(shared, deadline).await?;
@@ -231,7 +233,7 @@ impl Slot {
         };
         timeout_at(deadline, opening)
             .await
-            .unwrap_or_else(|_| Err(LinkError::Failed(format!("node {} took no request within {limit:?}", self.node))))
+            .unwrap_or_else(|_| Err(LinkError::Failed(format!("cannot send a request to node {} within {limit:?}", self.node))))
     }
 
     async fn place(&self, class: Class, deadline: Instant) -> Result<SemaphorePermit<'_>, LinkError> {
@@ -244,25 +246,25 @@ impl Slot {
         };
         match timeout_at(deadline, places.acquire()).await {
             Ok(Ok(place)) => Ok(place),
-            _ => Err(LinkError::Failed(format!("{most} calls to node {} are under way (limit {limit})", self.node))),
+            _ => Err(LinkError::Failed(format!("{most} requests to node {} are already in progress (limit {limit})", self.node))),
         }
     }
 }
 
-/// A streamed answer of a peer. Dropping it tells the peer to stop.
+/// A streamed response from a peer. Dropping it cancels the request.
 #[derive(Debug)]
 pub struct PeerStream {
     receive: FrameReceiver,
-    /// Open as long as the answer is wanted.
+    /// The sending half of the stream. It is kept open because closing it cancels the request.
     _send: FrameSender,
     _place: OwnedSemaphorePermit,
 }
 
 impl PeerStream {
-    /// The next part; `None` after the last. Cancel-safe.
+    /// Returns the next part of the response, or `None` after the last part. Cancel-safe.
     ///
     /// # Errors
-    /// [`LinkError`] when the peer refuses, or the stream broke off.
+    /// Returns [`LinkError`] if the peer rejects the request or the stream breaks.
     pub async fn next(&mut self) -> Result<Option<Bytes>, LinkError> {
         loop {
             match self.receive.recv::<Answer>().await {
@@ -274,9 +276,10 @@ impl PeerStream {
     }
 }
 
-const SHUT_DOWN: &str = "this hub shuts down";
+const SHUT_DOWN: &str = "this hub is shutting down";
 
-/// A stream that is reset unless it was finished: cut content must not look whole.
+/// A guard that resets a stream if it is dropped before it is finished, so that the receiver cannot mistake truncated
+/// content for complete content.
 struct Unfinished(Option<FrameSender>);
 
 impl Drop for Unfinished {
@@ -301,7 +304,7 @@ fn of_answer(frame: Result<Option<Answer>, StreamError>) -> Result<Bytes, LinkEr
         Ok(Some(Answer::Done(bytes))) => Ok(bytes.into()),
         Ok(Some(Answer::Refused(reason))) => Err(LinkError::Refused(reason)),
         Ok(Some(Answer::Working | Answer::Part(_)) | None) => {
-            Err(LinkError::Failed("the peer ended the stream without an answer".into()))
+            Err(LinkError::Failed("the peer closed the stream without a response".into()))
         }
         Err(error) => Err(failed(error)),
     }
@@ -310,14 +313,14 @@ fn of_answer(frame: Result<Option<Answer>, StreamError>) -> Result<Bytes, LinkEr
 fn failed(error: StreamError) -> LinkError {
     match &error {
         StreamError::Codec(CodecError::TooLong { length, limit }) => LinkError::Refused(format!(
-            "{length} bytes are too many for a peer, the limit peers.frame_bytes is {limit}"
+            "a message of {length} bytes is too large to send between hubs: the limit peers.frame_bytes is {limit}"
         )),
         StreamError::Codec(_) => LinkError::Refused(chain(&error)),
         _ => LinkError::Failed(chain(&error)),
     }
 }
 
-/// An error with its causes, in one line.
+/// Formats an error and its chain of sources on one line.
 pub(super) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

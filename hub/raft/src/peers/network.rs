@@ -1,4 +1,4 @@
-//! The peer transport as Raft sees it.
+//! Implements Raft's [`PeerNetwork`] on top of the QUIC transport between hubs.
 
 use std::{sync::Arc, time::Duration};
 

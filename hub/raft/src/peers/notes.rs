@@ -1,4 +1,4 @@
-//! What is wrong with peers, told once per change and not at every attempt.
+//! Logs peer connection problems once per change instead of on every attempt.
 
 use std::{
     collections::BTreeMap,
@@ -10,14 +10,14 @@ use crate::NodeId;
 /// Which side opened the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Way {
-    /// We dialled.
+    /// This hub opened the connection.
     Out,
-    /// The peer dialled.
+    /// The peer opened the connection.
     In,
 }
 
-/// Peers with a trouble that was told. Numbers come out of verified certificates, so they are few; the bound is for a
-/// trust domain gone mad.
+/// Maximum number of logged problems that are remembered. Node IDs come from verified certificates, so only a
+/// compromised issuer could reach this limit.
 const TOLD_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    /// Something is wrong with a peer.
+    /// Logs a connection problem with a peer, unless it is the same as the last one logged.
     pub(super) fn trouble(&self, way: Way, node: NodeId, reason: &str) {
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         if told.get(&(way, node)).is_some_and(|before| before == reason) {
@@ -38,17 +38,17 @@ impl Notes {
         told.insert((way, node), reason.to_owned());
         drop(told);
         match way {
-            Way::Out => tracing::warn!(peer = node, reason, "peer cannot be reached"),
-            Way::In => tracing::warn!(peer = node, reason, "peer was turned away"),
+            Way::Out => tracing::warn!(peer = node, reason, "cannot connect to another hub"),
+            Way::In => tracing::warn!(peer = node, reason, "rejected a connection from another hub"),
         }
     }
 
-    /// The peer works again: the next trouble is told, even if it is the same.
+    /// Clears the remembered problem after a successful connection, so that it is logged again if it recurs.
     pub(super) fn fine(&self, way: Way, node: NodeId) {
         self.told.lock().unwrap_or_else(PoisonError::into_inner).remove(&(way, node));
     }
 
-    /// What was told last.
+    /// Returns the last problem that was logged for a peer.
     #[cfg(test)]
     pub(super) fn told(&self, way: Way, node: NodeId) -> Option<String> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner).get(&(way, node)).cloned()

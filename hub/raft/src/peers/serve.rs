@@ -1,4 +1,4 @@
-//! The answering side: who comes in, and what is done with each stream.
+//! Accepts connections from other hubs and dispatches their requests.
 
 use std::sync::{
     Arc,
@@ -28,13 +28,13 @@ use super::{
 };
 use crate::NodeId;
 
-/// A peer was refused at the hello; the reason is a sentence.
+/// The QUIC close code for a peer that is rejected because of its identity. The close reason explains why.
 pub(super) const REFUSED: CloseCode = CloseCode(CloseCode::FIRST_FREE);
 
-/// A hub that has not finished starting.
+/// The error for requests that arrive before this hub has finished starting.
 const STARTING: &str = "this hub is starting; try again";
 
-/// Accepts until the listener closes.
+/// Accepts connections until the listener closes.
 pub(super) async fn accept(shared: Arc<Shared>, mut listener: Listener) {
     let numbers = AtomicU64::new(0);
     while let Some(connection) = listener.accept().await {
@@ -60,30 +60,31 @@ async fn admit(shared: Arc<Shared>, connection: Connection, number: u64) {
                     let end = serve(&shared, &connection, node, issuer).await;
                     shared.accepted().remove(&(node, number));
                     match end {
-                        // The dialler checks us after we have checked it.
+                        // The dialling hub checks this hub's handshake second, and rejects it by closing the
+                        // connection.
                         Closed::Peer { code: REFUSED, reason } => shared.notes.trouble(Way::In, node, &reason),
-                        end => tracing::debug!(peer = node, reason = %end, "connection of peer ended"),
+                        end => tracing::debug!(peer = node, reason = %end, "inbound peer connection closed"),
                     }
                 }
-                Err(_) => connection.close(CloseCode::IDENTITY, "the certificate names no node number"),
+                Err(_) => connection.close(CloseCode::IDENTITY, "the hub certificate does not contain a valid node ID"),
             },
             Subject::Cluster { name, .. } => {
-                tracing::debug!(cluster = name, "an agent dialled the port of hubs");
+                tracing::debug!(cluster = name, "an agent connected to the hub-to-hub port");
                 connection.close(CloseCode::IDENTITY, "this port is for hubs; agents use the agents' port (7443/udp)");
             }
         },
     }
 }
 
-/// Lets the peer say who it is, and answers in kind. The error is a sentence that the peer was told, too.
+/// Receives and validates a peer's handshake, and responds with this hub's identity or the reason for the rejection.
 async fn greet(shared: &Shared, connection: &Connection, node: NodeId, issuer: Digest) -> Result<(), String> {
-    let unclear = |error: StreamError| format!("node {node} did not say who it is: {}", super::link::chain(&error));
+    let unclear = |error: StreamError| format!("the handshake with node {node} failed: {}", super::link::chain(&error));
     let (mut send, mut receive) = timeout(limits::HELLO, connection.accept_bi())
         .await
-        .map_err(|_| format!("node {node} did not say who it is in time"))?
+        .map_err(|_| format!("timed out waiting for the handshake of node {node}"))?
         .map_err(unclear)?;
     let theirs = receive.recv_within::<Hello>(limits::HELLO).await.map_err(unclear)?;
-    let theirs = theirs.ok_or_else(|| format!("node {node} ended the stream instead of saying who it is"))?;
+    let theirs = theirs.ok_or_else(|| format!("node {node} closed the stream without sending a handshake"))?;
     let expected = (shared.expectations)(node, issuer);
     match theirs.check(&shared.identity, &shared.software, node, expected) {
         Ok(greeted) => {
@@ -97,15 +98,15 @@ async fn greet(shared: &Shared, connection: &Connection, node: NodeId, issuer: D
         Err(reason) => {
             send.send(&Reply::Refused(reason.clone())).await.map_err(unclear)?;
             send.finish().await.map_err(unclear)?;
-            // Closing earlier would lose the sentence.
+            // Wait for delivery: closing the connection now would discard the rejection message.
             let _ = timeout(limits::GOODBYE, send.delivered()).await;
             Err(reason)
         }
     }
 }
 
-/// Serves streams until the connection ends, or the peer is no member any more; what is under way then is given up. QUIC
-/// bounds the number of streams.
+/// Handles a peer's requests until the connection closes or the peer is removed from the hub cluster. Requests that are
+/// still running then are cancelled. QUIC limits the number of concurrent requests.
 async fn serve(shared: &Arc<Shared>, connection: &Connection, node: NodeId, issuer: Digest) -> Closed {
     let (mut streams, mut removed) = (JoinSet::new(), 0);
     let mut look = interval(shared.look_every);
@@ -152,15 +153,16 @@ async fn stream(shared: Arc<Shared>, node: NodeId, mut send: FrameSender, mut re
         };
         send.set_priority(class.priority());
         let answer = timeout(limits::ANSWER, service.call(node, kind, bytes.into())).await;
-        let answer = answer.unwrap_or_else(|_| Err("this hub did not find an answer in time".to_owned()));
+        let answer = answer.unwrap_or_else(|_| Err("the hub timed out while handling the request".to_owned()));
         reply(&mut send, answer).await
     };
     if let Err(error) = served.await {
-        tracing::debug!(peer = node, error = super::link::chain(&error), "stream of peer ended");
+        tracing::debug!(peer = node, error = super::link::chain(&error), "failed to serve a request from another hub");
     }
 }
 
-/// Receives a snapshot, and says from time to time that it is still at it: verifying and installing take long.
+/// Passes a snapshot stream to the service. Sends keep-alive messages meanwhile, because verifying and installing a
+/// snapshot can take long.
 async fn snapshot(
     service: &dyn PeerService,
     node: NodeId,
@@ -182,7 +184,7 @@ async fn snapshot(
     reply(send, answer).await
 }
 
-/// Sends the parts of an answer until it ends, or until the peer ends its half of the stream.
+/// Sends a streamed response until it ends or the peer cancels by closing its half of the stream.
 async fn parts(
     service: &dyn PeerService,
     request: Bytes,
@@ -193,7 +195,7 @@ async fn parts(
         let mut parts = match timeout(limits::ANSWER, service.stream(request)).await {
             Ok(Ok(parts)) => parts,
             Ok(Err(reason)) => return reply(send, Err(reason)).await,
-            Err(_) => return reply(send, Err("this hub did not find an answer in time".to_owned())).await,
+            Err(_) => return reply(send, Err("the hub timed out while handling the request".to_owned())).await,
         };
         while let Some(part) = parts.next().await {
             send.send(&AnswerRef::Part(&part)).await?;
@@ -202,7 +204,7 @@ async fn parts(
     };
     tokio::select! {
         answered = answering => answered,
-        // The peer sends nothing more: whatever comes is its end.
+        // The peer sends nothing after its request, so any event here means cancellation.
         _ = receive.recv_payload() => Ok(()),
     }
 }
@@ -210,7 +212,7 @@ async fn parts(
 async fn reply(send: &mut FrameSender, answer: Result<Bytes, String>) -> Result<(), StreamError> {
     match &answer {
         Ok(bytes) => match send.send(&AnswerRef::Done(bytes)).await {
-            // Nothing was sent: the stream can still say why.
+            // Encoding failed before anything was sent, so the stream can still carry the error.
             Err(StreamError::Codec(error)) => send.send(&AnswerRef::Refused(&error.to_string())).await?,
             sent => sent?,
         },
@@ -219,19 +221,19 @@ async fn reply(send: &mut FrameSender, answer: Result<Bytes, String>) -> Result<
     send.finish().await
 }
 
-/// One request of somebody without a certificate.
+/// Handles the single join request that an unauthenticated connection may send.
 async fn stranger(shared: &Shared, connection: &Connection) {
     let remote = connection.remote_address();
     let exchange = async {
         let (mut send, mut receive) = connection.accept_bi().await?;
         let request = timeout(limits::JOIN_REQUEST, receive.recv_payload()).await;
         let Ok(request) = request else {
-            connection.close(CloseCode::DEADLINE, "the request to join took too long");
+            connection.close(CloseCode::DEADLINE, "timed out receiving the join request");
             return Ok(());
         };
         let Some(request) = request? else { return Ok(()) };
         if request.len() > limits::JOIN_REQUEST_BYTES_MAX {
-            connection.close(CloseCode::LIMIT, "the request to join is too long");
+            connection.close(CloseCode::LIMIT, "the join request is too large");
             return Ok(());
         }
         let Some(service) = shared.current_service() else {
@@ -239,7 +241,7 @@ async fn stranger(shared: &Shared, connection: &Connection) {
             return Ok(());
         };
         let Ok(answer) = timeout(limits::JOIN_ANSWER, service.stranger(remote, request.into())).await else {
-            connection.close(CloseCode::BUSY, "the cluster did not answer in time; try again");
+            connection.close(CloseCode::BUSY, "the hub cluster did not process the join request in time; try again");
             return Ok(());
         };
         send.send_payload(&answer).await?;
@@ -248,11 +250,11 @@ async fn stranger(shared: &Shared, connection: &Connection) {
     };
     match exchange.await {
         Ok::<(), StreamError>(()) => connection.close(CloseCode::DONE, "done"),
-        Err(error) => tracing::debug!(%remote, error = super::link::chain(&error), "request to join ended"),
+        Err(error) => tracing::debug!(%remote, error = super::link::chain(&error), "failed to serve a join request"),
     }
 }
 
-/// The start of a sentence that must fit into a close frame.
+/// Truncates `reason` so that it fits into a QUIC close frame.
 pub(super) fn shortened(reason: &str) -> &str {
     let mut end = reason.len().min(limits::REASON_BYTES);
     while !reason.is_char_boundary(end) {

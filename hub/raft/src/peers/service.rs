@@ -1,4 +1,4 @@
-//! What answers peers, and what is expected of them.
+//! The callbacks through which the transport handles peer requests and checks peer membership.
 
 use std::net::SocketAddr;
 
@@ -9,34 +9,34 @@ use windlass_store::StoreId;
 
 use crate::NodeId;
 
-/// What a call is about.
+/// The class of a request from another hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CallKind {
-    /// For [`crate::RaftNode::serve`].
+    /// A Raft message, to be passed to [`crate::RaftNode::serve`].
     Raft,
-    /// A small request of another part of the hub.
+    /// A small request that is not part of Raft, such as a forwarded proposal.
     Service,
-    /// A large one, sent behind everything else.
+    /// A large, low-priority request, such as a blob transfer.
     Bulk,
 }
 
-/// What the replicated state says of a node.
+/// The membership status of a peer according to the replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
-    /// A member with this store.
+    /// The node is a member and must present this store ID.
     Known(StoreId),
-    /// Not (yet) known here: its certificate suffices.
+    /// The node is not in this hub's state yet. A valid certificate is enough to accept it.
     Unknown,
-    /// Its certificate was issued by another hub.
+    /// The node's certificate was signed by a different hub's issuing key.
     Impostor,
-    /// It was removed, and never comes back under this number.
+    /// The node was removed from the hub cluster and can never rejoin with this node ID.
     Removed,
 }
 
-/// Answers peers. Called from many tasks at once, on the threads of the peer transport.
+/// The handler for requests from other hubs. It is called concurrently on the peer transport's threads.
 pub trait PeerService: Send + Sync + 'static {
-    /// Answers a request of the authenticated peer `from`. An error is a sentence for the caller, which gets it as
-    /// [`crate::LinkError::Refused`]. Dropped when the peer disconnects.
+    /// Handles a request from the authenticated peer `from`. The caller receives an error message as
+    /// [`crate::LinkError::Refused`]. The future is dropped if the peer disconnects.
     fn call(&self, from: NodeId, kind: CallKind, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
 
     /// Receives a snapshot: see [`crate::RaftNode::serve_snapshot`].
@@ -47,12 +47,12 @@ pub trait PeerService: Send + Sync + 'static {
         content: &'a mut (dyn AsyncRead + Send + Unpin),
     ) -> BoxFuture<'a, Result<Bytes, String>>;
 
-    /// Answers a request by parts, each at most a frame. Read as fast as the peer takes them;
-    /// dropped when it does not want more.
+    /// Handles a request with a streamed response. Each part must fit into one frame. The stream is polled as fast as
+    /// the peer reads and is dropped when the peer cancels.
     fn stream(&self, _request: Bytes) -> BoxFuture<'_, Result<BoxStream<'static, Bytes>, String>> {
-        Box::pin(async { Err("this hub gives no streamed answers".to_owned()) })
+        Box::pin(async { Err("this hub does not support streamed responses".to_owned()) })
     }
 
-    /// Answers somebody who has no certificate: a hub that wants to join. Trust nothing in the request.
+    /// Handles a join request from a client without a certificate. The request is untrusted input.
     fn stranger(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'_, Bytes>;
 }

@@ -1,4 +1,4 @@
-//! Hubs over loopback QUIC: a Raft group, calls and their bounds, and everybody who is turned away.
+//! Tests of the peer transport over loopback QUIC: Raft replication, request limits, joins and rejected peers.
 
 mod calls;
 pub(crate) mod fixture;

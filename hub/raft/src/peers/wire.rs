@@ -1,21 +1,22 @@
-//! What goes over a stream between hubs: one request, then one answer (append-only enums).
+//! Wire format of a stream between hubs: one request followed by its response. For compatibility, only append variants
+//! to these enums.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::codec::as_bytes;
 
-/// Opens a stream, as it is read.
+/// The first message on a stream between hubs, in the owned form used for decoding.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) enum Request {
     Raft(#[serde(with = "as_bytes")] Vec<u8>),
     Service(#[serde(with = "as_bytes")] Vec<u8>),
     Bulk(#[serde(with = "as_bytes")] Vec<u8>),
-    /// The header; the content follows as raw bytes up to the end of the stream.
+    /// A snapshot header. The snapshot follows as raw bytes until the end of the stream.
     Snapshot(#[serde(with = "as_bytes")] Vec<u8>),
-    /// Answered by any number of parts; ending the stream cancels it.
+    /// A request whose response is streamed in parts. Closing the stream cancels it.
     Stream(#[serde(with = "as_bytes")] Vec<u8>),
 }
 
-/// The same, as it is written: without a copy of the bytes.
+/// The borrowed form of [`Request`], used for encoding without a copy.
 #[derive(Debug, Serialize)]
 pub(super) enum RequestRef<'a> {
     Raft(#[serde(with = "as_bytes")] &'a [u8]),
@@ -25,19 +26,19 @@ pub(super) enum RequestRef<'a> {
     Stream(#[serde(with = "as_bytes")] &'a [u8]),
 }
 
-/// Answers a request, as it is read.
+/// A response message from another hub, in the owned form used for decoding.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) enum Answer {
     Done(#[serde(with = "as_bytes")] Vec<u8>),
-    /// With a sentence that says why.
+    /// The request was rejected, with the reason.
     Refused(String),
-    /// No answer yet; more frames follow.
+    /// A keep-alive message: the request is still being handled.
     Working,
-    /// A part of a streamed answer.
+    /// One part of a streamed response.
     Part(#[serde(with = "as_bytes")] Vec<u8>),
 }
 
-/// The same, as it is written.
+/// The borrowed form of [`Answer`], used for encoding without a copy.
 #[derive(Debug, Serialize)]
 pub(super) enum AnswerRef<'a> {
     Done(#[serde(with = "as_bytes")] &'a [u8]),
@@ -46,7 +47,7 @@ pub(super) enum AnswerRef<'a> {
     Part(#[serde(with = "as_bytes")] &'a [u8]),
 }
 
-/// Classes of streams, each with its own bound and rank.
+/// The class of a stream between hubs. Each class has its own concurrency limit and priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
     Raft,
@@ -67,7 +68,7 @@ impl Class {
         }
     }
 
-    /// Among streams with something to send, the higher goes first.
+    /// Returns the QUIC stream priority of this class. Streams with a higher value are sent first.
     pub(super) fn priority(self) -> i32 {
         match self {
             Self::Raft => 3,

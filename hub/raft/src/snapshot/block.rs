@@ -1,4 +1,4 @@
-//! The blocks of a snapshot file, written and read in one pass.
+//! Streaming writer and reader for the checksummed blocks of a snapshot file.
 
 use std::{
     io::{self, Read, Write},
@@ -8,7 +8,7 @@ use std::{
 
 use super::SnapshotError;
 
-/// What a block holds.
+/// The type of a block in a snapshot file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Header = 1,
@@ -16,7 +16,8 @@ pub(super) enum Kind {
     End = 3,
 }
 
-/// Collects the state into blocks. Gives up between two blocks when it is told to stop.
+/// A writer that splits the serialized state into checksummed blocks. It aborts before the next block once `stop` is
+/// set.
 pub(super) struct BlockWriter<'a, W: Write> {
     out: W,
     stop: &'a AtomicBool,
@@ -79,12 +80,12 @@ impl<W: Write> Write for BlockWriter<'_, W> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        // Blocks do not depend on when the source flushes: equal states make equal files.
+        // Ignore flushes so that block boundaries, and therefore the file, depend only on the state.
         Ok(())
     }
 }
 
-/// Yields the state, verifying block by block.
+/// A reader that returns the state in a snapshot file and verifies each block as it reads.
 pub(super) struct BlockReader<R: Read> {
     input: R,
     path: PathBuf,
@@ -108,7 +109,7 @@ impl<R: Read> BlockReader<R> {
             state_bytes: 0,
             ended: false,
         };
-        if known { Ok(reader) } else { Err(reader.damaged("it does not start like a snapshot")) }
+        if known { Ok(reader) } else { Err(reader.damaged("it does not start with the snapshot file signature")) }
     }
 
     pub(super) fn header(&mut self) -> Result<Vec<u8>, SnapshotError> {
@@ -124,7 +125,7 @@ impl<R: Read> BlockReader<R> {
         let [kind, version, length @ ..] = head;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if length > BLOCK_BYTES {
-            return Err(self.damaged("a block is longer than any block"));
+            return Err(self.damaged("a block exceeds the maximum block size"));
         }
         let mut payload = vec![0; length];
         self.fill(&mut payload)?;
@@ -134,7 +135,8 @@ impl<R: Read> BlockReader<R> {
         if sum != self.chain {
             return Err(self.damaged("a checksum does not match"));
         }
-        // The frame never changes, so that a flipped bit in the version is told from a newer release.
+        // The block layout is the same in all versions. Checking the checksum first distinguishes a corrupt version
+        // byte from a newer format.
         if version != VERSION {
             return Err(SnapshotError::Newer { path: self.path.clone(), found: version, supported: VERSION });
         }
@@ -144,12 +146,12 @@ impl<R: Read> BlockReader<R> {
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
         match self.input.read_exact(buffer) {
             Ok(()) => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged("it is cut")),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged("it is truncated")),
             Err(source) => Err(SnapshotError::Io { action: "read", path: self.path.clone(), source }),
         }
     }
 
-    /// Takes the next block of state; at the end checks that all of it was there.
+    /// Loads the next state block. At the end marker, checks that the total size matches and that no data follows.
     fn advance(&mut self) -> Result<(), SnapshotError> {
         match self.next_block()? {
             (KIND_STATE, payload) => {
@@ -161,7 +163,7 @@ impl<R: Read> BlockReader<R> {
             (KIND_END, payload) if payload == self.state_bytes.to_be_bytes() => {
                 let mut more = [0];
                 if self.input.read(&mut more).is_ok_and(|count| count > 0) {
-                    return Err(self.damaged("something follows its end"));
+                    return Err(self.damaged("it has extra data after the end marker"));
                 }
                 self.block.clear();
                 self.taken = 0;
@@ -199,12 +201,12 @@ fn checksum(before: &[u8; SUM_BYTES], head: &[u8; HEAD_BYTES], payload: &[u8]) -
 }
 
 const MAGIC: &[u8; 8] = b"WNDLSNAP";
-/// Format of blocks and of what they hold.
+/// Format version of snapshot blocks and their payloads.
 const VERSION: u8 = 1;
 const KIND_HEADER: u8 = Kind::Header as u8;
 const KIND_STATE: u8 = Kind::State as u8;
 const KIND_END: u8 = Kind::End as u8;
 const HEAD_BYTES: usize = 6;
 const SUM_BYTES: usize = 16;
-/// A block is what is in memory at a time.
+/// Maximum payload size of a block. Only one block is in memory at a time.
 const BLOCK_BYTES: usize = 256 << 10;

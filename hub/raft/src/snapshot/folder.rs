@@ -1,7 +1,9 @@
-//! The folder of snapshots of one node.
+//! The snapshot directory of one node.
 //!
-//! `snapshot-<index>-<term>.windlass` are whole; `*.unfinished` are being written; `incoming-*.partial` are being
-//! received and survive a broken stream, so that the next one resumes; `*.damaged` were set aside.
+//! - `snapshot-<index>-<term>.windlass` is a complete snapshot.
+//! - `*.unfinished` is being written.
+//! - `incoming-*.partial` is being received. It is kept after a broken transfer so that the next one can resume.
+//! - `*.damaged` failed verification and is no longer used.
 
 use std::{
     fs::File,
@@ -26,18 +28,19 @@ use super::{
 #[derive(Debug)]
 pub(crate) struct SnapshotFolder {
     path: PathBuf,
-    /// Whole snapshots, oldest first, at most [`KEPT`].
+    /// The complete snapshots, oldest first. There are at most [`KEPT`].
     kept: Mutex<Vec<(SnapshotMeta, SnapshotFile)>>,
-    /// Held while a snapshot is written or installed.
+    /// Locked while a snapshot is being written or installed.
     writing: Mutex<()>,
     stop: AtomicBool,
 }
 
 impl SnapshotFolder {
-    /// Opens the folder and verifies what is in it. A damaged snapshot is set aside with a warning. Blocks.
+    /// Opens the directory and verifies its snapshots, blocking on disk IO. A damaged snapshot is renamed to
+    /// `*.damaged` with a warning.
     ///
     /// # Errors
-    /// A snapshot of a newer release, or a folder that cannot be read.
+    /// Fails if the directory is unreadable or a snapshot was written by a newer Windlass version.
     pub(crate) fn open(path: &Path) -> Result<Self, SnapshotError> {
         disk::create_directory(path)?;
         let mut kept = Vec::new();
@@ -50,7 +53,7 @@ impl SnapshotFolder {
                 match super::verify(&file) {
                     Ok(meta) => kept.push((meta, SnapshotFile::at(&file)?)),
                     Err(error @ SnapshotError::Damaged { .. }) => {
-                        tracing::warn!(error = &error as &dyn std::error::Error, "snapshot set aside");
+                        tracing::warn!(error = &error as &dyn std::error::Error, "ignoring a damaged snapshot and renaming it to *.damaged");
                         let aside = file.with_extension("damaged");
                         std::fs::rename(&file, &aside).map_err(StoreError::io("rename", &file))?;
                     }
@@ -62,24 +65,25 @@ impl SnapshotFolder {
         Ok(Self { path: path.into(), kept: Mutex::new(kept), writing: Mutex::default(), stop: AtomicBool::new(false) })
     }
 
-    /// Ends a write that is under way and waits for it: afterwards nothing in the folder changes any more. Blocks.
+    /// Aborts any snapshot that is being written and blocks until the writer has stopped. Later writes fail.
     pub(crate) fn close(&self) {
         self.stop.store(true, Ordering::Relaxed);
         drop(self.writing.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The newest whole snapshot.
+    /// Returns the newest complete snapshot.
     pub(crate) fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
         self.kept().last().cloned()
     }
 
-    /// How far the log may be purged: up to the oldest snapshot that is kept, so that it, too, can be continued.
+    /// Returns the entry up to which the log may be purged: the last entry of the older retained snapshot, which keeps
+    /// that snapshot usable as a fallback. Returns `None` until there are two snapshots.
     pub(crate) fn purgeable(&self) -> Option<LogId> {
         let kept = self.kept();
         if kept.len() < KEPT { None } else { kept.first().and_then(|(meta, _)| meta.last_log_id) }
     }
 
-    /// Writes a snapshot durably and drops those that are too many. Blocks.
+    /// Writes a snapshot durably and deletes the oldest one if more than [`KEPT`] exist. Blocks on disk IO.
     pub(crate) fn write(
         &self,
         meta: SnapshotMeta,
@@ -94,9 +98,10 @@ impl SnapshotFolder {
         self.keep(meta, SnapshotFile::at(&path)?, KEPT)
     }
 
-    /// Gives a received and verified snapshot its final name, durably. It is offered to the library only afterwards: the
-    /// library purges the log up to a snapshot while that is still being installed, and a crash in between would leave
-    /// neither. Blocks.
+    /// Durably renames a received and verified snapshot to its final name. Blocks on disk IO.
+    ///
+    /// Call this before passing the snapshot to openraft. openraft purges the log while the snapshot is still being
+    /// installed, so a crash at that point would otherwise lose both.
     pub(crate) fn accept(&self, file: &SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let meta = super::open(&file.path)?.0;
@@ -108,8 +113,8 @@ impl SnapshotFolder {
         self.keep(meta, SnapshotFile::at(&path)?, KEPT)
     }
 
-    /// Makes a snapshot the only one: the log behind older ones does not lead to it. One that lies here was verified
-    /// when it came; any other is verified and copied here. Blocks.
+    /// Makes `file` the only retained snapshot, because the log no longer connects older snapshots to it. A file that
+    /// is not already retained is first verified and copied into the directory. Blocks on disk IO.
     pub(crate) fn install(&self, file: &SnapshotFile) -> Result<(SnapshotMeta, SnapshotFile), SnapshotError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let is_kept = self.kept().iter().any(|(_, kept)| kept.path == file.path);
@@ -125,10 +130,11 @@ impl SnapshotFolder {
         Ok((meta, file))
     }
 
-    /// Opens the partial file of an incoming snapshot for appending; returns it with the bytes that are already there.
+    /// Opens the partial file of the incoming snapshot `id` for appending. Returns the handle, with the file's path and
+    /// current length.
     pub(crate) fn resume(&self, id: &str) -> Result<(File, SnapshotFile), SnapshotError> {
         let path = self.incoming_path(id);
-        // Partial files of other snapshots will never be continued: the leader only ever offers its newest.
+        // Other partial files will never be resumed, because the leader only sends its newest snapshot.
         for entry in std::fs::read_dir(&self.path).map_err(StoreError::io("list", &self.path))? {
             let other = entry.map_err(StoreError::io("list", &self.path))?.path();
             let name = other.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -144,7 +150,7 @@ impl SnapshotFolder {
     }
 
     fn incoming_path(&self, id: &str) -> PathBuf {
-        // The id comes from a peer: only its hash becomes a file name.
+        // The ID comes from a peer, so hash it before using it in a file name.
         self.path.join(format!("{INCOMING}{}.partial", blake3::hash(id.as_bytes()).to_hex()))
     }
 
@@ -180,5 +186,5 @@ fn name(meta: &SnapshotMeta) -> String {
 const WHOLE: &str = ".windlass";
 const UNFINISHED: &str = ".unfinished";
 const INCOMING: &str = "incoming-";
-/// Snapshots kept: the newest, and one to fall back to.
+/// Number of snapshots to retain: the newest and one fallback.
 const KEPT: usize = 2;

@@ -1,4 +1,4 @@
-//! Snapshot files: equal, whole, or refused.
+//! Tests of snapshot files: round trips, corruption detection and retention.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ struct Bytes(Vec<u8>);
 
 impl SnapshotSource for Bytes {
     fn write(self: Box<Self>, out: &mut dyn std::io::Write) -> std::io::Result<()> {
-        // In odd pieces: the file must not show them.
+        // Write in odd-sized chunks, which must not affect the file.
         self.0.chunks(1_013).try_for_each(|piece| out.write_all(piece))
     }
 }
@@ -38,7 +38,7 @@ fn written(folder: &SnapshotFolder, index: u64, length: usize) -> SnapshotFile {
 }
 
 #[test]
-fn a_state_of_any_size_comes_back() {
+fn states_of_any_size_round_trip() {
     let directory = tempfile::tempdir().unwrap();
     let folder = SnapshotFolder::open(directory.path()).unwrap();
     for (index, length) in [(1, 0), (2, 1), (3, 256 << 10), (4, (256 << 10) + 1), (5, 3_000_000)] {
@@ -53,7 +53,7 @@ fn a_state_of_any_size_comes_back() {
 }
 
 #[test]
-fn every_flipped_byte_and_every_cut_is_found() {
+fn every_corrupt_byte_and_truncation_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let folder = SnapshotFolder::open(directory.path()).unwrap();
     let file = written(&folder, 1, 300);
@@ -74,12 +74,12 @@ fn every_flipped_byte_and_every_cut_is_found() {
 }
 
 #[test]
-fn two_are_kept_and_leftovers_are_not() {
+fn two_snapshots_are_kept_and_unfinished_files_are_removed() {
     let directory = tempfile::tempdir().unwrap();
     let folder = SnapshotFolder::open(directory.path()).unwrap();
     assert!(folder.newest().is_none());
     written(&folder, 1, 10);
-    assert_eq!(folder.purgeable(), None, "one snapshot alone must not cost the log behind it");
+    assert_eq!(folder.purgeable(), None, "the log must not be purged while there is only one snapshot");
     written(&folder, 2, 10);
     written(&folder, 3, 10);
     assert_eq!(folder.purgeable().unwrap().index, 2);
@@ -100,9 +100,9 @@ fn an_installed_snapshot_is_the_only_one() {
     assert_eq!(incoming.length, 0);
     std::io::copy(&mut File::open(&sent.path).unwrap(), &mut partial).unwrap();
     incoming.length = sent.length;
-    assert_eq!(folder.resume("id").unwrap().1.length, sent.length, "a broken stream is continued");
+    assert_eq!(folder.resume("id").unwrap().1.length, sent.length, "an interrupted transfer must resume");
     let accepted = folder.accept(&incoming).unwrap();
-    assert_eq!(SnapshotFolder::open(to.path()).unwrap().newest().unwrap().0, meta(9), "safe before it is installed");
+    assert_eq!(SnapshotFolder::open(to.path()).unwrap().newest().unwrap().0, meta(9), "the snapshot must be durable before it is installed");
     let (installed, file) = folder.install(&accepted).unwrap();
     assert_eq!((installed, file.length), (meta(9), sent.length));
     assert_eq!(std::fs::read_dir(to.path()).unwrap().count(), 1);

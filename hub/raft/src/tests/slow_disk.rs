@@ -1,10 +1,11 @@
-//! A disk whose syncs take a second: it may cost its own node the lead, but nobody else's, and nothing acknowledged.
+//! Tests with a disk that takes a second per fsync. The slow node may lose its leadership, but it must not depose
+//! another leader or lose acknowledged writes.
 
 use std::{sync::atomic::AtomicU64, time::Instant};
 
 use super::*;
 
-/// How long each sync takes, in milliseconds, by node.
+/// Three nodes, each with an adjustable fsync delay in milliseconds.
 struct Slow {
     three: Three,
     delays: Vec<Arc<AtomicU64>>,
@@ -46,7 +47,7 @@ impl Slow {
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_on_a_slow_disk_does_not_unseat_the_leader() {
+async fn a_follower_on_a_slow_disk_does_not_depose_the_leader() {
     let slow = Slow::start().await;
     let leader = slow.three.leader(&[1, 2, 3]).await;
     let leader_id = leader.identity().node;
@@ -77,7 +78,7 @@ async fn a_leader_on_a_slow_disk_loses_nothing_acknowledged() {
     slow.delay(leader.identity().node, SECOND);
     let mut acknowledged = commands(0..1);
     for number in 1..40 {
-        // An attempt that ends unclear is never repeated.
+        // A proposal with an unknown outcome is not retried, so no command may appear twice.
         let leader = slow.three.leader(&[1, 2, 3]).await;
         if leader.propose(command(number)).await.is_ok() {
             acknowledged.push(command(number));
@@ -96,6 +97,6 @@ async fn a_leader_on_a_slow_disk_loses_nothing_acknowledged() {
         let mut once = found.clone();
         once.sort();
         once.dedup();
-        assert_eq!(once.len(), found.len(), "nothing twice");
+        assert_eq!(once.len(), found.len(), "a command was applied twice");
     }
 }

@@ -1,4 +1,4 @@
-//! The connection of a [`Slot`]: dialled when a call needs it, to whichever of the peer's addresses answers, and kept until it ends.
+//! Opens the connection of a [`Slot`] on demand by trying each known address of the peer.
 
 use std::sync::{Arc, PoisonError};
 
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// What a call has to do next.
+/// The next action for a request that needs a connection to a peer.
 enum Step {
     Use(Connection),
     Fail(LinkError),
@@ -27,7 +27,7 @@ enum Step {
 }
 
 impl Slot {
-    /// An open connection, dialled if there is none.
+    /// Returns the open connection to the peer, connecting first if there is none.
     pub(super) async fn connection(
         self: &Arc<Self>,
         shared: &Arc<Shared>,
@@ -40,13 +40,14 @@ impl Slot {
                 Step::Fail(error) => return Err(error),
                 Step::Dial(_) if shared.socket().is_none() => self.shut_down(),
                 Step::Dial(attempt) => {
-                    // Not in this call's own task: an impatient caller must not cut the attempt short for others.
+                    // Connect in a separate task, so that one caller's timeout does not abort the attempt for the
+                    // others.
                     shared.runtime.spawn(Arc::clone(self).keep(Arc::clone(shared), attempt));
                 }
                 Step::Wait => {}
             }
             if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
-                return Err(LinkError::Unreachable(format!("node {} is still being dialled", self.node)));
+                return Err(LinkError::Unreachable(format!("timed out connecting to node {}", self.node)));
             }
         }
     }
@@ -75,12 +76,13 @@ impl Slot {
         step
     }
 
-    /// Dials once; when that succeeds, stays until the connection ends.
+    /// Makes one connection attempt and publishes the result. On success, waits until the connection closes and then
+    /// marks the link as idle.
     async fn keep(self: Arc<Self>, shared: Arc<Shared>, attempt: u64) {
         let established = self.establish(&shared).await;
         let mut ours = false;
         let up = self.link.send_if_modified(|link| {
-            // Else the address changed meanwhile.
+            // The attempt is obsolete if the peer's address changed in the meantime.
             ours = matches!(link, Link::Dialling { attempt: current } if *current == attempt);
             if ours {
                 *link = match &established {
@@ -101,7 +103,7 @@ impl Slot {
         shared.notes.fine(Way::Out, self.node);
         tracing::info!(peer = self.node, address = %connection.remote_address(), "connected to peer");
         let end = connection.closed().await;
-        tracing::info!(peer = self.node, reason = %end, "connection to peer ended");
+        tracing::info!(peer = self.node, reason = %end, "connection to peer closed");
         self.link.send_if_modified(|link| {
             let current = matches!(link, Link::Up { attempt: current, .. } if *current == attempt);
             if current {
@@ -111,9 +113,9 @@ impl Slot {
         });
     }
 
-    /// Tries the peer's addresses, each once.
+    /// Tries each known address of the peer once and returns the first connection that succeeds.
     async fn establish(&self, shared: &Arc<Shared>) -> Result<(Connection, Greeted), LinkError> {
-        let mut error = LinkError::Unreachable(format!("the address of node {} is not known here", self.node));
+        let mut error = LinkError::Unreachable(format!("this hub has no address for node {}", self.node));
         for address in self.candidates(shared) {
             let attempt = self.attempt(shared, &address);
             match timeout(limits::DIAL, attempt).await {
@@ -123,14 +125,15 @@ impl Slot {
                 }
                 Ok(Err(refused)) => error = refused,
                 Err(_) => {
-                    error = LinkError::Unreachable(format!("no answer from node {} at {address} (udp)", self.node));
+                    error = LinkError::Unreachable(format!("no response from node {} at {address} (udp)", self.node));
                 }
             }
         }
         Err(error)
     }
 
-    /// Where it answered last, where Raft knows it, where the directory knows it, where it called from.
+    /// Returns the peer's addresses in the order to try: the last successful one, the one in the Raft membership, the
+    /// one from the directory callback, and the source of its last inbound connection.
     fn candidates(&self, shared: &Shared) -> Vec<String> {
         let listed = (shared.directory)(self.node);
         let addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
@@ -154,7 +157,7 @@ impl Slot {
         let theirs = match reply {
             Some(Reply::Welcome(theirs)) => theirs,
             Some(Reply::Refused(reason)) => return Err(LinkError::Refused(reason)),
-            None => return Err(LinkError::Failed(format!("node {} did not say who it is", self.node))),
+            None => return Err(LinkError::Failed(format!("node {} did not respond to the handshake", self.node))),
         };
         let issuer = match connection.peer() {
             Peer::Authenticated(identity) => identity.issuer_digest,

@@ -1,4 +1,4 @@
-//! Calls: classes, bounds, hung peers, restarts and new addresses.
+//! Tests of peer requests: classes, limits, hung peers, restarts and address changes.
 
 use std::{
     net::UdpSocket,
@@ -13,7 +13,7 @@ use super::fixture::*;
 use crate::{
     LinkError, Peer,
     peers::{
-        Peers,
+        Peers, PeersError,
         limits::{BULK_CALLS_MAX, PEER_FRAME_BYTES_MAX, SERVICE_CALLS_MAX},
     },
 };
@@ -32,8 +32,8 @@ async fn requests_of_every_kind_are_answered() {
     let link = one.network().link(2, &Peer::default());
     assert_eq!(soon(link.call(bytes("d"), PATIENCE)).await.unwrap(), "1 Raft d");
     let refused = soon(one.service(2, bytes("no"), PATIENCE)).await.unwrap_err();
-    assert_eq!(refused, LinkError::Refused("no, said the service".into()));
-    // As large as Raft may make it, and one above the limit.
+    assert_eq!(refused, LinkError::Refused("rejected by the service".into()));
+    // Send a request just below the frame limit, then one just above it.
     let large = vec![7; PEER_FRAME_BYTES_MAX - 100];
     assert_eq!(soon(link.call(large.clone().into(), PATIENCE)).await.unwrap().len(), large.len() + 7);
     let refused = soon(link.call(vec![7; PEER_FRAME_BYTES_MAX + 1].into(), PATIENCE)).await.unwrap_err();
@@ -57,18 +57,18 @@ async fn calls_beyond_the_limit_wait_and_other_classes_do_not() {
     soon(echo.inside.subscribe().wait_for(|inside| *inside == SERVICE_CALLS_MAX)).await.unwrap();
     let named = soon(one.service(2, bytes("late"), Duration::from_millis(50))).await.unwrap_err();
     assert!(named.to_string().contains("limit peers.service_calls"), "{named}");
-    // Raft passes although everything else is held up.
+    // Raft requests get through while all service requests are blocked.
     let link = one.network().link(2, &Peer::default());
     assert_eq!(soon(link.call(bytes("vote"), PATIENCE)).await.unwrap(), "1 Raft vote");
     echo.shut.send_replace(false);
     for (number, answer) in soon(join_all(many)).await.into_iter().enumerate() {
         assert_eq!(answer.unwrap().unwrap(), format!("1 Service {number}"));
     }
-    assert_eq!(echo.most.load(Ordering::SeqCst), SERVICE_CALLS_MAX + 1, "the vote was the one above");
+    assert_eq!(echo.most.load(Ordering::SeqCst), SERVICE_CALLS_MAX + 1, "only the Raft request may run in addition to the service limit");
 }
 
 #[tokio::test]
-async fn a_raft_call_overtakes_bulk_under_way() {
+async fn a_raft_call_overtakes_running_bulk_calls() {
     let world = World::new();
     let (one, (_two, echo)) = (world.echo(1).0, world.echo(2));
     let link = one.network().link(2, &Peer::default());
@@ -89,11 +89,11 @@ async fn a_raft_call_overtakes_bulk_under_way() {
 }
 
 #[tokio::test]
-async fn a_hung_peer_holds_up_nobody_else() {
+async fn a_hung_peer_does_not_block_calls_to_other_peers() {
     let world = World::new();
     let (one, _two, (_three, hung)) = (world.echo(1).0, world.echo(2), world.echo(3));
     hung.shut.send_replace(true);
-    // A machine that swallows packets.
+    // Simulate a host that drops all packets.
     let silent = UdpSocket::bind(loopback()).unwrap();
     world.addresses.lock().unwrap().insert(4, silent.local_addr().unwrap().to_string());
     let to_three = (0..SERVICE_CALLS_MAX).map(|_| one.service(3, bytes("x"), Duration::from_millis(300)));
@@ -109,7 +109,7 @@ async fn a_hung_peer_holds_up_nobody_else() {
     assert!(four.iter().all(|end| matches!(end, Err(LinkError::Unreachable(_)))), "{four:?}");
     assert!(done <= Instant::now());
     let unknown = soon(one.service(9, bytes("x"), PATIENCE)).await.unwrap_err();
-    assert_eq!(unknown, LinkError::Unreachable("the address of node 9 is not known here".into()));
+    assert!(matches!(&unknown, LinkError::Unreachable(reason) if reason.contains("address for node 9")), "{unknown}");
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn a_peer_that_restarts_or_moves_is_dialled_again() {
     let link = one.network().link(2, &member(&address.to_string()));
     soon(link.call(bytes("a"), PATIENCE)).await.unwrap();
 
-    // While it is away, calls fail long before their deadline.
+    // While the peer is down, requests fail long before their timeout.
     soon(two.shutdown()).await;
     let down = soon(one.service(2, bytes("b"), PATIENCE)).await.unwrap_err();
     assert!(matches!(down, LinkError::Unreachable(_) | LinkError::Failed(_)), "{down}");
@@ -130,9 +130,9 @@ async fn a_peer_that_restarts_or_moves_is_dialled_again() {
     config.listen = address;
     let two = world.start(config);
     two.serve(std::sync::Arc::new(Echo::default()));
-    eventually("it is found again", async || link.call(bytes("c"), PATIENCE).await.is_ok()).await;
+    eventually("the restarted peer is reachable", async || link.call(bytes("c"), PATIENCE).await.is_ok()).await;
 
-    // Another node's address first: its certificate says so. Then the right one.
+    // First use another node's address, which the certificate check detects. Then use the right address.
     let (three, _) = world.echo(3);
     world.addresses.lock().unwrap().remove(&2);
     let elsewhere = three.local_address().unwrap().to_string();
@@ -140,16 +140,16 @@ async fn a_peer_that_restarts_or_moves_is_dialled_again() {
     let wrong = soon(link.call(bytes("d"), PATIENCE)).await.unwrap_err();
     assert!(wrong.to_string().contains("/hub/3 answered instead of hub 2"), "{wrong}");
     let link = one.network().link(2, &member(&address.to_string()));
-    eventually("it answers at its address", async || link.call(bytes("e"), PATIENCE).await.is_ok()).await;
+    eventually("the peer is reachable at the corrected address", async || link.call(bytes("e"), PATIENCE).await.is_ok()).await;
 }
 
 #[tokio::test]
-async fn a_peer_that_was_killed_and_is_back_is_noticed_at_once() {
+async fn a_crashed_and_restarted_peer_is_detected_immediately() {
     let world = World::new();
     let (one, (two, echo)) = (world.echo(1).0, world.echo(2));
     let address = two.local_address().unwrap();
     soon(one.service(2, bytes("a"), PATIENCE)).await.unwrap();
-    // Threads and socket are gone, nobody was told.
+    // Simulate a crash: drop the threads and the socket without notifying the other hub.
     drop((two, echo));
     let successor = async {
         loop {
@@ -163,24 +163,25 @@ async fn a_peer_that_was_killed_and_is_back_is_noticed_at_once() {
     };
     let two = soon(successor).await;
     two.serve(std::sync::Arc::new(Echo::default()));
-    // Said by the successor; not found out by waiting.
+    // The restarted peer resets the old connection, so the caller does not wait for a timeout.
     if let Err(error) = soon(one.service(2, bytes("b"), PATIENCE)).await {
         assert!(error.to_string().contains("reset by the peer"), "{error}");
     }
-    eventually("it is found again", async || one.service(2, bytes("c"), PATIENCE).await.is_ok()).await;
+    eventually("the restarted peer is reachable", async || one.service(2, bytes("c"), PATIENCE).await.is_ok()).await;
 }
 
 #[tokio::test]
-async fn certificates_and_roots_are_replaced_under_way() {
+async fn certificates_and_roots_can_be_replaced_at_runtime() {
     let (old, new) = (World::new(), World::new());
     let (one, (two, _)) = (old.echo(1).0, old.echo(2));
     soon(one.service(2, bytes("a"), PATIENCE)).await.unwrap();
     one.set_tls(&new.tls(1)).unwrap();
-    assert!(soon(one.service(2, bytes("b"), PATIENCE)).await.is_ok(), "open connections live on");
+    assert!(soon(one.service(2, bytes("b"), PATIENCE)).await.is_ok(), "open connections must stay usable");
     one.disconnect(2);
     let refused = soon(one.service(2, bytes("c"), PATIENCE)).await.unwrap_err();
     assert!(refused.to_string().contains("certificate"), "{refused}");
     two.set_tls(&new.tls(2)).unwrap();
     eventually("both trust the new root", async || one.service(2, bytes("d"), PATIENCE).await.is_ok()).await;
-    assert!(one.set_tls(&new.tls(2)).unwrap_err().to_string().contains("that of hub 2, this is node 1"));
+    let wrong = one.set_tls(&new.tls(2)).unwrap_err();
+    assert!(matches!(&wrong, PeersError::Certificate { found, node: 1 } if found == "hub 2"), "{wrong}");
 }

@@ -1,4 +1,5 @@
-//! A trust domain, peers on free ports, and a service that a test steers.
+//! Test fixtures for the peer transport: a certificate authority, peers on free ports, and an echo service. The tests
+//! of other crates include this file with `#[path]`.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +32,7 @@ pub(crate) fn loopback() -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, 0))
 }
 
-/// The store of a node that was never wiped.
+/// Returns the store ID that `node` has if its disk was never wiped.
 pub(crate) fn store_of(node: NodeId) -> StoreId {
     StoreId::from_bytes(u128::from(node).to_be_bytes())
 }
@@ -40,18 +41,18 @@ pub(crate) fn identity(node: NodeId) -> Identity {
     Identity { cluster: CLUSTER, node, store: store_of(node) }
 }
 
-/// Nodes by where they listen, as a group is founded with them.
+/// Returns the initial Raft membership for nodes with the given listen addresses.
 pub(crate) fn members(listen: &BTreeMap<NodeId, SocketAddr>) -> BTreeMap<NodeId, Peer> {
     let peer = |node: &NodeId, address: &SocketAddr| Peer { name: format!("hub-{node}"), address: address.to_string() };
     listen.iter().map(|(node, address)| (*node, peer(node, address))).collect()
 }
 
-/// A bound on tests that would otherwise hang when they fail.
+/// Awaits `future` with a timeout, so that a failing test does not hang.
 pub(crate) async fn soon<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("done within the test's patience")
+    tokio::time::timeout(PATIENCE, future).await.expect("the operation timed out")
 }
 
-/// Waits for a condition by looking again; there is no event for it.
+/// Polls `condition` until it is true, and panics with `what` on timeout.
 pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let wait = async {
         while !condition().await {
@@ -61,12 +62,12 @@ pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> b
     tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("{what}"));
 }
 
-/// A root with one issuer, and where its hubs listen.
+/// A test trust domain with one issuing key, and the addresses of its hubs.
 pub(crate) struct World {
     pub(crate) root: TrustDomain,
     issuer: IssuingAuthority,
     pub(crate) addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
-    /// What differs from [`store_of`].
+    /// Overrides of a node's membership status. By default, each node is a member with the store ID from [`store_of`].
     pub(crate) expected: Arc<Mutex<BTreeMap<NodeId, Expected>>>,
 }
 
@@ -91,12 +92,13 @@ impl World {
         Certificate::new(&chain, key).unwrap()
     }
 
-    /// What everybody with a certificate of this world was issued by.
+    /// Returns the digest of the issuing key that signs all regular test certificates.
     pub(crate) fn issuer(&self) -> Digest {
         Digest(self.issuer.key().public().digest())
     }
 
-    /// A certificate that another hub issued for `node`; it also shows the certificate of the right issuer.
+    /// Returns a certificate for `node` that was signed by the wrong issuing key. Its chain also includes the right
+    /// issuer's certificate as a decoy.
     pub(crate) fn forged(&self, node: NodeId) -> Certificate {
         let (issuer, key) = (KeyMaterial::generate().unwrap(), KeyMaterial::generate().unwrap());
         let chain = self.root.sign_issuer(&issuer.public(), "9", 3, year()).unwrap();
@@ -132,7 +134,7 @@ impl World {
         }
     }
 
-    /// Starts what `config` says and lists its address.
+    /// Starts a peer transport and registers its address in the shared directory.
     pub(crate) fn start(&self, config: PeersConfig) -> Peers {
         let node = config.identity.node;
         let peers = Peers::start(config).unwrap();
@@ -140,7 +142,7 @@ impl World {
         peers
     }
 
-    /// A sound peer with a service that answers what it is sent.
+    /// Starts a correctly configured peer that serves [`Echo`].
     pub(crate) fn echo(&self, node: NodeId) -> (Peers, Arc<Echo>) {
         let peers = self.start(self.config(identity(node)));
         let echo = Arc::new(Echo::default());
@@ -154,7 +156,7 @@ fn year() -> Validity {
     Validity::new(now - 1_000, now + 365 * 24 * 60 * 60).unwrap()
 }
 
-/// Answers with sender, kind and request; holds calls back while its gate is shut.
+/// A service that responds with the sender, kind and content of each request. Requests wait while `shut` is true.
 #[derive(Debug)]
 pub(crate) struct Echo {
     pub(crate) shut: watch::Sender<bool>,
@@ -175,13 +177,13 @@ impl PeerService for Echo {
                 *inside += 1;
                 self.most.fetch_max(*inside, Ordering::SeqCst);
             });
-            // Raft is never held back, so that a test can tell the classes apart.
+            // Raft requests never wait, so that tests can check that request classes are independent.
             if kind != CallKind::Raft {
                 let _ = self.shut.subscribe().wait_for(|shut| !shut).await;
             }
             self.inside.send_modify(|inside| *inside -= 1);
             match request.as_ref() {
-                b"no" => Err("no, said the service".to_owned()),
+                b"no" => Err("rejected by the service".to_owned()),
                 _ => Ok([format!("{from} {kind:?} ").as_bytes(), &request].concat().into()),
             }
         }
@@ -194,7 +196,7 @@ impl PeerService for Echo {
         _: Bytes,
         _: &'a mut (dyn AsyncRead + Send + Unpin),
     ) -> BoxFuture<'a, Result<Bytes, String>> {
-        async { Err("no snapshots here".to_owned()) }.boxed()
+        async { Err("the echo service does not accept snapshots".to_owned()) }.boxed()
     }
 
     fn stranger(&self, _: SocketAddr, request: Bytes) -> BoxFuture<'_, Bytes> {

@@ -22,7 +22,7 @@ use crate::{
     testing,
 };
 
-/// Keeps every command, each of [`COMMAND`] bytes.
+/// A state machine that appends every command, each [`COMMAND`] bytes long, to a buffer.
 #[derive(Default)]
 struct History(Mutex<Vec<u8>>);
 
@@ -58,7 +58,7 @@ impl SnapshotSource for Picture {
     }
 }
 
-/// Hands everything to Raft; may break one snapshot stream, and counts the bytes of each.
+/// A service that passes all requests to Raft. It records the size of each snapshot stream and can break one of them.
 struct ToRaft {
     raft: RaftNode,
     break_after: Mutex<Option<u64>>,
@@ -82,7 +82,7 @@ impl PeerService for ToRaft {
             let mut counted = Counted(content.take(broken.unwrap_or(u64::MAX)), 0);
             let answer = self.raft.serve_snapshot(from, &header, &mut counted).await;
             if counted.1 == 0 {
-                // Refused before anything was read, such as while an election goes on: the next one breaks.
+                // The snapshot was rejected unread, for example during an election. Break the next stream instead.
                 *self.break_after.lock().unwrap() = broken;
                 return answer.map_err(|error| error.to_string());
             }
@@ -166,7 +166,7 @@ impl Group {
         soon(hub.peers.shutdown()).await;
     }
 
-    /// The one that a quorum confirms.
+    /// Waits for a leader that a quorum confirms, and returns its ID.
     async fn leader(&self) -> NodeId {
         let search = async {
             loop {
@@ -181,7 +181,7 @@ impl Group {
         soon(search).await
     }
 
-    /// Writes through whoever leads.
+    /// Proposes the numbered commands to the current leader.
     async fn write(&self, numbers: std::ops::Range<usize>) {
         for number in numbers {
             let leader = self.leader().await;
@@ -223,7 +223,7 @@ async fn three_hubs_elect_replicate_and_survive_the_leader() {
     for node in 1..=3 {
         group.holds(node, 20).await;
     }
-    // The largest command there may be, through frames, stream windows and deadlines.
+    // A command of the maximum size must pass the frame limit, stream windows and timeouts.
     let leader = group.leader().await;
     group.hubs[&leader].raft.propose(vec![b'z'; 1 << 20]).await.unwrap();
     for hub in group.hubs.values() {

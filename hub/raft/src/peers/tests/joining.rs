@@ -1,4 +1,4 @@
-//! Hubs without a certificate.
+//! Tests of join requests from hubs that have no certificate yet.
 
 use bytes::Bytes;
 use windlass_transport::endpoint::{ClientTls, Closed, Dialer, Protocol, Tuning};
@@ -7,7 +7,7 @@ use super::fixture::*;
 use crate::peers::{JoinCallError, join_call, limits::JOIN_REQUEST_BYTES_MAX};
 
 #[tokio::test]
-async fn a_joiner_gets_one_answer() {
+async fn a_join_request_gets_one_response() {
     let world = World::new();
     let (one, _) = world.echo(1);
     let address = one.local_address().unwrap().to_string();
@@ -23,7 +23,7 @@ async fn a_joiner_gets_one_answer() {
 }
 
 #[tokio::test]
-async fn a_joiner_is_told_that_the_hub_is_starting() {
+async fn a_starting_hub_rejects_join_requests() {
     let world = World::new();
     let one = world.start(world.config(identity(1)));
     let address = one.local_address().unwrap().to_string();
@@ -32,14 +32,14 @@ async fn a_joiner_is_told_that_the_hub_is_starting() {
 }
 
 #[tokio::test]
-async fn a_stranger_cannot_pass_for_a_peer() {
+async fn an_unauthenticated_client_cannot_act_as_a_peer() {
     let world = World::new();
     let (one, echo) = world.echo(1);
     let dialer = Dialer::bind_to(loopback(), Tuning::default()).unwrap();
     let address = one.local_address().unwrap().to_string();
     let tls = ClientTls::pinned(world.root.pin()).speaking(Protocol::Peers);
     let stranger = soon(dialer.dial(&address, &tls)).await.unwrap();
-    // Says hello like a peer: to the hub it is just the bytes of a request to join.
+    // On an unauthenticated connection, the hub treats a peer handshake as a join request.
     let (mut send, mut receive) = soon(stranger.open_bi()).await.unwrap();
     soon(send.send(&crate::peers::hello::Hello::new(&identity(2), "x"))).await.unwrap();
     assert!(soon(receive.recv_payload()).await.unwrap().unwrap().starts_with(b"welcome "));

@@ -1,4 +1,4 @@
-//! Who is turned away, and with which words.
+//! Tests of which peers are rejected and which reason is reported.
 
 use std::sync::Arc;
 
@@ -16,16 +16,16 @@ use crate::{
     },
 };
 
-/// The words that the caller and the called side got.
-async fn words(caller: &Peers, node: u64, called: &Peers) -> String {
+/// Sends a request that must be rejected, checks that both hubs report the same reason, and returns that reason.
+async fn rejection(caller: &Peers, node: u64, called: &Peers) -> String {
     let refused = soon(caller.service(node, Bytes::from_static(b"x"), PATIENCE)).await.unwrap_err();
-    let LinkError::Refused(said) = refused else { panic!("expected a refusal, got {refused}") };
+    let LinkError::Refused(message) = refused else { panic!("expected a refusal, got {refused}") };
     let from = caller.shared().identity.node;
-    eventually("the other side knows why, too", async || {
-        called.shared().notes.told(Way::In, from).is_some_and(|told| told == said)
+    eventually("the called hub logs the same reason", async || {
+        called.shared().notes.told(Way::In, from).is_some_and(|told| told == message)
     })
     .await;
-    said
+    message
 }
 
 #[tokio::test]
@@ -34,32 +34,32 @@ async fn another_cluster_is_refused() {
     let (two, _) = world.echo(2);
     let stray = Identity { cluster: StoreId::from_bytes([8; 16]), ..identity(1) };
     let one = world.start(world.config(stray));
-    let said = words(&one, 2, &two).await;
-    assert!(said.contains("node 1 belongs to cluster 0808") && said.contains("check the peer addresses"), "{said}");
+    let message = rejection(&one, 2, &two).await;
+    assert!(message.contains("node 1") && message.contains("cluster 0808") && message.contains("cluster 0707"), "{message}");
 }
 
 #[tokio::test]
-async fn a_wiped_disk_is_recognised_whoever_calls() {
+async fn a_wiped_disk_is_detected_in_both_directions() {
     let world = World::new();
     let (one, _) = world.echo(1);
     let wiped = Identity { store: StoreId::from_bytes([9; 16]), ..identity(2) };
     let two = world.start(world.config(wiped));
-    for said in [words(&two, 1, &one).await, words(&one, 2, &two).await] {
-        assert!(said.contains("node 2 answers with another store"), "{said}");
-        assert!(said.contains("`windlass hub remove 2`"), "{said}");
+    for message in [rejection(&two, 1, &one).await, rejection(&one, 2, &two).await] {
+        assert!(message.contains("store ID 0909"), "{message}");
+        assert!(message.contains("`windlass hub remove 2`"), "{message}");
     }
-    // Not yet known: a store that joins right now.
+    // A node that is not in the state yet, such as one that is joining, may have any store ID.
     world.expected.lock().unwrap().insert(2, Expected::Unknown);
-    eventually("it is admitted", async || two.service(1, Bytes::from_static(b"x"), PATIENCE).await.is_ok()).await;
+    eventually("the node is accepted", async || two.service(1, Bytes::from_static(b"x"), PATIENCE).await.is_ok()).await;
     world.expected.lock().unwrap().insert(2, Expected::Removed);
     two.disconnect(1);
     one.disconnect(2);
-    let said = words(&two, 1, &one).await;
-    assert!(said.contains("node 2 was removed from this cluster"), "{said}");
+    let message = rejection(&two, 1, &one).await;
+    assert!(message.contains("node 2 was removed"), "{message}");
 }
 
 #[tokio::test]
-async fn a_member_that_is_removed_is_cut_off() {
+async fn a_removed_member_is_disconnected() {
     let world = World::new();
     let one = Peers::looking(world.config(identity(1)), std::time::Duration::from_millis(20)).unwrap();
     one.serve(Arc::new(Echo::default()));
@@ -68,8 +68,8 @@ async fn a_member_that_is_removed_is_cut_off() {
     soon(two.service(1, Bytes::from_static(b"x"), PATIENCE)).await.unwrap();
     world.expected.lock().unwrap().insert(2, Expected::Removed);
     eventually("the connection ends", async || !two.status()[0].connected).await;
-    let said = words(&two, 1, &one).await;
-    assert!(said.contains("node 2 was removed from this cluster"), "{said}");
+    let message = rejection(&two, 1, &one).await;
+    assert!(message.contains("node 2 was removed"), "{message}");
 }
 
 async fn dial(peers: &Peers, tls: &ClientTls) -> Connection {
@@ -86,11 +86,11 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
     let (mut send, mut receive) = soon(connection.open_bi()).await.unwrap();
     soon(send.send(&Hello::new(&identity(3), "x"))).await.unwrap();
     let reply: Reply = soon(receive.recv()).await.unwrap().unwrap();
-    let Reply::Refused(said) = reply else { panic!("welcomed") };
-    assert!(said.contains("it is node 3, its certificate is that of node 2"), "{said}");
+    let Reply::Refused(message) = reply else { panic!("the handshake was accepted") };
+    assert!(message.contains("as node 3") && message.contains("issued to node 2"), "{message}");
     let Closed::Peer { reason, .. } = soon(connection.closed()).await else { panic!("closed by the hub") };
-    assert_eq!(reason, said);
-    // A listener with the wrong data directory is found out by the dialler in the same way.
+    assert_eq!(reason, message);
+    // The dialling hub detects a listening hub with the wrong data directory in the same way.
     let tls = ServerTls::new(world.hub(2), world.bundle(), PeerAdmission::Enrolment).unwrap();
     let limits = crate::peers::limits::listener(windlass_transport::endpoint::RestartKey::new([0; 32]));
     let listener =
@@ -106,12 +106,12 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
     };
     let call = one.service(2, Bytes::from_static(b"x"), PATIENCE);
     let (called, closed) = soon(async { tokio::join!(call, impostor) }).await;
-    assert_eq!(called.unwrap_err(), LinkError::Refused(said.clone()));
-    assert!(matches!(&closed, Closed::Peer { reason, .. } if *reason == said), "{closed}");
+    assert_eq!(called.unwrap_err(), LinkError::Refused(message.clone()));
+    assert!(matches!(&closed, Closed::Peer { reason, .. } if *reason == message), "{closed}");
 }
 
 #[tokio::test]
-async fn a_hub_that_issues_itself_another_name_is_refused() {
+async fn a_certificate_from_the_wrong_issuer_is_rejected() {
     let world = World::new();
     let issuer = world.issuer();
     let expected = move |node, by| if by == issuer { Expected::Known(store_of(node)) } else { Expected::Impostor };
@@ -125,8 +125,8 @@ async fn a_hub_that_issues_itself_another_name_is_refused() {
     let tls = PeerTls { certificate: world.forged(3), bundle: world.bundle() };
     let forger = world.start(PeersConfig { tls, ..world.config(identity(3)) });
     forger.serve(Arc::new(Echo::default()));
-    for said in [words(&forger, 1, &one).await, words(&one, 3, &forger).await] {
-        assert!(said.contains("poses as it"), "{said}");
+    for message in [rejection(&forger, 1, &one).await, rejection(&one, 3, &forger).await] {
+        assert!(message.contains("impersonating"), "{message}");
     }
 }
 
@@ -143,10 +143,10 @@ async fn agents_and_foreign_roots_are_refused() {
 }
 
 #[tokio::test]
-async fn a_hub_that_is_starting_says_so() {
+async fn a_starting_hub_rejects_requests() {
     let world = World::new();
     let (one, _) = world.echo(1);
     let _two = world.start(world.config(identity(2)));
     let refused = soon(one.service(2, Bytes::from_static(b"x"), PATIENCE)).await.unwrap_err();
-    assert!(matches!(&refused, LinkError::Refused(said) if said.contains("is starting")), "{refused}");
+    assert!(matches!(&refused, LinkError::Refused(message) if message.contains("is starting")), "{refused}");
 }
