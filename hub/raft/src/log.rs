@@ -55,9 +55,7 @@ pub enum LogError {
     )]
     Short { last: u64, committed: u64 },
     /// An entry has a lower term than the entry before it.
-    #[error(
-        "the Raft log is damaged: entry {at} has a lower term than the entry before it. {RECOVERY_ADVICE}"
-    )]
+    #[error("the Raft log is damaged: entry {at} has a lower term than the entry before it. {RECOVERY_ADVICE}")]
     Unordered { at: u64 },
 }
 

@@ -211,9 +211,9 @@ fn answer(group: Vec<Proposal>, outcome: Result<Vec<Vec<u8>>, ProposeError>) {
     for proposal in group {
         let one = match &outcome {
             Err(error) => Err(error.clone()),
-            Ok(_) => {
-                answers.next().cloned().ok_or_else(|| ProposeError::Stopped { reason: "the state machine returned no result for the command".into() })
-            }
+            Ok(_) => answers.next().cloned().ok_or_else(|| ProposeError::Stopped {
+                reason: "the state machine returned no result for the command".into(),
+            }),
         };
         drop(proposal.permits);
         // The caller may have timed out and dropped the receiver.

@@ -33,8 +33,10 @@ pub trait SnapshotSource: Send {
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The state was written by a newer Windlass version.
-    #[error("the snapshot has state version {found}, but this Windlass version supports up to {supported}; start the \
-         newer version")]
+    #[error(
+        "the snapshot has state version {found}, but this Windlass version supports up to {supported}; start the \
+         newer version"
+    )]
     Newer {
         found: u32,
         /// The newest state version that this binary can read.

@@ -29,8 +29,10 @@ pub enum ServeError {
     #[error("the Raft request is for node {wanted} but reached node {this}; check the peer addresses")]
     OtherNode { wanted: u64, this: u64 },
     /// The sender named in the request is not the node that the transport authenticated.
-    #[error("the Raft request names node {claimed} as its sender, but the connection is authenticated as node \
-         {authenticated}")]
+    #[error(
+        "the Raft request names node {claimed} as its sender, but the connection is authenticated as node \
+         {authenticated}"
+    )]
     OtherSender { claimed: u64, authenticated: u64 },
 }
 
@@ -145,7 +147,10 @@ impl RaftNode {
         let (folder, id) = (self.folder(), offer.meta.snapshot_id.clone());
         let (file, mut partial) = blocking(move || folder.resume(&id).map_err(|error| error.to_string())).await?;
         if partial.length != from {
-            return Err(format!("cannot resume the snapshot transfer at byte {from}: the receiver has {} bytes", partial.length));
+            return Err(format!(
+                "cannot resume the snapshot transfer at byte {from}: the receiver has {} bytes",
+                partial.length
+            ));
         }
         let mut file = tokio::fs::File::from_std(file);
         let mut chunk = vec![0; CHUNK_BYTES];

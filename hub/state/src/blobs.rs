@@ -1,19 +1,22 @@
-//! Bundles over the blob store: manifests by digest, Secrets sealed, details of receipts; and who may fetch what.
+//! Stores rendered manifests and detailed agent status reports as blobs, and replicates them between hubs.
 //!
-//! | module | what it does |
+//! A *bundle* is the rendered manifests of one Application: one blob per manifest, plus an index blob that lists them.
+//! The index's digest identifies the bundle. Secrets are encrypted at rest.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | [`group`] | the other hubs, and what counts as a majority |
-//! | `spread` | on a majority before a digest is proposed ([`Bundles::secure`]) |
-//! | `fetch`, `serve` | blobs from and for other hubs ([`Bundles::serve_peer`]) |
-//! | `read` | for agents and the API; what is not here is fetched |
-//! | `kept` | what other hubs count on is not collected |
-//! | `repair` | everything referenced is here ([`Bundles::repair`], [`Bundles::completeness`]) |
-//! | `gate` | no snapshot is installed before that |
-//! | `reseal` | under another operator key |
-//! | `write` | what is stored at the same time shares one sync |
+//! | [`group`] | Access to the other hubs, and the majority rule |
+//! | `spread` | Replicates blobs to a majority before their digest is proposed ([`Bundles::secure`]) |
+//! | `fetch`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
+//! | `read` | Reads for agents and the API, fetching missing blobs on demand |
+//! | `kept` | Protects replicated blobs from garbage collection until they are referenced |
+//! | `repair` | Fetches referenced blobs that are missing ([`Bundles::repair`], [`Bundles::completeness`]) |
+//! | `gate` | Delays snapshot installation until the snapshot's manifests are present |
+//! | `reseal` | Re-encrypts blobs with a new operator key |
+//! | `write` | Batches concurrent writes into one fsync |
 //!
-//! Blobs always travel to whom they are missing, who checks them against their names and syncs many at once. What a hub
-//! was told to hold it keeps for ten minutes, so that no collection is quicker than the command that references it.
+//! The hub that lacks a blob always pulls it and verifies it against its digest. Replicated blobs are leased for ten
+//! minutes, so garbage collection cannot remove them before the command that references them is committed.
 
 pub mod group;
 
@@ -61,10 +64,11 @@ pub use self::{
     write::Encoded,
 };
 
-/// Indexes kept decoded: one per bundle that agents ask for.
+/// Maximum number of decoded bundle indexes (lists of manifests) in the cache.
 const INDEXES_CACHED_MAX: usize = 4_096;
 
-/// Manifests by address. Cheap to clone.
+/// The replicated store for bundles, which are the rendered manifests of an Application, addressed by digest. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct Bundles {
     blobs: BlobStore,
@@ -74,14 +78,17 @@ pub struct Bundles {
     shared: Arc<Shared>,
 }
 
-/// Bundles that are parsed at a time. Each may have 64 MiB of manifests, and takes several times that when parsed.
+/// Maximum number of bundles that are parsed concurrently. Each can have 64 MiB of manifests and needs several times
+/// that in memory.
 const PARSERS_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug)]
 struct Timing {
-    /// A round without a majority ends after this time. What was fetched stays: the next attempt goes on from there.
+    /// Timeout for replicating a set of blobs to a majority. Blobs that were already transferred are kept, so a retry
+    /// continues from there.
     round: Duration,
-    /// How long blobs are kept that this hub was told to hold, or fetched: far longer than a command takes.
+    /// How long replicated or fetched blobs are protected from garbage collection. It is much longer than committing a
+    /// command takes.
     kept: Duration,
 }
 
@@ -91,59 +98,59 @@ impl Default for Timing {
     }
 }
 
-/// What all clones share.
+/// The state shared by all clones of [`Bundles`].
 struct Shared {
     timing: Timing,
     group: OnceLock<Group>,
     kept: Mutex<Kept>,
     waiting: Mutex<Waiting>,
     writing: Mutex<Writing>,
-    /// Bytes of bundles that may still be queued for the disk.
+    /// Remaining capacity of the write queue, with one permit per byte.
     write_room: Arc<Semaphore>,
-    /// Permits to parse all manifests of a bundle.
+    /// Limits how many bundles are parsed concurrently.
     parsers: Arc<Semaphore>,
     behind: Arc<Semaphore>,
     fetches: Semaphore,
-    /// Bundles that were found here with all that they name. Emptied when a blob turns out to be damaged.
+    /// Bundles whose index and manifests are all known to be on this disk. It is cleared when a damaged blob is found.
     whole: Mutex<BTreeSet<Digest>>,
-    /// What no member has, as of the last repair.
+    /// Referenced blobs that no hub had during the last repair.
     lost: Mutex<BTreeSet<Digest>>,
     wanted: Notify,
 }
 
-/// Limits of one bundle.
+/// Size limits for a bundle, the rendered manifests of one Application.
 #[derive(Clone, Copy, Debug)]
 pub struct BundleLimits {
     pub resources: usize,
-    /// Bytes of one manifest.
+    /// Maximum size of one manifest in bytes.
     pub manifest_bytes: usize,
-    /// Bytes of all manifests.
+    /// Maximum total size of all manifests in bytes.
     pub bundle_bytes: usize,
 }
 
-/// A bundle cannot be stored or read.
+/// An error from storing, replicating or reading rendered manifests.
 #[derive(Debug, thiserror::Error)]
 pub enum BundleError {
-    /// A limit of [`BundleLimits`].
-    #[error("{what} is {size}; the limit limits.{limit} is {maximum}")]
+    /// The manifests exceed one of the [`BundleLimits`].
+    #[error("{what} is {size}, which exceeds limits.{limit} ({maximum})")]
     TooLarge { what: String, size: usize, limit: &'static str, maximum: usize },
     #[error(transparent)]
     Store(#[from] BlobError),
     #[error(transparent)]
     Seal(#[from] SealError),
-    /// The content is not what it should be.
+    /// A blob cannot be encoded, decoded or found on any reachable hub.
     #[error("blob {digest}: {message}")]
     Content { digest: Digest, message: String },
-    /// Too few hubs have it; nothing may be proposed that references it. Try again.
+    /// The blobs did not reach a majority of hubs, so no command may reference them yet. The caller can retry.
     #[error(transparent)]
     NoQuorum(#[from] NoQuorum),
-    /// Too much waits for other hubs. Try again.
-    #[error("too many manifests wait for the other hubs")]
+    /// The replication queue is full. The caller can retry.
+    #[error("too many manifests are waiting to be replicated to the other hubs; try again later")]
     Overloaded,
-    /// Another hub did not give what it was asked for.
-    #[error("node {node} did not give its blobs: {reason}")]
+    /// Fetching blobs from another hub failed.
+    #[error("cannot fetch blobs from node {node}: {reason}")]
     Peer { node: NodeId, reason: String },
-    #[error("the worker of the blob store ended: {0}")]
+    #[error("a background task of the blob store failed: {0}")]
     Worker(String),
 }
 
@@ -171,27 +178,30 @@ impl Bundles {
         Self { blobs, sealer, indexes: Arc::default(), limits, shared: Arc::new(shared) }
     }
 
-    /// Makes the other hubs known to all clones; once. Until then this node counts as alone.
+    /// Connects this store and all its clones to the other hubs. Call it only once. Until then, the store behaves as if
+    /// this were the only hub.
     pub fn join(&self, group: Arc<dyn BlobGroup>) {
         if self.shared.group.set(group).is_err() {
-            tracing::error!("the group of the blob store was set before");
+            tracing::error!("internal error: the blob store was connected to the hub cluster twice");
         }
     }
 
-    /// Stores manifests here; gives the address of their index, and a lease to hold until it is committed: pass it to
-    /// [`Bundles::secure`] before proposing. Blocks; where many are stored, [`Bundles::save`] is quicker.
+    /// Stores manifests as a bundle on this hub, and returns the bundle's digest and a lease. Blocks on disk IO;
+    /// [`Bundles::save`] is faster for many bundles.
+    ///
+    /// Pass the lease to [`Bundles::secure`] before proposing the digest, and keep it until the proposal is committed.
     ///
     /// # Errors
-    /// [`BundleError`] naming the manifest that is too large, or why the store failed.
+    /// Returns [`BundleError`] if a size limit is exceeded or the store fails.
     pub fn put(&self, manifests: &[Value]) -> Result<(Digest, BlobLease), BundleError> {
         let Encoded { digest, blobs } = self.encode(manifests)?;
         Ok((digest, self.blobs.put_batch(blobs)?))
     }
 
-    /// Encodes manifests, Secrets sealed, and their index.
+    /// Encodes manifests as one blob each, plus an index blob that lists them. Secrets are encrypted.
     ///
     /// # Errors
-    /// [`BundleError`] naming the manifest that is too large.
+    /// Returns [`BundleError`] if a size limit is exceeded or a Secret cannot be encrypted.
     pub fn encode(&self, manifests: &[Value]) -> Result<Encoded, BundleError> {
         let limits = self.limits;
         if manifests.len() > limits.resources {
@@ -206,12 +216,13 @@ impl Bundles {
             let size = content.len();
             if size > limits.manifest_bytes {
                 let maximum = limits.manifest_bytes;
-                return Err(BundleError::TooLarge { what: key.to_string(), size, limit: "manifest_bytes", maximum });
+                let what = format!("the size of {key} in bytes");
+                return Err(BundleError::TooLarge { what, size, limit: "manifest_bytes", maximum });
             }
             total += size;
             if total > limits.bundle_bytes {
                 let maximum = limits.bundle_bytes;
-                let what = "the bundle".to_owned();
+                let what = "the total size of the rendered manifests in bytes".to_owned();
                 return Err(BundleError::TooLarge { what, size: total, limit: "bundle_bytes", maximum });
             }
             let sealed = manifest::is_secret(manifest);
@@ -229,42 +240,44 @@ impl Bundles {
         Ok(Encoded { digest, blobs: batch })
     }
 
-    /// Keeps a stored bundle from being collected; `None` when it is not wholly here. Blocks.
+    /// Protects a bundle's index and manifests from garbage collection. Returns `None` if any of them is missing on
+    /// this hub. Blocks on disk IO.
     ///
     /// # Errors
-    /// [`BundleError`] when the store fails.
+    /// Returns [`BundleError`] if the store fails.
     pub fn lease(&self, index: &Digest) -> Result<Option<BlobLease>, BundleError> {
         let Some(resources) = self.index(index)? else { return Ok(None) };
         let named = resources.iter().map(|resource| resource.digest);
         let digests: BTreeSet<Digest> = std::iter::once(*index).chain(named).collect();
         let digests: Vec<BlobDigest> = digests.into_iter().map(|digest| BlobDigest(digest.0)).collect();
-        // Leased before looking: what is found present cannot be collected any more.
+        // Take the lease first, so that a blob found present cannot be garbage-collected afterwards.
         let lease = self.blobs.lease(digests);
         Ok(self.blobs.missing(lease.digests()).is_empty().then_some(lease))
     }
 
-    /// Stores a detail that an agent sent, here and on a majority.
+    /// Stores an agent's detailed status report on this hub and replicates it to a majority.
     ///
     /// # Errors
-    /// [`BundleError`] when the store fails, or too few hubs answer.
+    /// Returns [`BundleError`] if the store fails or too few hubs respond.
     pub async fn put_detail(&self, digest: Digest, content: Vec<u8>) -> Result<BlobLease, BundleError> {
         let stored = self.save(Encoded { digest, blobs: vec![(BlobDigest(digest.0), Bytes::from(content))] }).await?;
         self.secure([&stored]).await?;
         Ok(stored)
     }
 
-    /// Removes what nothing references and nobody holds. Blocks.
+    /// Removes the blobs that are neither referenced by `state` nor leased. Blocks on disk IO.
     ///
     /// # Errors
-    /// [`BundleError`] when the store fails; nothing that is kept is ever lost.
+    /// Returns [`BundleError`] if the store fails. A failure never loses a blob that is still needed.
     pub fn collect(&self, state: &State) -> Result<Collected, BundleError> {
         self.expire_kept();
         let Referenced { bundles, details, .. } = Referenced::of(state);
         let mut keep: BTreeSet<Digest> = bundles.union(&details).copied().collect();
         for bundle in &bundles {
             let Some(resources) = self.index(bundle)? else {
-                // What it names is not known, so nothing can be told from garbage.
-                tracing::info!(%bundle, "blobs are not collected: an index is missing and must be fetched first");
+                // Without the index, this bundle's manifests cannot be distinguished from garbage.
+                tracing::info!(%bundle, "skipping blob garbage collection until a missing manifest index has been fetched from \
+                     another hub");
                 self.shared.wanted.notify_one();
                 return Ok(Collected::default());
             };
@@ -279,11 +292,11 @@ impl Bundles {
         self.shared.group.get().cloned()
     }
 
-    /// Reads a blob; a damaged one is as good as none, and is told once: the store forgets it.
+    /// Reads a blob from this hub's disk. A damaged blob is logged once, scheduled for repair and returned as `None`.
     fn read(&self, digest: &BlobDigest) -> Result<Option<Bytes>, BundleError> {
         match self.blobs.get(digest) {
             Err(error @ BlobError::Damaged { .. }) => {
-                tracing::error!(%error, "damaged blob");
+                tracing::error!(%error, "found a damaged blob on disk");
                 self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).clear();
                 self.shared.wanted.notify_one();
                 Ok(None)
@@ -323,7 +336,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-/// Runs blocking work off the async threads.
+/// Runs `work` on tokio's blocking thread pool.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BundleError> + Send + 'static,
 ) -> Result<T, BundleError> {

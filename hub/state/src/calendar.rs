@@ -1,4 +1,4 @@
-//! When the schedules of sync windows open, in their time zones.
+//! Evaluates the cron schedules of sync windows in their time zones.
 
 use croner::{
     Cron, Direction,
@@ -13,11 +13,11 @@ use windlass_protocol::{resource::SyncWindow, time::Millis};
 
 use crate::replica::wall_clock;
 
-/// Reads schedules as Argo CD does: five fields, and a time zone by its name.
+/// A [`Calendar`] that evaluates schedules as Argo CD does: five cron fields and an IANA time zone name.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Almanac;
 
-/// This moment, for judging windows.
+/// Returns the current time together with the calendar, for evaluating sync windows.
 pub fn moment(state: &State) -> Moment<'static> {
     at(state.time_by(wall_clock()))
 }
@@ -36,7 +36,7 @@ impl Almanac {
         };
         let from = i64::try_from(from.0).ok().and_then(|from| Timestamp::from_millisecond(from).ok());
         let Some(from) = from.map(|from| from.to_zoned(zone)) else { return Ok(None) };
-        // A pattern that names no day which ever comes finds nothing.
+        // A schedule that never matches, such as 30 February, has no occurrence.
         let found: Option<Zoned> = match direction {
             Direction::Forward => cron.find_next_occurrence(&from, false).ok(),
             Direction::Backward => cron.find_previous_occurrence(&from, false).ok(),
@@ -72,7 +72,7 @@ mod tests {
             ("0 22 * * *", "Europe/Berlin", "2026-01-02T10:00:00Z", "2026-01-02T21:00:00Z"),
             ("0 22 * * *", "Europe/Berlin", "2026-07-02T10:00:00Z", "2026-07-02T20:00:00Z"),
             ("0 0 * * MON-FRI", "UTC", "2026-03-06T00:00:00Z", "2026-03-09T00:00:00Z"),
-            // One of two restricted days is enough.
+            // If both day of month and day of week are restricted, matching either is enough.
             ("0 0 15 * 0", "UTC", "2026-03-01T00:00:00Z", "2026-03-08T00:00:00Z"),
             ("*/15 * ? 3 *", "UTC", "2026-03-01T12:47:00Z", "2026-03-01T13:00:00Z"),
             ("0 0 30 2 *", "UTC", "2026-03-01T12:47:00Z", ""),

@@ -1,4 +1,5 @@
-//! The bounded ring of recent changes that watches read: never the Raft log. Who asks for what has left it gets `Gone`.
+//! A bounded buffer of recent object changes for API watches, which never read the Raft log. A watch that starts before
+//! the oldest buffered change gets [`Gone`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -8,16 +9,17 @@ use std::{
 use windlass_hub_core::Change;
 use windlass_protocol::{ids::StateRevision, resource::Kind};
 
-/// Changes kept per kind: each Application of the largest fleet may change once before a slow watch has to list again.
+/// Maximum number of buffered changes per kind. Every Application of the largest supported fleet can change once before
+/// a slow watch has to relist.
 pub const EVENTS_PER_KIND_MAX: usize = 100_000;
-/// Bytes of bodies kept per kind: bounds the memory where objects are large.
+/// Maximum total size of the buffered objects per kind. It limits memory use when objects are large.
 pub const EVENT_BYTES_PER_KIND_MAX: usize = 64 * 1024 * 1024;
 
-/// Recent changes of every kind, by revision.
+/// A bounded buffer of recent object changes for each kind, ordered by revision.
 #[derive(Debug, Default)]
 pub struct EventRing {
     kinds: BTreeMap<Kind, Ring>,
-    /// Nothing is known of changes up to here.
+    /// The revision at which the buffer was last reset. Changes up to this revision are not available.
     started: StateRevision,
 }
 
@@ -25,16 +27,16 @@ pub struct EventRing {
 struct Ring {
     changes: VecDeque<Arc<Change>>,
     bytes: usize,
-    /// Revision of the newest change that was dropped.
+    /// Revision of the newest change that was evicted from the buffer.
     dropped: StateRevision,
 }
 
-/// The asked revision is older than what the ring holds: list again (HTTP 410).
+/// The error for a watch whose start revision is no longer buffered. The client must relist (HTTP 410).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too old resource version: {asked} ({oldest})")]
 pub struct Gone {
     pub asked: StateRevision,
-    /// The oldest revision to watch from.
+    /// The oldest revision from which a watch can start.
     pub oldest: StateRevision,
 }
 
@@ -50,16 +52,16 @@ impl EventRing {
         }
     }
 
-    /// Forgets everything: the state was replaced by a snapshot at this revision.
+    /// Clears the buffer after the state has been replaced by a snapshot at `revision`.
     pub fn restart(&mut self, revision: StateRevision) {
         self.kinds.clear();
         self.started = revision;
     }
 
-    /// Changes of a kind after a revision, oldest first, at most `limit`.
+    /// Returns up to `limit` changes of `kind` after `revision`, oldest first.
     ///
     /// # Errors
-    /// [`Gone`] when some of them have left the ring.
+    /// Returns [`Gone`] if some of those changes have already been evicted.
     pub fn after(&self, kind: Kind, revision: StateRevision, limit: usize) -> Result<Vec<Arc<Change>>, Gone> {
         let oldest = self.kinds.get(&kind).map_or(self.started, |ring| ring.dropped.max(self.started));
         if revision < oldest {
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_come_in_order_and_old_ones_are_gone() {
+    fn changes_are_ordered_and_old_ones_are_evicted() {
         let mut ring = EventRing::default();
         for revision in 1..=5 {
             ring.push(change(revision, EVENT_BYTES_PER_KIND_MAX / 3));

@@ -1,4 +1,5 @@
-//! The replicated state as one hub process reads and changes it, with the data that the state refers to.
+//! One hub's access to the replicated state: reading it, proposing changes, and storing the blobs and keys that it
+//! refers to.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -9,7 +10,8 @@
 //! | [`repositories`] | Repository credentials and signature rules, read from the state |
 //! | [`calendar`] | Schedules and time zones for sync windows |
 //!
-//! This crate never decides what a command means (`windlass-hub-core` does), never serves clients or agents, and never plans.
+//! This crate never defines what a command does (`windlass-hub-core` does), never accepts connections from API clients
+//! or agents, and never generates or renders Applications.
 
 pub mod blobs;
 pub mod calendar;

@@ -1,6 +1,7 @@
-//! The replicated state in this process: applies what Raft commits, publishes the state and what followed from it.
+//! This hub's in-memory copy of the replicated state. It applies committed Raft commands and notifies subscribers of
+//! their effects.
 //!
-//! Readers get a cheap snapshot of the state and never hold a lock while they work with it.
+//! Readers get a cheap immutable snapshot of the state and need no lock while they use it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,25 +25,28 @@ use windlass_raft::{Replicated, RestoreError, SnapshotSource};
 
 use crate::events::EventRing;
 
-/// Envelopes between two states that are picked for the comparison of replicas. The same on every hub: they compare the same states.
+/// Number of applied commands between comparisons of the hubs' state hashes. It must be the same on every hub, so that
+/// all of them hash the same state.
 pub(crate) const COMPARE_EVERY: u64 = 10_000;
-/// Batches of effects that a slow listener may be behind; beyond that it reads the state afresh.
+/// Number of effect batches that a subscriber may lag behind. A slower subscriber misses effects and must reread the
+/// state.
 const EFFECTS_BEHIND_MAX: usize = 4_096;
-/// Largest encoded answer: bodies of [`windlass_hub_core::command::ENVELOPE_OBJECTS_MAX`] objects fit in twice the envelope.
+/// Maximum size of an encoded command result. The bodies of [`windlass_hub_core::command::ENVELOPE_OBJECTS_MAX`]
+/// objects need at most twice the maximum command size.
 const REPLY_BYTES_MAX: usize = 4 * ENVELOPE_BYTES_MAX;
 
-/// The state as this process has it, behind Raft.
+/// This hub's in-memory copy of the replicated state, which Raft updates.
 #[derive(Debug)]
 pub struct LiveState {
     state: RwLock<Arc<State>>,
     events: Mutex<EventRing>,
     effects: broadcast::Sender<Arc<Vec<Effect>>>,
     revision: watch::Sender<StateRevision>,
-    /// Wakes the watches of one kind: thousands of others sleep on.
+    /// One notification channel per kind, so that a change wakes only the watches of that kind.
     kinds: BTreeMap<Kind, watch::Sender<()>>,
-    /// The newest state that is to be hashed and compared.
+    /// The newest state that has been selected for the hash comparison between hubs.
     picked: watch::Sender<Option<Arc<State>>>,
-    /// The newest hash, and after how many envelopes.
+    /// The number of applied commands at the last hashed state, and that state's hash.
     hashed: Mutex<Option<(u64, Digest)>>,
 }
 
@@ -67,29 +71,31 @@ impl LiveState {
         Arc::clone(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What follows from each applied envelope; a listener that falls behind reads the state afresh.
+    /// Subscribes to the effects of each applied command. A subscriber that lags behind must reread the state.
     #[must_use]
     pub fn effects(&self) -> broadcast::Receiver<Arc<Vec<Effect>>> {
         self.effects.subscribe()
     }
 
-    /// The revision of the state, at each change.
+    /// Returns a receiver for the state's current revision and its changes.
     #[must_use]
     pub fn revision(&self) -> watch::Receiver<StateRevision> {
         self.revision.subscribe()
     }
 
-    /// Tells when objects of a kind have changed, or who may see them may have.
+    /// Returns a receiver that is notified when objects of `kind` change, or when a change may affect permissions to
+    /// read them.
     pub fn changes_of(&self, kind: Kind) -> watch::Receiver<()> {
         self.kinds.get(&kind).map_or_else(|| watch::channel(()).1, watch::Sender::subscribe)
     }
 
-    /// Tells of each point at which replicas are compared.
+    /// Returns a receiver that is notified whenever a state is selected for the hash comparison between hubs.
     pub fn picked(&self) -> watch::Receiver<Option<Arc<State>>> {
         self.picked.subscribe()
     }
 
-    /// The newest state that is to be hashed. It is not kept here: an old state holds every object that has changed since.
+    /// Removes and returns the state that was last selected for hashing. Removing it frees memory, because an old state
+    /// retains the old version of every object that has changed since.
     pub fn take_picked(&self) -> Option<Arc<State>> {
         let mut taken = None;
         self.picked.send_if_modified(|picked| {
@@ -99,7 +105,7 @@ impl LiveState {
         taken
     }
 
-    /// The newest hash of the state here, and after how many envelopes.
+    /// Returns the number of applied commands at the last hashed state, and that state's hash.
     #[must_use]
     pub fn hashed(&self) -> Option<(u64, Digest)> {
         *self.hashed.lock().unwrap_or_else(PoisonError::into_inner)
@@ -109,7 +115,7 @@ impl LiveState {
         *self.hashed.lock().unwrap_or_else(PoisonError::into_inner) = Some((applied, hash));
     }
 
-    /// Reads the ring of recent changes.
+    /// Calls `read` with the buffer of recent object changes, which is locked during the call.
     pub fn with_events<T>(&self, read: impl FnOnce(&EventRing) -> T) -> T {
         read(&self.events.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -126,11 +132,12 @@ impl LiveState {
                     events.push(change.clone());
                 }
             }
-            // The state and the ring change together: whoever lists at a revision can watch from it.
+            // Update the state while the buffer is locked, so that a watch can always start from the revision of a
+            // list.
             *self.state.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
         }
         if !effects.is_empty() {
-            // No listener is no error.
+            // Sending only fails if there are no subscribers.
             let _ = self.effects.send(Arc::new(effects));
         }
         self.revision.send_if_modified(|current| std::mem::replace(current, revision) != revision);
@@ -158,9 +165,9 @@ impl Replicated for LiveState {
                 }
                 applied.result
             }
-            // The same on every replica: an entry that no build can read changes nothing.
+            // An undecodable command is skipped, so it leaves the state unchanged on every hub.
             Err(error) => {
-                tracing::error!(index, %error, "entry cannot be read, it changes nothing");
+                tracing::error!(index, %error, "skipping a Raft log entry that cannot be decoded");
                 Err(Rejection::Invalid(format!("entry {index} cannot be read: {error}")))
             }
         };
@@ -184,10 +191,11 @@ impl Replicated for LiveState {
     }
 }
 
-/// The bundles that the state in a snapshot references, without building the state. Blocks.
+/// Returns the digests of the bundles that a snapshot references, without building the state. Blocks while reading
+/// `input`.
 ///
 /// # Errors
-/// [`RestoreError`] when the snapshot cannot be read.
+/// Returns [`RestoreError`] if the snapshot cannot be read.
 pub(crate) fn bundles_of_snapshot(input: &mut dyn Read) -> Result<BTreeSet<Digest>, RestoreError> {
     let mut bundles = BTreeSet::new();
     while let Some(record) = read_record(input)? {
@@ -196,24 +204,24 @@ pub(crate) fn bundles_of_snapshot(input: &mut dyn Read) -> Result<BTreeSet<Diges
     Ok(bundles)
 }
 
-/// Encodes the answer to a command.
+/// Encodes the result of a command for its proposer.
 fn encode_reply(result: &Result<Reply, Rejection>) -> Vec<u8> {
     codec::to_bytes(result, REPLY_BYTES_MAX).unwrap_or_else(|_| {
-        // Only the bodies can be that large; the write itself stands.
+        // Only object bodies can exceed the limit. The write has succeeded, so report it without them.
         let short = result.as_ref().map(|reply| Reply { bodies: Vec::new(), ..reply.clone() }).map_err(Clone::clone);
         codec::to_bytes(&short, REPLY_BYTES_MAX).unwrap_or_default()
     })
 }
 
-/// Decodes the answer to a command.
+/// Decodes the result of a command.
 ///
 /// # Errors
-/// A text when the bytes are no answer.
+/// Returns an error message if `bytes` is not a valid result.
 pub(crate) fn decode_reply(bytes: &[u8]) -> Result<Result<Reply, Rejection>, String> {
     codec::from_bytes(bytes, REPLY_BYTES_MAX).map_err(|error| error.to_string())
 }
 
-/// A picture of a state, to be written as a snapshot.
+/// Wraps `state` so that it can be written as a Raft snapshot.
 pub fn picture(state: Arc<State>) -> Box<dyn SnapshotSource> {
     Box::new(Picture(state))
 }
@@ -246,7 +254,7 @@ impl From<std::io::Error> for WriteError {
     }
 }
 
-/// The next length-prefixed record; `None` at the end.
+/// Reads the next length-prefixed record of a snapshot. Returns `None` at the end of the input.
 fn read_record(input: &mut dyn Read) -> Result<Option<Vec<u8>>, RestoreError> {
     let mut length = [0; 4];
     match input.read(&mut length[..1])? {
@@ -256,7 +264,7 @@ fn read_record(input: &mut dyn Read) -> Result<Option<Vec<u8>>, RestoreError> {
     let length = u32::from_le_bytes(length) as usize;
     if length > snapshot::RECORD_BYTES_MAX {
         let limit = snapshot::RECORD_BYTES_MAX;
-        return Err(RestoreError::Malformed(format!("a record of {length} bytes; the limit is {limit}")));
+        return Err(RestoreError::Malformed(format!("a record is {length} bytes, which exceeds the limit of {limit}")));
     }
     let mut record = vec![0; length];
     input.read_exact(&mut record)?;

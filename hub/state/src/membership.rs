@@ -13,22 +13,23 @@ use crate::{
     replica::{CommandError, Replica},
 };
 
-/// Name and version of this build, as hubs tell it to each other and to agents.
+/// Name and version of this binary, as reported to other hubs and to agents.
 pub const SOFTWARE: &str = concat!("windlass-hub/", env!("CARGO_PKG_VERSION"));
 
-/// A learner that is behind by at most so many entries gets its vote: the rest reaches it within a round trip.
+/// Maximum number of log entries by which a hub may lag to be promoted to voter or to become leader. It can catch up
+/// that many in one round trip.
 pub const LAG_MAX: u64 = 100;
 
-/// A hub answers about itself within this time.
+/// Timeout for a status or election request to another hub.
 const STATUS_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A transfer ends within this time, on the other side.
+/// Timeout for a leadership transfer that is requested from another hub.
 const YIELD_TIME_MAX: Duration = Duration::from_secs(6);
 
-/// What a hub token starts with.
+/// Prefix of the tokens with which new hubs join.
 const TOKEN_PREFIX: &str = "wlh_";
 
-/// What this hub says about itself; it has so many sessions of agents.
+/// Returns this hub's status. `sessions` is the number of connected agents.
 #[must_use]
 pub fn own_status(replica: &Replica, sessions: usize) -> MemberStatus {
     let status = replica.raft().status().borrow().clone();
@@ -42,7 +43,7 @@ pub fn own_status(replica: &Replica, sessions: usize) -> MemberStatus {
     }
 }
 
-/// What another hub says about itself.
+/// Queries the status of the hub `node`. Returns `None` if the request fails.
 pub async fn status_of(replica: &Replica, node: u64) -> Option<MemberStatus> {
     match ask(replica.peers()?, node, &Ask::Status, STATUS_TIME_MAX).await {
         Ok(Told::Status(status)) => Some(status),
@@ -50,72 +51,83 @@ pub async fn status_of(replica: &Replica, node: u64) -> Option<MemberStatus> {
     }
 }
 
-/// Lets another member lead, wherever the leader is: `to`, or the voter that holds most.
+/// Transfers leadership to `to`, or to the most up-to-date voter if `to` is `None`. A follower forwards the request to
+/// the leader.
 ///
 /// # Errors
-/// A sentence when nobody took over.
+/// Returns an error message if leadership was not transferred.
 pub fn transfer(replica: &Replica, to: Option<u64>) -> BoxFuture<'_, Result<(), String>> {
     Box::pin(async move {
         let status = replica.raft().status().borrow().clone();
-        let leader = status.leader.ok_or("there is no leader at the moment")?;
+        let leader = status.leader.ok_or("cannot transfer leadership: there is no leader at the moment")?;
         if leader == status.node {
             return yield_leadership(replica, to).await;
         }
         if to == Some(leader) {
             return Ok(());
         }
-        let peers = replica.peers().ok_or("this hub was started without peers")?;
+        let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
         match ask(peers, leader, &Ask::Yield { to }, YIELD_TIME_MAX).await {
             Ok(Told::Done) => Ok(()),
             Ok(Told::Failed(reason)) => Err(reason),
-            Ok(_) => Err("the leader did not understand".to_owned()),
+            Ok(_) => Err("cannot transfer leadership: the leader sent an unexpected response".to_owned()),
             Err(error) => Err(error.to_string()),
         }
     })
 }
 
-/// On the leader.
+/// Transfers leadership from this hub to `to`, or to the most up-to-date voter if `to` is `None`. Works only on the
+/// leader.
 ///
 /// # Errors
-/// A sentence when it still leads.
+/// Returns an error message if leadership was not transferred.
 pub async fn yield_leadership(replica: &Replica, to: Option<u64>) -> Result<(), String> {
     let status = replica.raft().status().borrow().clone();
     if status.role != Role::Leader {
-        return Err("this hub does not lead".to_owned());
+        return Err("cannot transfer leadership: this hub is not the leader".to_owned());
     }
     let newest = status.last_log.unwrap_or_default();
     let behind = |node: u64| newest.saturating_sub(status.replicated.get(&node).copied().flatten().unwrap_or_default());
-    let heir = match to {
+    let successor = match to {
         Some(node) if node == status.node => return Ok(()),
-        Some(node) if !status.voters.contains_key(&node) => return Err(format!("node {node} is no voter")),
+        Some(node) if !status.voters.contains_key(&node) => {
+            return Err(format!("cannot transfer leadership to node {node}: it is not a voter"));
+        }
         Some(node) => node,
         None => {
             let others = status.voters.keys().copied().filter(|node| *node != status.node);
-            others.min_by_key(|node| behind(*node)).ok_or("there is no other voter")?
+            others.min_by_key(|node| behind(*node)).ok_or("cannot transfer leadership: there is no other voter")?
         }
     };
-    if behind(heir) > LAG_MAX {
-        return Err(format!("node {heir} is {} entries behind", behind(heir)));
+    if behind(successor) > LAG_MAX {
+        return Err(format!(
+            "cannot transfer leadership to node {successor}: its Raft log is {} entries behind",
+            behind(successor)
+        ));
     }
-    let peers = replica.peers().ok_or("this hub was started without peers")?;
+    let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
     let campaign = async {
-        if let Err(error) = ask(peers, heir, &Ask::Campaign, STATUS_TIME_MAX).await {
-            tracing::debug!(heir, %error, "no campaign");
+        if let Err(error) = ask(peers, successor, &Ask::Campaign, STATUS_TIME_MAX).await {
+            tracing::debug!(successor, %error, "failed to make the chosen successor start an election");
         }
     };
     let yielded = replica.raft().yield_leadership(campaign).await;
-    if yielded { Ok(()) } else { Err(format!("node {heir} was not elected; this hub goes on to lead")) }
+    if yielded {
+        Ok(())
+    } else {
+        Err(format!("cannot transfer leadership: node {successor} was not elected, so the current leader remains"))
+    }
 }
 
-/// A new hub token for the root with this pin, and its name in the log.
+/// Generates a join token for a new hub. Returns the token and the hash under which the state stores it.
 ///
 /// # Errors
-/// When the operating system gives no random numbers.
+/// Fails if the operating system's random number generator fails.
 pub fn new_token(replica: &Replica, pin: RootPin) -> Result<(String, Digest), CommandError> {
     let secret: String = hex::encode(&replica.random_bytes::<32>()?);
     let secret = format!("{TOKEN_PREFIX}{secret}");
     let hash = token_hash(&secret);
-    // The pin goes with the secret: who has the token need not be told whom to believe.
+    // The token includes the root certificate's pin, so the new hub needs nothing else to verify the server.
     Ok((format!("{secret}.{}", pin.to_string().trim_start_matches("sha256:")), hash))
 }
 
@@ -125,10 +137,10 @@ pub fn token_hash(secret: &str) -> Digest {
     Digest::of(secret.as_bytes())
 }
 
-/// Takes a token apart.
+/// Splits a hub join token into its secret and the pin of the root certificate.
 pub fn parse_token(token: &str) -> anyhow::Result<(String, RootPin)> {
     let parts = token.trim().split_once('.').filter(|(secret, _)| secret.starts_with(TOKEN_PREFIX));
-    let (secret, pin) = parts.context("this is no hub token: get one with `windlass hub token`")?;
-    let pin = format!("sha256:{pin}").parse().context("the hub token is cut: copy the whole line")?;
+    let (secret, pin) = parts.context("invalid hub token: create one with `windlass hub token`")?;
+    let pin = format!("sha256:{pin}").parse().context("the hub token is incomplete: copy the whole line")?;
     Ok((secret.to_owned(), pin))
 }

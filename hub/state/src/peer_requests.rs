@@ -1,5 +1,7 @@
-//! What hubs ask each other beside Raft, and how it travels. Append only: a peer of another release answers that it cannot read what is
-//! newer, and the caller treats that as "not now".
+//! Requests between hubs that are not part of the Raft protocol, and their encoding.
+//!
+//! Only append variants to these enums. An older hub rejects a variant that it cannot decode, and the caller treats
+//! that as a temporary failure.
 
 #[cfg(test)]
 mod tests;
@@ -12,138 +14,139 @@ use windlass_protocol::codec;
 use windlass_raft::{LinkError, peers::Peers};
 use windlass_source::webhook::Event;
 
-/// A forwarded envelope, with room for the frame around it.
+/// Maximum size of an encoded request: a forwarded command plus encoding overhead.
 const ASK_BYTES_MAX: usize = ENVELOPE_BYTES_MAX + 1_024;
-/// Answers carry the bodies of written objects.
+/// Maximum size of an encoded response, which can contain the bodies of the written objects.
 const TOLD_BYTES_MAX: usize = 4 * ENVELOPE_BYTES_MAX - 1_024;
 
+/// A request from one hub to another that is not part of the Raft protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Propose this encoded envelope; for the leader.
+    /// Forwards an encoded command envelope to the leader, which proposes it.
     Propose(Vec<u8>),
-    /// Up to which index must a read see the log; for the leader.
+    /// Requests from the leader the log index that a linearizable read must wait for.
     ReadIndex,
-    /// Stand for election.
+    /// Makes the receiver start a Raft election.
     Campaign,
-    /// Let another member lead; for the leader.
+    /// Makes the leader transfer leadership to another member.
     Yield {
-        /// Which; any that is up to date when not given.
+        /// The new leader. If `None`, the most up-to-date voter is chosen.
         to: Option<u64>,
     },
-    /// What do you say about yourself?
+    /// Requests the receiver's [`MemberStatus`].
     Status,
-    /// A webhook announces something that you poll; for the leader.
+    /// Forwards a Git webhook event to the leader, which polls the repositories.
     Announce(Event),
 }
 
-/// The answer to an [`Ask`].
+/// The response to an [`Ask`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
-    /// The encoded answer of the state machine.
+    /// The encoded result of a forwarded command.
     Answer(Vec<u8>),
-    /// A read must see everything up to here.
+    /// The log index that the caller must have applied before a linearizable read.
     Index(u64),
     Done,
-    /// Not the leader, or cannot prove it; nothing was done.
+    /// The receiver is not the leader or cannot confirm its leadership. The request had no effect.
     NotLeader,
-    /// Too much is waiting; nothing was done.
+    /// The leader has too many pending proposals. The request had no effect.
     Overloaded,
-    /// The command is too large; nothing was done.
+    /// The command exceeds the size limit. The request had no effect.
     TooLarge {
         size: u64,
         maximum: u64,
     },
-    /// It may or may not take effect.
+    /// The outcome is unknown: the request may or may not take effect. Contains the reason.
     Unknown(String),
     Status(MemberStatus),
-    /// Not done, and why.
+    /// The request failed. Contains the reason.
     Failed(String),
 }
 
-/// What a hub says about itself.
+/// The status that a hub reports to other hubs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Newest entry in its log.
+    /// Index of the newest entry in the hub's Raft log.
     pub last_log: Option<u64>,
-    /// Newest entry in its state.
+    /// Index of the newest entry that the hub has applied.
     pub applied: Option<u64>,
-    /// Newest entry in a snapshot.
+    /// Index of the last entry in the hub's newest snapshot.
     pub snapshot: Option<u64>,
-    /// Agents that are connected to it.
+    /// Number of agents that are connected to the hub.
     pub sessions: u64,
     pub software: String,
-    /// Newest point at which its state was hashed (applied envelopes), and the hash.
+    /// The number of applied commands at the hub's last hashed state, and that state's hash.
     pub hash: Option<(u64, windlass_protocol::ids::Digest)>,
 }
 
-/// A hub that wants to join.
+/// A new hub's request to join the hub cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinRequest {
     V1 {
-        /// The secret of the hub token.
+        /// The secret part of the join token.
         token: String,
-        /// For its issuing key (PKCS #10, DER).
+        /// A certificate signing request for the new hub's issuing key (PKCS #10, DER).
         signing_request: Vec<u8>,
         store: [u8; 16],
-        /// Where it is and what it runs.
+        /// The new hub's name, addresses and software version.
         hub: HubAnnouncement,
-        /// Which operator key it has.
+        /// IDs of the operator keys that the new hub has, separated by commas.
         operator_key: String,
     },
 }
 
-/// The answer to a [`JoinRequest`].
+/// The response to a [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinAnswer {
-    /// The hub is admitted and has a node id from here on.
+    /// The hub has been admitted and assigned a node ID.
     V1 {
         node: u64,
-        /// Id of the group.
+        /// ID of the hub cluster.
         cluster: [u8; 16],
         trust_domain: String,
-        /// Certificates of its issuing key, leaf first (PEM).
+        /// The certificate chain for the new hub's issuing key, leaf first (PEM).
         issuer: String,
-        /// Roots to trust (PEM).
+        /// The root certificates that the new hub must trust (PEM).
         roots: String,
     },
     Refused {
-        /// A sentence that says what to do.
+        /// The error message for the operator.
         reason: String,
-        /// Whether asking again can help.
+        /// Whether a later retry may succeed.
         later: bool,
     },
 }
 
-/// Asks another hub.
+/// Sends a request to the hub `node` and waits up to `limit` for the response.
 ///
 /// # Errors
-/// [`LinkError`] when there is no answer that this release can read.
+/// Returns [`LinkError`] if there is no response or it cannot be decoded.
 pub async fn ask(peers: &Peers, node: u64, ask: &Ask, limit: Duration) -> Result<Told, LinkError> {
     let request = encode(ask).map_err(LinkError::Refused)?;
     let answer = peers.service(node, request.into(), limit).await?;
     decode(&answer).map_err(LinkError::Refused)
 }
 
-/// Bytes of a message.
+/// Encodes a request or response for another hub.
 ///
 /// # Errors
-/// A text when it is too large.
+/// Returns an error message if the result exceeds the size limit.
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {
     codec::to_bytes(message, TOLD_BYTES_MAX).map_err(|error| error.to_string())
 }
 
-/// A request from bytes.
+/// Decodes a request from another hub.
 ///
 /// # Errors
-/// A text when they are none, or of a newer release.
+/// Returns an error message if the bytes are malformed or come from a newer Windlass version.
 pub fn decode_ask(bytes: &[u8]) -> Result<Ask, String> {
     codec::from_bytes(bytes, ASK_BYTES_MAX).map_err(|error| error.to_string())
 }
 
-/// Any other message from bytes.
+/// Decodes a response or a join message from another hub.
 ///
 /// # Errors
-/// A text when they are none, or of a newer release.
+/// Returns an error message if the bytes are malformed or come from a newer Windlass version.
 pub fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     codec::from_bytes(bytes, TOLD_BYTES_MAX).map_err(|error| error.to_string())
 }

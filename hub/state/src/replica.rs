@@ -1,7 +1,7 @@
-//! This node's replica of the state, and the one way to change it: a command in an envelope, proposed to Raft, here or through
-//! the leader.
+//! This hub's replica of the state. The only way to change the state is to propose a command to Raft, directly or
+//! through the leader.
 //!
-//! Clocks and randomness enter here and nowhere deeper: wall time, request ids, uids.
+//! Wall-clock time, request IDs and UIDs are generated here, so that the state machine needs no clock or randomness.
 
 use std::{
     sync::Arc,
@@ -25,15 +25,18 @@ use crate::{
     peer_requests::{Ask, Told, ask},
 };
 
-/// A proposal is tried for so long, through elections and lost connections: the request id makes repetition safe.
+/// Total time for which a proposal is retried across elections and lost connections. Its request ID makes retries
+/// idempotent.
 const PATIENCE: Duration = Duration::from_secs(10);
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
-/// A leader that says nothing for so long is asked again; it may have lost its quorum, or the connection may be dead.
+/// Timeout for one request to the leader, which may have lost its quorum or its connection. Proposals are retried after
+/// this time.
 const ASK_TIME_MAX: Duration = Duration::from_secs(4);
-/// After a forwarded write its author finds it here; a follower that is further behind answers without it.
+/// Maximum time that a follower waits to apply a write that it forwarded, so that clients can read their own writes.
+/// After that it responds anyway.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The state of the group as this node sees it. Cheap to clone.
+/// This hub's handle for reading the replicated state and proposing changes to it. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Replica {
     live: Arc<LiveState>,
@@ -42,43 +45,44 @@ pub struct Replica {
     random: SystemRandom,
 }
 
-/// Why a command was not applied, or may not have been.
+/// An error from proposing a command. For some variants, the command may still be applied.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CommandError {
-    /// The state refused it; nothing changed.
+    /// The state machine rejected the command. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// No leader, no quorum, overload; try again.
+    /// Raft could not commit the command, for example because there is no leader or quorum, or because of overload.
     #[error(transparent)]
     Unavailable(#[from] ProposeError),
-    /// Too large, or not encodable.
+    /// The command is too large, or it or its result could not be encoded or decoded.
     #[error("the command cannot be encoded: {0}")]
     Encoding(String),
-    /// The operating system gives no random numbers.
-    #[error("the operating system gives no random numbers")]
+    /// The operating system's random number generator failed.
+    #[error("the operating system's random number generator failed")]
     Random,
 }
 
 impl Replica {
-    /// Over a running Raft node and its state, with nobody to forward to.
+    /// Creates a replica for a running Raft node and its state. It cannot forward requests to the leader until
+    /// [`Self::with_peers`] is called.
     #[must_use]
     pub fn new(live: Arc<LiveState>, raft: RaftNode) -> Self {
         Self { live, raft, peers: None, random: SystemRandom::new() }
     }
 
-    /// Forwards to the leader through `peers`.
+    /// Enables forwarding of proposals and reads to the leader through `peers`.
     #[must_use]
     pub fn with_peers(self, peers: Peers) -> Self {
         Self { peers: Some(peers), ..self }
     }
 
-    /// The state as of the newest applied entry of this node.
+    /// Returns the state as of the newest entry that this hub has applied.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
         self.live.state()
     }
 
-    /// The applied state of this node with its effects, revision and recent changes.
+    /// Returns this hub's copy of the state, which also provides change notifications.
     #[must_use]
     pub fn live(&self) -> &LiveState {
         &self.live
@@ -89,13 +93,13 @@ impl Replica {
         &self.raft
     }
 
-    /// The ways to the other hubs.
+    /// Returns the transport to the other hubs, if there is one.
     #[must_use]
     pub const fn peers(&self) -> Option<&Peers> {
         self.peers.as_ref()
     }
 
-    /// Whether this node leads the group.
+    /// Returns whether this hub is the Raft leader.
     #[must_use]
     pub fn leads(&self) -> bool {
         let status = self.raft.status();
@@ -103,10 +107,10 @@ impl Replica {
         status.leader == Some(status.node)
     }
 
-    /// Waits until everything acknowledged anywhere before is in [`Self::state`].
+    /// Waits until [`Self::state`] includes every write that any hub acknowledged before this call.
     ///
     /// # Errors
-    /// [`ReadError`] without a leader or a quorum.
+    /// Returns [`ReadError`] if there is no leader or quorum, or this hub does not catch up in time.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
         let leader = self.raft.status().borrow().leader;
         let node = self.raft.identity().node;
@@ -124,10 +128,12 @@ impl Replica {
         }
     }
 
-    /// Proposes a command for a subject (`user:admin`) from a source (an address, or a task of the hub).
+    /// Proposes a command and returns its result. `subject` is the acting user, such as `user:admin`, and `source` is
+    /// the client address or the name of a hub task.
     ///
     /// # Errors
-    /// [`CommandError`]; only [`ProposeError::Timeout`] and [`ProposeError::Stopped`] leave the outcome open.
+    /// Returns [`CommandError`]. After [`ProposeError::Timeout`] or [`ProposeError::Stopped`], the command may still be
+    /// applied.
     pub async fn propose(
         &self,
         subject: &str,
@@ -137,7 +143,10 @@ impl Replica {
     ) -> Result<Reply, CommandError> {
         let (needs, has) = (command.since_version(), self.state().meta().version);
         if needs > STATE_VERSION_MIN && needs > has {
-            let message = format!("the hubs have state version {has}, this needs {needs}: upgrade all of them first");
+            let message = format!(
+                "this operation requires state version {needs}, but the hub cluster is at version {has}: upgrade \
+                 all hubs first"
+            );
             return Err(CommandError::Rejected(Rejection::Precondition(message)));
         }
         let envelope = self.envelope(subject, source, preconditions, command)?;
@@ -149,10 +158,11 @@ impl Replica {
         Ok(reply)
     }
 
-    /// As [`Self::propose`] for somebody whom nobody knows: what the state refuses leaves nothing in the log.
+    /// Proposes a command from an unauthenticated client. The command is first tried on a copy of the state, so that
+    /// rejected commands do not fill the Raft log.
     ///
     /// # Errors
-    /// As [`Self::propose`].
+    /// Same as [`Self::propose`].
     pub async fn propose_for_stranger(
         &self,
         subject: &str,
@@ -162,7 +172,7 @@ impl Replica {
         let envelope = self.envelope(subject, source, Vec::new(), command.clone())?;
         let refusal = || State::clone(&self.state()).apply(&envelope).result.err();
         if refusal().is_some() {
-            // This replica may be behind.
+            // This replica may be stale, so catch up and check again before rejecting.
             let not_leader = |_| ProposeError::NotLeader { leader: None, address: None };
             self.read_barrier().await.map_err(not_leader)?;
             if let Some(refusal) = refusal() {
@@ -189,7 +199,8 @@ impl Replica {
         })
     }
 
-    /// Proposes an encoded envelope to whoever leads, again and again under its request id.
+    /// Proposes an encoded envelope to the current leader, retrying with the same request ID after timeouts and leader
+    /// changes.
     async fn propose_anywhere(&self, encoded: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
         let deadline = Instant::now() + PATIENCE;
         let (mut status, mut leaves) = (self.raft.status(), self.raft.status());
@@ -208,7 +219,7 @@ impl Replica {
                     ProposeError::NotLeader { leader: None, address: None }
                 });
             };
-            // A leader that is gone answers nobody: who hears of another one asks there.
+            // A dead leader never responds, so retry as soon as the leader changes.
             let outcome = tokio::select! {
                 outcome = self.propose_at(leader, &encoded) => outcome,
                 _ = leaves.wait_for(|status| status.leader != Some(leader)) => Err(ProposeError::Timeout),
@@ -241,44 +252,45 @@ impl Replica {
                 maximum: usize::try_from(maximum).unwrap_or(usize::MAX),
             }),
             Ok(Told::NotLeader) | Err(LinkError::Unreachable(_) | LinkError::Refused(_)) => Err(not_leader()),
-            // It may have been proposed.
+            // The leader may have received and proposed the command.
             Ok(_) | Err(LinkError::Failed(_)) => Err(ProposeError::Timeout),
         }
     }
 
-    /// Waits until this node has what its caller just wrote.
+    /// Waits briefly until this hub has applied `revision`, so that the caller can read its own write.
     async fn catch_up(&self, revision: StateRevision) {
         let mut revisions = self.live.revision();
-        // Late is not lost: the write stands.
+        // A timeout is not an error: the write is already committed.
         let _ = tokio::time::timeout(CATCH_UP_TIME_MAX, revisions.wait_for(|now| *now >= revision)).await;
     }
 
-    /// The time of day, for expiry and certificates: what this node's clock shows, unless the other hubs outvote it.
+    /// Returns the wall-clock time for expiry checks and certificates. This is the local clock, unless it differs too
+    /// much from the median of at least three hubs' clocks.
     #[must_use]
     pub fn time_of_day(&self) -> Millis {
         self.state().time_by(wall_clock())
     }
 
-    /// A new `metadata.uid`.
+    /// Generates a random `metadata.uid`.
     ///
     /// # Errors
-    /// [`CommandError::Random`] when the operating system gives no random numbers.
+    /// Returns [`CommandError::Random`] if the random number generator fails.
     pub fn new_uid(&self) -> Result<String, CommandError> {
         Ok(uuid_v4(self.random_bytes()?))
     }
 
-    /// A serial number for a certificate: positive, and at most 20 octets long (RFC 5280, section 4.1.2.2).
+    /// Generates a certificate serial number that is positive and at most 20 octets long (RFC 5280, section 4.1.2.2).
     ///
     /// # Errors
-    /// [`CommandError::Random`] when the operating system gives no random numbers.
+    /// Returns [`CommandError::Random`] if the random number generator fails.
     pub fn new_serial(&self) -> Result<u128, CommandError> {
         Ok(u128::from_be_bytes(self.random_bytes()?) >> 1 | 1)
     }
 
-    /// Fresh random bytes.
+    /// Returns `N` cryptographically secure random bytes.
     ///
     /// # Errors
-    /// [`CommandError::Random`] when the operating system gives no random numbers.
+    /// Returns [`CommandError::Random`] if the random number generator fails.
     pub fn random_bytes<const N: usize>(&self) -> Result<[u8; N], CommandError> {
         let mut bytes = [0; N];
         self.random.fill(&mut bytes).map_err(|_| CommandError::Random)?;
@@ -286,12 +298,12 @@ impl Replica {
     }
 }
 
-/// A span of time as the state keeps it; one that is too long to be kept is the longest.
+/// Converts a duration to milliseconds, saturating on overflow.
 pub fn millis(duration: Duration) -> Millis {
     Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Wall time of this node, for timestamps only.
+/// Returns this hub's system time. Use it only for timestamps.
 #[must_use]
 pub fn wall_clock() -> Millis {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())

@@ -1,5 +1,7 @@
-//! Credentials of repositories, and how their servers are asked, from Secrets in Argo CD's shape: label `argocd.argoproj.io/secret-type` = `repository` (one
-//! URL) or `repo-creds` (everything below a URL).
+//! Repository credentials and connection options, read from Secrets in Argo CD's format.
+//!
+//! The label `argocd.argoproj.io/secret-type` is `repository` for a single URL, or `repo-creds` for a credential
+//! template that covers all repositories below a URL.
 
 mod fields;
 mod reach;
@@ -26,28 +28,28 @@ use crate::sealing::Sealer;
 pub use self::fields::RepositoryFields;
 pub use self::reader::Reader;
 
-/// What is known of all registered repositories. Cheap to clone.
+/// The credentials, connection options and trust settings of all registered repositories. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Repositories {
     exact: Arc<[Arc<Entry>]>,
     templates: Arc<[Arc<Entry>]>,
     trusted: Arc<Trusted>,
-    /// Changes with every object that it was read from.
+    /// A fingerprint that changes whenever one of the source Secrets or ConfigMaps changes.
     pub version: Digest,
 }
 
-/// A Secret of a repository, or of everything below a URL.
+/// The parsed content of a `repository` or `repo-creds` Secret.
 #[derive(Clone, Debug)]
 struct Entry {
-    /// Empty for a common one.
+    /// The project that the Secret is scoped to. Empty for a global Secret.
     project: String,
     reach: Reach,
     credentials: Option<Credentials>,
     access: Access,
-    /// How its charts are fetched; nothing for Git.
+    /// Options for fetching Helm charts. `None` for a Git repository.
     charts: Option<Chart>,
     url: String,
-    /// What charts may call it.
+    /// The repository name, which chart dependencies can refer to as `@name` or `alias:name`.
     name: String,
 }
 
@@ -60,7 +62,7 @@ impl Repositories {
             let (Some(kind @ ("repository" | "repo-creds")), Some(sealed)) = (kind, &record.sealed) else { continue };
             let mut secret = record.value();
             if let Err(error) = sealer.join_secret(&mut secret, sealed) {
-                tracing::warn!(secret = %key, %error, "credentials cannot be opened");
+                tracing::warn!(secret = %key, %error, "ignoring a repository Secret that cannot be decrypted");
                 continue;
             }
             let list = if kind == "repository" { &mut exact } else { &mut templates };
@@ -73,13 +75,14 @@ impl Repositories {
         Self { exact: exact.into(), templates: templates.into(), trusted, version }
     }
 
-    /// A Git repository with the credentials that a project has for it.
+    /// Returns the Git repository at `url` with the credentials that the project of `rules` may use.
     #[must_use]
     pub fn repository(&self, url: &str, rules: &SourceRules) -> Repository {
         self.for_project(Origin { url: url.to_owned(), ..Origin::default() }, rules)
     }
 
-    /// The same for what an Application's source names.
+    /// Returns the Git or Helm repository of an Application source, with the credentials that the project of `rules`
+    /// may use.
     #[must_use]
     pub fn source(&self, source: &ApplicationSource, rules: &SourceRules) -> Repository {
         self.for_project(Origin::of(source), rules)
@@ -97,7 +100,8 @@ impl Repositories {
         repository.within(origin.scope.clone())
     }
 
-    /// The URL that a chart's dependency means: `@name` and `alias:name` stand for a repository that is registered.
+    /// Resolves the repository URL of a chart dependency. `@name` and `alias:name` refer to a registered Helm
+    /// repository and give `None` if there is no such repository. Other values are returned unchanged.
     #[must_use]
     pub fn url<'u>(&'u self, written: &'u str, project: &str) -> Option<&'u str> {
         let Some(name) = written.strip_prefix('@').or_else(|| written.strip_prefix("alias:")) else {
@@ -109,34 +113,37 @@ impl Repositories {
         of(project).or_else(|| of("")).map(|entry| entry.url.as_str())
     }
 
-    /// A repository as somebody describes it; whatever is left out is as it is registered.
+    /// Returns the repository that a user describes in an API request, such as a connection test. Omitted fields fall
+    /// back to the registered settings.
     #[must_use]
-    pub fn as_said(&self, url: &str, said: &RepositoryFields, state: &State) -> Repository {
-        let project = said.text("project").trim().to_owned();
-        // A tenant does not choose the way that common credentials take.
-        let chooses_way = said.fields.keys().any(|field| !matches!(field.as_str(), "project" | "type" | "enableOCI"));
+    pub fn as_said(&self, url: &str, requested: &RepositoryFields, state: &State) -> Repository {
+        let project = requested.text("project").trim().to_owned();
+        // A tenant that sets connection options, such as a proxy, could redirect global credentials, so it does not get
+        // them.
+        let chooses_way =
+            requested.fields.keys().any(|field| !matches!(field.as_str(), "project" | "type" | "enableOCI"));
         let is_unlisted = !project.is_empty() && (chooses_way || !SourceRules::named(state, &project).may_read(url));
         let scope = Scope { project, is_unlisted };
-        self.within(url, &scope).described(url, said).within(scope)
+        self.within(url, &scope).described(url, requested).within(scope)
     }
 
-    fn described(&self, url: &str, said: &RepositoryFields) -> Repository {
-        let field = |key: &str| if key == "url" { url.to_owned() } else { said.text(key) };
+    fn described(&self, url: &str, requested: &RepositoryFields) -> Repository {
+        let field = |key: &str| if key == "url" { url.to_owned() } else { requested.text(key) };
         let is_chart = |entry: &Arc<Entry>| entry.charts.is_some();
         let registered =
             Reach::of_charts(url).and_then(|wanted| self.exact.iter().find(|entry| entry.reach.is(&wanted)));
         let mut repository = match charts(&field) {
-            Some(said) => {
+            Some(requested) => {
                 let known = self.with_credentials(Repository::new(url), Reach::of_charts(url));
-                known.with_chart(said)
+                known.with_chart(requested)
             }
-            None if said.text("type").is_empty() && registered.is_some_and(is_chart) => {
+            None if requested.text("type").is_empty() && registered.is_some_and(is_chart) => {
                 self.chart(&Origin { url: url.to_owned(), ..Origin::default() })
             }
             None => self.git(url),
         };
         let access = access(&field);
-        if said.has_credentials {
+        if requested.has_credentials {
             repository.credentials = credentials(&field);
             take_keys(&mut repository.access, &access);
         }
@@ -169,7 +176,7 @@ impl Repositories {
         if let Some(entry) = login {
             take_keys(&mut repository.access, &entry.access);
         }
-        // A certificate may only open the door to a server that still wants a password.
+        // A server that requires a client certificate may also require a password.
         if repository.access.installation.is_none() {
             repository.credentials = exact().chain(templates()).find_map(|entry| entry.credentials.clone());
         }
@@ -208,7 +215,8 @@ impl Entry {
     }
 }
 
-/// How charts are fetched, from the fields of a Secret or of a question about a repository.
+/// Parses the Helm options from the fields of a repository Secret or an API request. Returns `None` for a Git
+/// repository.
 fn charts(field: &dyn Fn(&str) -> String) -> Option<Chart> {
     let is = |key: &str| is_true(&field(key));
     let (kind, is_oci) = (field("type"), is("enableOCI") || field("url").starts_with("oci://"));
@@ -225,7 +233,8 @@ fn charts(field: &dyn Fn(&str) -> String) -> Option<Chart> {
     })
 }
 
-/// The same for the way to the server, and for keys.
+/// Parses the connection options (TLS, proxy, LFS) and private keys from the fields of a repository Secret or an API
+/// request.
 fn access(field: &dyn Fn(&str) -> String) -> Access {
     let is = |key: &str| is_true(&field(key));
     let given = |key: &str| Some(field(key)).filter(|text| !text.is_empty());
@@ -254,7 +263,7 @@ fn take_keys(access: &mut Access, from: &Access) {
     access.installation.clone_from(&from.installation);
 }
 
-/// Those that `from` sets.
+/// Copies the TLS verification, LFS and proxy options that are set in `from` to `access`.
 fn take_options(access: &mut Access, from: &Access) {
     access.tls.is_unverified |= from.tls.is_unverified;
     access.has_lfs |= from.has_lfs;
@@ -264,7 +273,7 @@ fn take_options(access: &mut Access, from: &Access) {
     }
 }
 
-/// What goes into `Authorization`.
+/// Parses the credentials for the HTTP `Authorization` header from the fields of a repository Secret or an API request.
 fn credentials(field: &dyn Fn(&str) -> String) -> Option<Credentials> {
     let bearer = field("bearerToken");
     if !bearer.is_empty() {
@@ -283,7 +292,7 @@ fn text(secret: &Value, key: &str) -> String {
     String::from_utf8(decoded).unwrap_or_default().trim().to_owned()
 }
 
-/// As Go reads it.
+/// Returns whether Go's `strconv.ParseBool` would parse `text` as true.
 fn is_true(text: &str) -> bool {
     matches!(text, "1" | "t" | "T" | "true" | "True" | "TRUE")
 }

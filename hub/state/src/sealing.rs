@@ -1,8 +1,12 @@
-//! Seals what must not be readable at rest: Secret data and rendered Secrets, before they are proposed or stored.
+//! Encryption at rest for Secret data and rendered Secrets, applied before they are proposed to Raft or stored. In
+//! identifiers, *seal* means encrypt and *open* means decrypt.
 //!
-//! ChaCha20-Poly1305 (RFC 8439) under a key derived from an operator key, a random nonce per value, the key's id in front. A hub
-//! may hold several operator keys: the state says which one seals, the others only open. Names of sealed blobs are BLAKE3 keyed by
-//! what derives from the group's first key, so that nobody can guess a content from its name, and no name changes with the key.
+//! Values are encrypted with ChaCha20-Poly1305 (RFC 8439), a key derived from an operator key, and a random nonce. Each
+//! value is prefixed with the key's ID. A hub can have several operator keys: the replicated state selects the one that
+//! encrypts, and the others only decrypt.
+//!
+//! The digest of an encrypted blob is a BLAKE3 hash keyed with a secret derived from the hub cluster's first operator
+//! key. The content therefore cannot be guessed from the digest, and digests survive a key rotation.
 
 mod file;
 mod keys;
@@ -30,17 +34,19 @@ use crate::live::LiveState;
 pub use self::file::KeyFileProblem;
 pub use self::keys::{names, outdated, sealed_with};
 
-/// Bytes of an operator key.
+/// Length of an operator key in bytes.
 pub const OPERATOR_KEY_BYTES: usize = 32;
 const FORMAT: u8 = 1;
 const KEY_ID_BYTES: usize = 8;
-/// What [`GroupKey::derived`] is sealed for.
+/// The associated data with which [`GroupKey::derived`] is encrypted.
 const DERIVED: &[u8] = b"derived keys";
 
-/// Seals with the operator key of the group, and opens with all that this hub holds.
+/// Encrypts data at rest with the hub cluster's current operator key, and decrypts it with any operator key that this
+/// hub has.
 pub struct Sealer {
     keys: RwLock<Arc<Keys>>,
-    /// Says which key is the group's. Without it (a group that is being made, a backup) the newest one counts.
+    /// The replicated state, which selects the current key. If it is not set, as during `init` or when reading a
+    /// backup, the newest key is used.
     group: OnceLock<Arc<LiveState>>,
     random: SystemRandom,
 }
@@ -51,24 +57,30 @@ impl fmt::Debug for Sealer {
     }
 }
 
-/// A value cannot be sealed or opened.
+/// An error from encrypting or decrypting data, or from loading the operator keys.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
-    /// Sealed with another operator key.
-    #[error("sealed with operator key {found}, this hub holds {ours}: add that key to its file (operator_key_file)")]
+    /// The operation needs an operator key that this hub does not have.
+    #[error(
+        "the data is encrypted with operator key {found}, which this hub does not have (it has: {ours}); add that \
+         key to its file (operator_key_file)"
+    )]
     WrongKey { found: String, ours: String },
-    /// Changed, or cut off.
-    #[error("the sealed value is damaged")]
+    /// The encrypted value is corrupt or truncated.
+    #[error("cannot decrypt a stored value: it is damaged")]
     Damaged,
-    #[error("the sealed value has format {0}, this build knows {FORMAT}: upgrade this node")]
+    #[error(
+        "cannot decrypt a stored value: it has format {0}, but this Windlass version supports {FORMAT}; upgrade \
+         this hub"
+    )]
     Format(u8),
-    /// The operating system gives no random numbers, or the key is unusable.
-    #[error("the value could not be sealed")]
+    /// The random number generator failed, or the key is unusable.
+    #[error("encryption failed: the key is unusable or the random number generator failed")]
     Crypto,
-    /// A Secret's data is not base64, or not a map of texts.
+    /// A Secret's `data` or `stringData` is invalid.
     #[error("{0}")]
     Content(String),
-    /// The file of the operator keys.
+    /// The content of the operator key file is invalid.
     #[error("{0}")]
     File(String),
     /// The file no longer contains a key that the running hub needs.
@@ -76,33 +88,35 @@ pub enum SealError {
     KeyFile(KeyFileProblem),
 }
 
-/// What becomes of names of sealed blobs, and of random values of templates, when the operator key is replaced.
+/// Whether an operator key rotation also replaces the derived keys, which determine the digests of encrypted blobs and
+/// the random values in templates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Names {
     Stay,
-    /// They come from the new key: who has the old one learns nothing from them, and whatever has one is released anew.
+    /// Derive them from the new key, so that the old key reveals nothing about them. Applications whose manifests
+    /// depend on them are rolled out again.
     Renewed,
 }
 
-/// The key that seals, and what names derive from.
+/// The operator key that currently encrypts, and the hub cluster's derived keys.
 struct Present {
     key: Arc<OperatorKey>,
     derived: Derived,
 }
 
 impl Sealer {
-    /// From one operator key.
+    /// Creates a sealer with a single operator key.
     ///
     /// # Errors
-    /// [`SealError::Crypto`] if the cipher refuses the key.
+    /// Returns [`SealError::Crypto`] if the cipher rejects the key.
     pub fn new(operator_key: &[u8; OPERATOR_KEY_BYTES]) -> Result<Self, SealError> {
         Ok(Self::of(Keys::one(OperatorKey::new(operator_key)?)))
     }
 
-    /// From the text of a file: one key a line, the newest last.
+    /// Creates a sealer from the content of an operator key file: one key per line, with the newest last.
     ///
     /// # Errors
-    /// [`SealError::File`] naming the line.
+    /// Returns [`SealError::File`] with the number of the invalid line.
     pub fn parse(text: &str) -> Result<Self, SealError> {
         Ok(Self::of(Keys::parse(text)?))
     }
@@ -111,10 +125,11 @@ impl Sealer {
         Self { keys: RwLock::new(Arc::new(keys)), group: OnceLock::new(), random: SystemRandom::new() }
     }
 
-    /// Takes the keys of the file as it is now. Those that it no longer holds stay good until the next start.
+    /// Loads the current content of the operator key file. Keys that were removed from the file stay usable until the
+    /// hub restarts.
     ///
     /// # Errors
-    /// As for [`Self::parse`]; nothing changes then.
+    /// Same as [`Self::parse`]. The keys are unchanged on error.
     pub fn reload(&self, text: &str) -> Result<(), SealError> {
         let keys = Keys::parse(text)?;
         let mut present = self.keys.write().unwrap_or_else(PoisonError::into_inner);
@@ -122,10 +137,10 @@ impl Sealer {
         Ok(())
     }
 
-    /// From now on the state says which key is the group's.
+    /// Makes the replicated state select the operator key that encrypts from now on. Call it only once.
     pub fn follow(&self, group: Arc<LiveState>) {
         if self.group.set(group).is_err() {
-            tracing::error!("the group of the operator keys was set before");
+            tracing::error!("internal error: the operator keys were connected to the replicated state twice");
         }
     }
 
@@ -140,48 +155,50 @@ impl Sealer {
             let derived = Derived::of(&open(key, DERIVED, &group.derived)?)?;
             return Ok(Present { key: Arc::clone(key), derived });
         }
-        // The first key of a group also sealed its root.
+        // Before the first rotation, the current key is the one that encrypted the root key.
         let first = state.and_then(|state| sealed_with(&state.trust().sealed_root_key));
         let key = first.map_or_else(|| keys.newest(), |id| keys.get(id))?;
         Ok(Present { key: Arc::clone(key), derived: key.derived })
     }
 
-    /// The key that seals.
+    /// Returns the ID of the operator key that currently encrypts.
     ///
     /// # Errors
-    /// [`SealError::WrongKey`] when the group has one that this hub does not hold.
+    /// Returns [`SealError::WrongKey`] if this hub does not have the hub cluster's current key.
     pub fn key_id(&self) -> Result<KeyId, SealError> {
         Ok(self.present()?.key.id)
     }
 
-    /// The keys in this hub's file, the newest last.
+    /// Returns the IDs of the keys in this hub's operator key file, with the newest last.
     #[must_use]
     pub fn held(&self) -> Vec<KeyId> {
         self.keys().in_file()
     }
 
-    /// The address of a content that must not be guessed.
+    /// Returns a keyed digest of `content`, from which the content cannot be guessed without the key.
     ///
     /// # Errors
-    /// [`SealError::WrongKey`] as for [`Self::key_id`].
+    /// Same as [`Self::key_id`].
     pub fn name(&self, content: &[u8]) -> Result<Digest, SealError> {
         Ok(Digest::keyed(&self.present()?.derived.naming, content))
     }
 
-    /// Where random values of templates come from: the same on every node.
+    /// Returns the seed for random values in templates. It is the same on every hub.
     ///
     /// # Errors
-    /// [`SealError::WrongKey`] as for [`Self::key_id`].
+    /// Same as [`Self::key_id`].
     pub fn templates(&self) -> Result<[u8; 32], SealError> {
         Ok(self.present()?.derived.templates)
     }
 
-    /// What tokens and sessions are proven with: the same on every node, and another one after a theft.
+    /// Returns the key that authenticates API tokens and login sessions. It is the same on every hub and changes when a
+    /// compromised operator key is rotated.
     pub fn credentials(&self) -> Result<[u8; 32], SealError> {
         Ok(blake3::derive_key("windlass 2026 proofs of credentials", &self.present()?.derived.naming))
     }
 
-    /// The group's key once `id` is in the place of the present one; `None` when it is there already.
+    /// Returns the key record that makes `id` the hub cluster's current operator key, or `None` if nothing would
+    /// change.
     pub(crate) fn succeed(&self, id: KeyId, names: Names) -> Result<Option<GroupKey>, SealError> {
         let (present, keys) = (self.present()?, self.keys());
         let key = keys.get(id)?;
@@ -195,38 +212,41 @@ impl Sealer {
         Ok(Some(GroupKey { id, derived: self.seal_with(key, DERIVED, &derived.to_bytes())? }))
     }
 
-    /// The same content, sealed with the key `id`.
+    /// Decrypts `sealed` and encrypts it again with the operator key `id`.
     pub fn reseal(&self, id: KeyId, context: &[u8], sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         self.seal_with(self.keys().get(id)?, context, &self.open(context, sealed)?)
     }
 
-    /// The same data of a Secret, sealed with the key `id`.
+    /// Re-encrypts the data of the Secret `name` with the operator key `id`.
     pub fn reseal_secret(&self, id: KeyId, name: &NamespacedName, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         self.reseal(id, &context_of(&name.namespace, &name.name), sealed)
     }
 
-    /// Whether something is sealed with a key that this hub holds and that is not `key`.
+    /// Returns whether `sealed` is encrypted with one of this hub's operator keys other than `key`.
     pub fn is_outdated(&self, key: KeyId, sealed: &[u8]) -> bool {
         sealed_with(sealed).is_some_and(|id| id != key && self.keys().get(id).is_ok())
     }
 
-    /// The key of one backup: no two files share one, so that each may number its chunks from zero.
+    /// Derives the encryption key for one backup from the operator key `id` and `salt`. Each backup has its own key, so
+    /// it can use chunk numbers from zero as nonces.
     pub fn backup_key(&self, id: &str, salt: &Digest) -> Result<LessSafeKey, SealError> {
         let key = Digest::keyed(&self.keys().named(id)?.backups, &salt.0);
         UnboundKey::new(&CHACHA20_POLY1305, &key.0).map(LessSafeKey::new).map_err(|_| SealError::Crypto)
     }
 
-    /// Fresh random bytes to name or key something with.
+    /// Returns 32 cryptographically secure random bytes.
     pub fn random(&self) -> Result<[u8; 32], SealError> {
         let mut bytes = [0; 32];
         self.random.fill(&mut bytes).map_err(|_| SealError::Crypto)?;
         Ok(bytes)
     }
 
-    /// Seals a content; `context` must be the same when it is opened.
+    /// Encrypts `content` with the current operator key. `context` is associated data and must be the same for
+    /// decryption.
     ///
     /// # Errors
-    /// [`SealError::Crypto`] without random numbers, [`SealError::WrongKey`] as for [`Self::key_id`].
+    /// Returns [`SealError::Crypto`] if the random number generator fails, or [`SealError::WrongKey`] if this hub lacks
+    /// the current key.
     pub fn seal(&self, context: &[u8], content: &[u8]) -> Result<Vec<u8>, SealError> {
         self.seal_with(&self.present()?.key, context, content)
     }
@@ -246,10 +266,10 @@ impl Sealer {
         Ok(sealed)
     }
 
-    /// Opens what [`Self::seal`] made.
+    /// Decrypts a value that [`Self::seal`] encrypted with the same `context`.
     ///
     /// # Errors
-    /// [`SealError`] when the key is another or the value was changed.
+    /// Returns [`SealError`] if this hub lacks the key or the value is damaged.
     pub fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         match (sealed.first(), sealed_with(sealed)) {
             (_, Some(id)) => open(self.keys().get(id)?, context, sealed),
@@ -258,16 +278,16 @@ impl Sealer {
         }
     }
 
-    /// Takes the data out of a Secret: what stays can be stored in clear, the rest is sealed for this name.
-    /// `stringData` is folded into `data`, as the API server does.
+    /// Removes the sensitive data from `secret` and returns it encrypted and bound to the Secret's namespace and name.
+    /// The rest can be stored unencrypted. As in Kubernetes, `stringData` is merged into `data`.
     ///
     /// # Errors
-    /// [`SealError::Content`] naming the key whose value is not base64 or not a text.
+    /// Returns [`SealError::Content`] with the key whose value is not valid base64 or not a string.
     pub fn split_secret(&self, secret: &mut Value) -> Result<Vec<u8>, SealError> {
         let mut data = match json::remove(secret, &["data"]) {
             Some(Value::Object(data)) => data,
             None | Some(Value::Null) => Map::new(),
-            Some(_) => return Err(SealError::Content("data: must be a map of base64 texts".to_owned())),
+            Some(_) => return Err(SealError::Content("data: must be a map of base64 strings".to_owned())),
         };
         for (key, value) in &data {
             let valid = value.as_str().is_some_and(|text| STANDARD.decode(text).is_ok());
@@ -280,14 +300,14 @@ impl Sealer {
                 for (key, value) in texts {
                     let text = value
                         .as_str()
-                        .ok_or_else(|| SealError::Content(format!("stringData.{key}: must be a text")))?;
+                        .ok_or_else(|| SealError::Content(format!("stringData.{key}: must be a string")))?;
                     data.insert(key, json!(STANDARD.encode(text)));
                 }
             }
             None | Some(Value::Null) => {}
-            Some(_) => return Err(SealError::Content("stringData: must be a map of texts".to_owned())),
+            Some(_) => return Err(SealError::Content("stringData: must be a map of strings".to_owned())),
         }
-        // kubectl's note of what it applied holds the whole Secret.
+        // kubectl's last-applied annotation contains the whole Secret, so it must be encrypted too.
         if let Some(applied) = json::remove(secret, LAST_APPLIED) {
             data.insert(SEALED_LAST_APPLIED.to_owned(), applied);
         }
@@ -295,10 +315,10 @@ impl Sealer {
         self.seal(&secret_context(secret), content.as_bytes())
     }
 
-    /// Puts the sealed data back into a Secret.
+    /// Decrypts the data that [`Self::split_secret`] removed and puts it back into `secret`.
     ///
     /// # Errors
-    /// [`SealError`] when it cannot be opened.
+    /// Returns [`SealError`] if the data cannot be decrypted.
     pub fn join_secret(&self, secret: &mut Value, sealed: &[u8]) -> Result<(), SealError> {
         let content = self.open(&secret_context(secret), sealed)?;
         let mut data: Value = serde_json::from_slice(&content).map_err(|_| SealError::Damaged)?;
@@ -310,7 +330,7 @@ impl Sealer {
     }
 }
 
-/// Opens with the key that is named in front.
+/// Decrypts `sealed` with `key`. The caller must pass the key whose ID is in the value's prefix.
 fn open(key: &OperatorKey, context: &[u8], sealed: &[u8]) -> Result<Vec<u8>, SealError> {
     let (_, rest) = sealed.split_at_checked(1 + KEY_ID_BYTES).ok_or(SealError::Damaged)?;
     let (nonce, body) = rest.split_first_chunk::<NONCE_LEN>().ok_or(SealError::Damaged)?;
@@ -323,10 +343,11 @@ fn open(key: &OperatorKey, context: &[u8], sealed: &[u8]) -> Result<Vec<u8>, Sea
 }
 
 const LAST_APPLIED: &[&str] = &["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"];
-/// Where it is sealed; no key of a Secret has a slash.
+/// The entry of the encrypted data that stores kubectl's last-applied annotation. It cannot collide with a Secret's
+/// keys, which never contain a slash.
 const SEALED_LAST_APPLIED: &str = "metadata/last-applied-configuration";
 
-/// Data sealed for one Secret cannot be moved to another.
+/// Returns the associated data that binds encrypted data to one Secret, so that it cannot be copied to another.
 fn secret_context(secret: &Value) -> Vec<u8> {
     let name = json::text(secret, &["metadata", "name"]);
     let namespace = json::text(secret, &["metadata", "namespace"]);

@@ -1,8 +1,8 @@
-//! Who this hub is: the root of the trust domain, this node's issuing key and certificate, and the operator key that protects
-//! them on disk. Private keys are sealed with the operator key before they are written.
+//! This hub's certificates and keys: the root certificate authority, the hub's issuing key (an intermediate CA), and
+//! the operator key that encrypts private keys on disk.
 //!
-//! What everybody trusts is decided in the state; the files here are what this node last saw of it, so that it can find the
-//! group again. [`Trust::follow`] makes them equal.
+//! The replicated state defines which roots are trusted. The local files are a copy that lets the hub reconnect to the
+//! other hubs after a restart. [`Trust::follow`] keeps them up to date.
 
 mod keep;
 mod root;
@@ -39,17 +39,18 @@ use crate::{
     sealing::{OPERATOR_KEY_BYTES, SealError, Sealer, sealed_with},
 };
 
-/// Certificates begin to hold this long before they are made, but never longer than half of their life: clocks of agents
-/// differ, and a short certificate must not be due for renewal from the start.
+/// Maximum time by which a certificate's validity is backdated, to tolerate clock skew on agents. Backdating is also
+/// limited to half the lifetime, so that a short-lived certificate is not due for renewal immediately.
 const BACKDATE_MAX: Millis = Millis::from_secs(24 * 3600);
-/// Life of the root: replaced by rotation long before.
+/// Lifetime of a root certificate. It should be rotated long before it expires.
 const ROOT_LIFE: Millis = Millis::from_secs(10 * 365 * 24 * 3600);
-/// File of the root's key in the trust folder of the node that made it; also what it is sealed for.
+/// Name of the file with the encrypted root key, on the hub that created the root. It is also the associated data for
+/// that encryption.
 const ROOT_KEY_FILE: &str = "root.key.sealed";
-/// Life of a node's issuing key.
+/// Lifetime of the certificate for a hub's issuing key (its intermediate CA).
 const ISSUER_LIFE: Millis = Millis::from_secs(5 * 365 * 24 * 3600);
-/// A hub's own certificate holds for so long before and after it is made, which happens at each start: a hub whose clock is a year
-/// ahead is still believed, and believes the others. Some clients take none that holds for more than 825 days.
+/// How long a hub's own certificate is valid both before and after it is issued, which happens at each start. This
+/// tolerates a clock that is a year off. The total stays below 825 days, the most that some clients accept.
 const HUB_LIFE: Millis = Millis::from_secs(400 * 24 * 3600);
 
 /// The part of the hub's configuration that concerns keys and certificates.
@@ -63,7 +64,7 @@ pub struct TrustConfig {
     pub agent_certificate: Duration,
 }
 
-/// Keys and certificates of this node; replaced while it runs.
+/// This hub's issuing key and trusted root certificates. They can be replaced while the hub runs.
 #[derive(Debug)]
 pub struct Trust {
     folder: PathBuf,
@@ -71,44 +72,45 @@ pub struct Trust {
     keys: RwLock<Arc<Keys>>,
 }
 
-/// File of the data directory that lets the administrator in.
+/// Name of the administrator's kubeconfig file in the data directory.
 pub const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
-/// File of this node's issuing key.
+/// Name of the file with this hub's encrypted issuing key.
 const ISSUER_KEY_FILE: &str = "issuer.key.sealed";
 
-/// What belongs together: it is replaced as a whole when the group changes its roots.
+/// The issuing key and root certificates, which are replaced together when the root is rotated.
 #[derive(Debug)]
 struct Keys {
     issuer: IssuingAuthority,
     bundle: TrustBundle,
     pin: RootPin,
-    /// The first root signed by the one before it, for those who know only that one; empty before the first rotation.
+    /// The current root cross-signed by the previous root, for clients that trust only the previous one. Empty before
+    /// the first rotation.
     cross: String,
 }
 
-/// Keys or certificates cannot be made, read or written.
+/// An error from creating, reading or writing keys or certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    #[error("{action} {}: {source}", path.display())]
-    Io { action: &'static str, path: PathBuf, source: std::io::Error },
+    #[error("cannot {action} {}: {cause}", path.display())]
+    Io { action: &'static str, path: PathBuf, cause: std::io::Error },
     #[error("operator key {}: {message}", path.display())]
     OperatorKey {
         path: PathBuf,
-        /// What is wrong and what to do.
+        /// A description of the problem and how to fix it.
         message: String,
     },
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// A sealed key cannot be opened.
-    #[error("{}: {source}", path.display())]
-    Seal { path: PathBuf, source: SealError },
+    /// A private key cannot be encrypted or decrypted.
+    #[error("{}: {cause}", path.display())]
+    Seal { path: PathBuf, cause: SealError },
 }
 
 impl Trust {
-    /// Makes root and issuing key for a new group; `random` supplies serial numbers.
+    /// Creates the root certificate and this hub's issuing key for a new hub cluster. `random` supplies serial numbers.
     ///
     /// # Errors
-    /// [`TrustError`] when something cannot be made or written.
+    /// Returns [`TrustError`] if a key or certificate cannot be created or written.
     pub fn create(
         config: &TrustConfig,
         sealer: &Sealer,
@@ -128,10 +130,10 @@ impl Trust {
         Self::load(config, sealer)
     }
 
-    /// Writes what a group gave to this node: its issuing key with its certificates, and the roots (PEM).
+    /// Writes this hub's issuing key, its certificate chain and the trusted roots (both PEM) to the data directory.
     ///
     /// # Errors
-    /// [`TrustError`] when something cannot be written.
+    /// Returns [`TrustError`] if a file cannot be written.
     pub fn adopt(
         config: &TrustConfig,
         sealer: &Sealer,
@@ -146,10 +148,10 @@ impl Trust {
         write_private(&folder.join("issuer.pem"), chain.as_bytes())
     }
 
-    /// Goes on with the root of a restored group: a new issuing key for this node, signed by it.
+    /// Creates a new issuing key for this hub, signed by the root from a restored backup.
     ///
     /// # Errors
-    /// [`TrustError`] when the root cannot be opened, or something cannot be written.
+    /// Returns [`TrustError`] if the root key cannot be decrypted or a file cannot be written.
     pub fn restore(
         config: &TrustConfig,
         sealer: &Sealer,
@@ -164,10 +166,10 @@ impl Trust {
         Self::load(config, sealer)
     }
 
-    /// What goes into the state of a new group: the root, and its key as it lies sealed on the disk of the node that made it.
+    /// Reads the root certificate and the encrypted root key from disk, for storing in the state of a new hub cluster.
     ///
     /// # Errors
-    /// [`TrustError::Io`] when this node did not make the root.
+    /// Returns [`TrustError::Io`] if the files are missing, which is the case unless this hub created the root.
     pub fn founding_record(config: &TrustConfig) -> Result<TrustRecord, TrustError> {
         let folder = folder(config);
         let read = |name: &str| {
@@ -178,16 +180,16 @@ impl Trust {
         Ok(TrustRecord { version: 1, roots, sealed_root_key: read(ROOT_KEY_FILE)?, cross: String::new() })
     }
 
-    /// Fingerprint of the issuing key.
+    /// Returns the fingerprint of this hub's issuing key.
     #[must_use]
     pub fn issuer_digest(&self) -> Digest {
         Digest(self.keys().issuer.key().public().digest())
     }
 
-    /// Reads what [`Self::create`] wrote.
+    /// Loads this hub's issuing key and trusted roots from the data directory.
     ///
     /// # Errors
-    /// [`TrustError`] when a file is missing, or sealed with another operator key.
+    /// Returns [`TrustError`] if a file is missing or encrypted with an operator key that this hub does not have.
     pub fn load(config: &TrustConfig, sealer: &Sealer) -> Result<Self, TrustError> {
         let folder = folder(config);
         let keys = Keys::load(&folder, sealer)?;
@@ -195,27 +197,28 @@ impl Trust {
         Ok(Self { folder, agent_life, keys: RwLock::new(Arc::new(keys)) })
     }
 
-    /// The operator key that this node's keys are sealed with on its disk.
+    /// Returns the ID of the operator key that encrypts this hub's private keys on disk.
     ///
     /// # Errors
-    /// [`TrustError`] when the file cannot be read.
+    /// Returns [`TrustError`] if the issuing key file cannot be read.
     pub fn sealed_with(&self) -> Result<KeyId, TrustError> {
         let path = self.folder.join(ISSUER_KEY_FILE);
         let sealed = fs::read(&path).map_err(io("read", &path))?;
-        sealed_with(&sealed).ok_or(TrustError::Seal { path, source: SealError::Damaged })
+        sealed_with(&sealed).ok_or(TrustError::Seal { path, cause: SealError::Damaged })
     }
 
-    /// Seals this node's keys with another operator key, the issuing key last: it tells with which all is sealed.
+    /// Re-encrypts this hub's private key files with the operator key `key`. The issuing key is written last, because
+    /// [`Self::sealed_with`] uses it to report which key encrypts the disk.
     ///
     /// # Errors
-    /// [`TrustError`] when a file cannot be read or written.
+    /// Returns [`TrustError`] if a file cannot be read or written.
     pub fn reseal(&self, sealer: &Sealer, key: KeyId) -> Result<(), TrustError> {
-        // Only the node that made the root has its key in a file.
+        // Only the hub that created the root has a root key file.
         for path in
             [ROOT_KEY_FILE, ISSUER_KEY_FILE].map(|name| self.folder.join(name)).into_iter().filter(|it| it.exists())
         {
             let sealed = fs::read(&path).map_err(io("read", &path))?;
-            let seal = |source| TrustError::Seal { path: path.clone(), source };
+            let seal = |cause| TrustError::Seal { path: path.clone(), cause };
             write_private(&path, &sealer.reseal(key, context(&path).as_bytes(), &sealed).map_err(seal)?)?;
         }
         Ok(())
@@ -225,10 +228,10 @@ impl Trust {
         Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// This hub's own identity for all listeners.
+    /// Issues a new TLS certificate and key for this hub's listeners, valid for the host names in `names`.
     ///
     /// # Errors
-    /// [`TrustError::Identity`] when a name cannot stand in a certificate.
+    /// Returns [`TrustError::Identity`] if a name is not valid in a certificate.
     pub fn hub_identity(&self, node: u64, names: &[String], now: Millis, serial: u128) -> Result<Identity, TrustError> {
         let keys = self.keys();
         let key = KeyMaterial::generate()?;
@@ -238,10 +241,10 @@ impl Trust {
         Ok(Identity::new(&keys.shown(&chain), key)?)
     }
 
-    /// A certificate chain (PEM) for an agent's key.
+    /// Issues a certificate for an agent's public key and returns the chain (PEM).
     ///
     /// # Errors
-    /// [`TrustError::Identity`] when the name cannot stand in a certificate.
+    /// Returns [`TrustError::Identity`] if the cluster name is not valid in a certificate.
     pub fn agent_certificate(
         &self,
         key: &SubjectKey,
@@ -254,7 +257,7 @@ impl Trust {
         Ok(self.keys().issuer.issue_agent(key, cluster, uid, u128::from_be_bytes(serial), validity)?)
     }
 
-    /// How long a new certificate of an agent lasts.
+    /// Returns the lifetime of newly issued agent certificates.
     #[must_use]
     pub fn agent_life(&self) -> Duration {
         Duration::from_millis(self.agent_life.0)
@@ -265,17 +268,18 @@ impl Trust {
         self.keys().bundle.clone()
     }
 
-    /// What an agent checks before it has a bundle.
+    /// Returns the fingerprint of the current root, with which a new agent verifies the hub before it has the trust
+    /// bundle.
     #[must_use]
     pub fn pin(&self) -> RootPin {
         self.keys().pin
     }
 }
 
-/// Reads the operator keys; with `create`, makes one where the configured file is the default one and missing.
+/// Loads the operator key file. If the file does not exist and `create` contains a key, writes that key to it first.
 ///
 /// # Errors
-/// [`TrustError::OperatorKey`] with what to do.
+/// Returns [`TrustError::OperatorKey`] if the file is missing, invalid or accessible to other users.
 pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES]>) -> Result<Arc<Sealer>, TrustError> {
     let path = &config.operator_key_file;
     let bad = |message: String| TrustError::OperatorKey { path: path.clone(), message };
@@ -289,30 +293,33 @@ pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES
     Sealer::parse(&read_key_file(path)?).map(Arc::new).map_err(|error| bad(error.to_string()))
 }
 
-/// The text of the file with the operator keys, if nobody else can read it.
+/// Reads the operator key file. Fails if other users have access to it.
 fn read_key_file(path: &Path) -> Result<String, TrustError> {
     let bad = |message: String| TrustError::OperatorKey { path: path.to_owned(), message };
     let text = fs::read_to_string(path).map_err(|error| {
-        bad(format!("{error}: name its file with --operator-key-file; without it nothing sealed can be read"))
+        bad(format!(
+            "cannot read the file: {error}; the hub needs this key to decrypt its data, so pass the correct path \
+             with --operator-key-file"
+        ))
     })?;
     let mode = fs::metadata(path).map_err(io("inspect", path))?.permissions().mode();
     if mode & 0o077 != 0 {
-        return Err(bad("others can read the file: chmod 600".to_owned()));
+        return Err(bad("the file is accessible to other users; run chmod 600 on it".to_owned()));
     }
     Ok(text)
 }
 
-/// Writes a file that only the owner can read, in one step.
+/// Atomically and durably writes a file with mode 0600.
 ///
 /// # Errors
-/// [`TrustError::Io`].
+/// Returns [`TrustError::Io`] if a file operation fails.
 pub fn write_private(path: &Path, content: &[u8]) -> Result<(), TrustError> {
     let temporary = path.with_extension("tmp");
     let mut file = disk::create_private(&temporary).map_err(io("write", &temporary))?;
     file.write_all(content).map_err(io("write", &temporary))?;
     file.sync_all().map_err(io("sync", &temporary))?;
     fs::rename(&temporary, path).map_err(io("rename", path))?;
-    // Without it the old name may be back after a power cut, or none.
+    // Sync the directory, or a power failure could undo the rename.
     match path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         Some(parent) => disk::sync_directory(parent).map_err(|error| io("sync", parent)(std::io::Error::other(error))),
         None => Ok(()),
@@ -326,18 +333,19 @@ fn make_folder(folder: &Path) -> Result<(), TrustError> {
 fn write_sealed(sealer: &Sealer, path: &Path, content: &str) -> Result<(), TrustError> {
     let sealed = sealer
         .seal(context(path).as_bytes(), content.as_bytes())
-        .map_err(|source| TrustError::Seal { path: path.to_owned(), source })?;
+        .map_err(|cause| TrustError::Seal { path: path.to_owned(), cause })?;
     write_private(path, &sealed)
 }
 
 fn read_sealed(sealer: &Sealer, path: &Path) -> Result<String, TrustError> {
     let sealed = fs::read(path).map_err(io("read", path))?;
-    let seal = |source| TrustError::Seal { path: path.to_owned(), source };
+    let seal = |cause| TrustError::Seal { path: path.to_owned(), cause };
     let content = sealer.open(context(path).as_bytes(), &sealed).map_err(seal)?;
     String::from_utf8(content).map_err(|_| seal(SealError::Damaged))
 }
 
-/// A sealed key opens only under its own name.
+/// Returns the associated data for an encrypted key file. Using the file name prevents one key file from being
+/// substituted for another.
 fn context(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
@@ -353,10 +361,10 @@ fn validity(now: Millis, life: Millis) -> Result<Validity, IdentityError> {
 
 fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> TrustError {
     let path = path.to_owned();
-    move |source| TrustError::Io { action, path, source }
+    move |cause| TrustError::Io { action, path, cause }
 }
 
-/// A kubeconfig for one server and one token.
+/// Returns a kubeconfig (YAML) that connects to `server` with a bearer token and trusts `roots`.
 #[must_use]
 pub fn kubeconfig(server: &str, roots: &str, token: &str) -> String {
     let config = json!({

@@ -106,7 +106,8 @@ pub fn room(folder: &Path) -> Result<u64, StoreError> {
 
 fn free(folder: &Path) -> Result<u64, StoreError> {
     let existing = folder.ancestors().find(|ancestor| ancestor.exists()).unwrap_or_else(|| Path::new("."));
-    let found = rustix::fs::statvfs(existing).map_err(|error| StoreError::io("check the free space of", existing)(error.into()))?;
+    let found = rustix::fs::statvfs(existing)
+        .map_err(|error| StoreError::io("check the free space of", existing)(error.into()))?;
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
 }
 

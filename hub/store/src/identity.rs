@@ -18,9 +18,9 @@ impl StoreId {
     /// Generates an ID with the operating system's random number generator.
     pub fn random() -> Result<Self, StoreError> {
         let mut bytes = [0; 16];
-        SystemRandom::new()
-            .fill(&mut bytes)
-            .map_err(|_| StoreError::Stopped { reason: "the operating system's random number generator failed".into() })?;
+        SystemRandom::new().fill(&mut bytes).map_err(|_| StoreError::Stopped {
+            reason: "the operating system's random number generator failed".into(),
+        })?;
         Ok(Self(bytes))
     }
 

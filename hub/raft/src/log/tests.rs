@@ -130,7 +130,11 @@ async fn a_log_that_conflicts_with_a_newer_snapshot_is_discarded() {
     let (_directory, store) = written(&[(1, 0), (1, 1), (1, 2), (1, 3), (1, 4)], &[(COMMITTED, id(1, 1))]);
     let mut log = LogStore::load(store.clone()).unwrap();
     log.reconcile(Some(&id(1, 3))).unwrap();
-    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(1, 4)), "a log that contains the snapshot's last entry must be kept");
+    assert_eq!(
+        log.get_log_state().await.unwrap().last_log_id,
+        Some(id(1, 4)),
+        "a log that contains the snapshot's last entry must be kept"
+    );
     log.reconcile(Some(&id(2, 3))).unwrap();
     for mut log in [log, LogStore::load(store).unwrap()] {
         let state = log.get_log_state().await.unwrap();

@@ -221,7 +221,9 @@ impl Slot {
         let deadline = Instant::now() + limit;
         let Ok(place) = Arc::clone(&self.streamed).try_acquire_owned() else {
             let (node, most) = (self.node, STREAMED_CALLS_MAX);
-            let reason = format!("{most} streamed responses from node {node} are already in progress (limit peers.streamed_calls)");
+            let reason = format!(
+                "{most} streamed responses from node {node} are already in progress (limit peers.streamed_calls)"
+            );
             return Err(LinkError::Failed(reason));
         };
         let connection = self.connection(shared, deadline).await?;
@@ -231,9 +233,9 @@ impl Slot {
             send.send(&Class::Stream.request(request)).await.map_err(failed)?;
             Ok(PeerStream { receive, _send: send, _place: place })
         };
-        timeout_at(deadline, opening)
-            .await
-            .unwrap_or_else(|_| Err(LinkError::Failed(format!("cannot send a request to node {} within {limit:?}", self.node))))
+        timeout_at(deadline, opening).await.unwrap_or_else(|_| {
+            Err(LinkError::Failed(format!("cannot send a request to node {} within {limit:?}", self.node)))
+        })
     }
 
     async fn place(&self, class: Class, deadline: Instant) -> Result<SemaphorePermit<'_>, LinkError> {
@@ -246,7 +248,10 @@ impl Slot {
         };
         match timeout_at(deadline, places.acquire()).await {
             Ok(Ok(place)) => Ok(place),
-            _ => Err(LinkError::Failed(format!("{most} requests to node {} are already in progress (limit {limit})", self.node))),
+            _ => Err(LinkError::Failed(format!(
+                "{most} requests to node {} are already in progress (limit {limit})",
+                self.node
+            ))),
         }
     }
 }

@@ -53,7 +53,10 @@ impl SnapshotFolder {
                 match super::verify(&file) {
                     Ok(meta) => kept.push((meta, SnapshotFile::at(&file)?)),
                     Err(error @ SnapshotError::Damaged { .. }) => {
-                        tracing::warn!(error = &error as &dyn std::error::Error, "ignoring a damaged snapshot and renaming it to *.damaged");
+                        tracing::warn!(
+                            error = &error as &dyn std::error::Error,
+                            "ignoring a damaged snapshot and renaming it to *.damaged"
+                        );
                         let aside = file.with_extension("damaged");
                         std::fs::rename(&file, &aside).map_err(StoreError::io("rename", &file))?;
                     }

@@ -102,7 +102,11 @@ fn an_installed_snapshot_is_the_only_one() {
     incoming.length = sent.length;
     assert_eq!(folder.resume("id").unwrap().1.length, sent.length, "an interrupted transfer must resume");
     let accepted = folder.accept(&incoming).unwrap();
-    assert_eq!(SnapshotFolder::open(to.path()).unwrap().newest().unwrap().0, meta(9), "the snapshot must be durable before it is installed");
+    assert_eq!(
+        SnapshotFolder::open(to.path()).unwrap().newest().unwrap().0,
+        meta(9),
+        "the snapshot must be durable before it is installed"
+    );
     let (installed, file) = folder.install(&accepted).unwrap();
     assert_eq!((installed, file.length), (meta(9), sent.length));
     assert_eq!(std::fs::read_dir(to.path()).unwrap().count(), 1);

@@ -1,4 +1,4 @@
-//! Every blob that a state names: what a backup holds.
+//! Lists all blobs that a state references, for inclusion in a backup.
 
 use std::collections::BTreeSet;
 
@@ -8,20 +8,21 @@ use windlass_store::blobs::{BlobDigest, BlobLease, BlobStore};
 
 use super::{BundleError, Bundles, Referenced};
 
-/// The blobs that a state names.
+/// The digests of all blobs that a state references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Indexes of bundles, and what they list.
+    /// The required blobs: bundle indexes and the manifests that they list.
     pub needed: BTreeSet<Digest>,
-    /// What agents have reported: nice to have.
+    /// Detailed status reports from agents. A backup is usable without them.
     pub details: BTreeSet<Digest>,
 }
 
 impl Bundles {
-    /// Every blob that a state names, as far as the indexes are here. Blocks.
+    /// Returns all blobs that `state` references. Manifests are omitted if their bundle's index is missing on this hub.
+    /// Blocks on disk IO.
     ///
     /// # Errors
-    /// [`BundleError`] when the store fails, or an index cannot be read.
+    /// Returns [`BundleError`] if the store fails or an index cannot be decoded.
     pub fn contents(&self, state: &State) -> Result<Contents, BundleError> {
         let Referenced { bundles, details, .. } = Referenced::of(state);
         let mut needed = bundles.clone();
@@ -34,13 +35,13 @@ impl Bundles {
         Ok(Contents { needed, details })
     }
 
-    /// Keeps blobs, present or not, from being collected.
+    /// Protects the listed blobs from garbage collection, whether or not they are present yet.
     pub fn lease_contents(&self, contents: &Contents) -> BlobLease {
         let digests = contents.needed.union(&contents.details);
         self.blobs.lease(digests.map(|digest| BlobDigest(digest.0)).collect())
     }
 
-    /// The blobs as they are stored.
+    /// Returns the underlying blob store, in which Secrets are encrypted.
     #[must_use]
     pub const fn blobs(&self) -> &BlobStore {
         &self.blobs

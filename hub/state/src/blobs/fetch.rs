@@ -1,4 +1,4 @@
-//! Blobs from another hub: in pieces, verified, and many with one sync.
+//! Fetches blobs from other hubs in chunks, verifies them and stores them in batches.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,42 +18,42 @@ use super::{
 };
 use crate::sealing::SealError;
 
-/// One answer with pieces comes within this time.
+/// Timeout for one request for blob content.
 const GET: Duration = Duration::from_secs(10);
-/// Stored with one sync; also what a fetch holds in memory, next to one blob.
+/// Size at which fetched blobs are written to disk with one fsync. A fetch buffers this much plus one partial blob.
 const BATCH_BYTES: usize = 8 << 20;
-/// Fetches at a time, so at most 8 x (8 + 16) MiB.
+/// Maximum number of concurrent fetches. It limits their memory to 8 x (8 + 16) MiB.
 const FETCHES_MAX: usize = 8;
-/// Digests that one fetch of a repair takes.
+/// Number of digests per fetch when a long list is split across several hubs.
 const GROUP: usize = 256;
-/// Fetches of one repair at a time.
+/// Maximum number of concurrent fetches for one list of digests.
 const GROUPS_MAX: usize = 4;
 
-/// What a fetch did not bring.
+/// The result of fetching blobs from one hub.
 #[derive(Debug, Default)]
 pub(super) struct Fetched {
-    /// The other side does not have them, or has them damaged.
+    /// The blobs that the other hub lacks or has only in damaged form.
     pub(super) absent: Vec<Digest>,
 }
 
-/// What no source has brought.
+/// The blobs that are still missing after all source hubs have been tried.
 #[derive(Debug, Default)]
 pub(super) struct Left {
-    /// With whether every source answered that it does not have it.
+    /// The missing blobs. The value is true if every source responded, which means that none of them has the blob.
     pub(super) blobs: BTreeMap<Digest, bool>,
-    /// Sources that did not answer, and why.
+    /// The sources from which fetching failed, with the error message.
     pub(super) silent: BTreeMap<NodeId, String>,
 }
 
-/// Places for fetches.
+/// Creates the semaphore that limits concurrent fetches.
 pub(super) fn places() -> Semaphore {
     Semaphore::new(FETCHES_MAX)
 }
 
-/// Blobs on their way in.
+/// The buffer for received blobs that have not been written to disk yet.
 #[derive(Default)]
 struct Incoming {
-    /// Of the first blob that is still wanted.
+    /// The bytes received so far of the blob that is currently being transferred.
     partial: Vec<u8>,
     batch: Vec<(Digest, Vec<u8>)>,
     batch_bytes: usize,
@@ -74,8 +74,8 @@ impl Bundles {
         codec::from_bytes(&answer, MESSAGE_BYTES_MAX).map_err(|error| LinkError::Refused(error.to_string()))
     }
 
-    /// Brings what `from` has of `digests` to this disk. When it returns, all but the absent ones are synced, and kept
-    /// from collection for ten minutes.
+    /// Fetches `digests` from the hub `from`, and returns those that it could not supply. The fetched blobs are synced
+    /// to disk and protected from garbage collection for ten minutes.
     pub(super) async fn fetch(
         &self,
         group: &Group,
@@ -95,11 +95,11 @@ impl Bundles {
             let answer = self.ask(group, from, &Request::Get { digests, offset }, GET).await;
             let answer = match answer {
                 Ok(Answer::Pieces(pieces)) => incoming.take(pieces, &mut wanted, &mut fetched.absent),
-                Ok(_) => Err("it answered something else".to_owned()),
+                Ok(_) => Err("the hub sent an unexpected type of response".to_owned()),
                 Err(error) => Err(error.to_string()),
             };
             if let Err(reason) = answer {
-                // What came whole is kept.
+                // Store the complete blobs, so that a retry need not fetch them again.
                 self.store(&mut incoming).await?;
                 return Err(BundleError::Peer { node: from, reason });
             }
@@ -111,7 +111,8 @@ impl Bundles {
         Ok(fetched)
     }
 
-    /// Brings `digests` from whichever source has them; the load is spread over the sources.
+    /// Fetches `digests` from any of the hubs in `sources`, spreading the load over them. Returns the blobs that are
+    /// still missing.
     pub(super) async fn fetch_from_any(&self, group: &Group, digests: Vec<Digest>, sources: &[NodeId]) -> Left {
         let groups = digests.chunks(GROUP).enumerate().map(|(number, some)| {
             let mut sources = sources.to_vec();
@@ -150,7 +151,7 @@ impl Bundles {
         Left { blobs: wanted.into_iter().map(|digest| (digest, everywhere_absent)).collect(), silent }
     }
 
-    /// Stores what has come, with one sync. Returns what was not what its name says.
+    /// Verifies the buffered blobs and stores the valid ones. Returns the digests of those that failed verification.
     async fn store(&self, incoming: &mut Incoming) -> Result<Vec<Digest>, BundleError> {
         incoming.batch_bytes = 0;
         let batch = std::mem::take(&mut incoming.batch);
@@ -162,7 +163,7 @@ impl Bundles {
             let (mut sound, mut wrong) = (Vec::new(), Vec::new());
             for (digest, content) in batch {
                 if let Err(error) = this.check(&digest, &content) {
-                    tracing::error!(%digest, %error, "a blob of another hub is not what its name says, or does not open here");
+                    tracing::error!(%digest, %error, "discarding a blob from another hub: it does not match its digest or cannot be decrypted");
                     wrong.push(digest);
                 } else {
                     sound.push((digest, content));
@@ -171,13 +172,13 @@ impl Bundles {
             let key = this.sealer.key_id().ok();
             let (mut some, mut bytes) = (Vec::new(), 0);
             for (digest, content) in sound {
-                // The limit of a batch may be set lower than what comes at a time.
+                // The store's batch limit may be configured below the size of the buffer.
                 if bytes + content.len() > this.blobs.batch_bytes_max() && !some.is_empty() {
                     this.keep_lease(this.blobs.put_batch(std::mem::take(&mut some))?);
                     bytes = 0;
                 }
                 bytes += content.len();
-                // A hub that was away may still have it under the old operator key.
+                // A hub that was offline during a key rotation may send a blob encrypted with the old operator key.
                 let content = match key {
                     Some(key) => this.renewed(key, &digest, content.into()),
                     None => content.into(),
@@ -190,14 +191,16 @@ impl Bundles {
         .await
     }
 
-    /// Plain content is named by its hash; sealed content opens only under its name.
+    /// Verifies that `content` belongs to `digest`. Plain content must hash to the digest; encrypted content must
+    /// decrypt with the digest as associated data.
     fn check(&self, digest: &Digest, content: &[u8]) -> Result<(), SealError> {
         if Digest::of(content) == *digest { Ok(()) } else { self.sealer.open(&digest.0, content).map(drop) }
     }
 }
 
 impl Incoming {
-    /// Takes pieces for the first of `wanted`.
+    /// Adds the chunks of a response, which correspond to the digests at the front of `wanted`. Completed and absent
+    /// blobs are removed from `wanted`.
     fn take(
         &mut self,
         pieces: Vec<Piece>,
@@ -207,7 +210,7 @@ impl Incoming {
         let mut progress = false;
         for piece in pieces {
             let Some(digest) = wanted.front().copied() else {
-                return Err("it sent more than was asked for".to_owned());
+                return Err("the hub sent more blobs than were requested".to_owned());
             };
             let Piece::Part { total, content } = piece else {
                 self.partial.clear();
@@ -218,7 +221,10 @@ impl Incoming {
             };
             let total = usize::try_from(total).unwrap_or(usize::MAX);
             if total > windlass_protocol::session::BLOB_BYTES_MAX || self.partial.len() + content.len() > total {
-                return Err(format!("it sent a blob of {total} bytes in a way that makes no sense"));
+                return Err(format!(
+                    "the hub announced a blob of {total} bytes, which exceeds the size limit or is less than it \
+                     sent"
+                ));
             }
             progress |= !content.is_empty() || total == 0;
             self.partial.extend_from_slice(&content);
@@ -229,11 +235,11 @@ impl Incoming {
                 wanted.pop_front();
             }
         }
-        if progress { Ok(()) } else { Err("it sent nothing".to_owned()) }
+        if progress { Ok(()) } else { Err("the hub sent an empty response".to_owned()) }
     }
 }
 
-/// Distinct members of a list, in order.
+/// Returns `nodes` in their original order, without duplicates and without `except`.
 pub(super) fn distinct(nodes: impl IntoIterator<Item = NodeId>, except: NodeId) -> Vec<NodeId> {
     let mut seen = BTreeSet::from([except]);
     nodes.into_iter().filter(|node| seen.insert(*node)).collect()

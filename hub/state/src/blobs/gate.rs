@@ -1,4 +1,4 @@
-//! A snapshot counts as installed only when this node holds every manifest that its state references.
+//! Delays the installation of a Raft snapshot until this hub has fetched the manifests that the snapshot references.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,9 +10,10 @@ use windlass_raft::{NodeId, OpenSnapshot, SnapshotGate};
 use super::{Bundles, blocking, fetch::distinct};
 use crate::live;
 
-/// A gate gives up after this time; the snapshot stays on disk, and the next attempt goes on from what is here.
+/// Timeout for fetching a snapshot's manifests. The snapshot and the fetched blobs stay on disk, so the next attempt
+/// continues from there.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Between two looks at members that did not answer.
+/// Delay before retrying hubs that did not respond.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl SnapshotGate for Bundles {
@@ -30,7 +31,7 @@ impl SnapshotGate for Bundles {
             })
             .await
             .map_err(|error| error.to_string())?;
-            // The sender first: it references them all.
+            // Prefer the sender: its own state references all of these blobs.
             let sources = distinct(std::iter::once(from).chain(members), group.this());
             let deadline = Instant::now() + LIMIT;
             loop {
@@ -38,7 +39,10 @@ impl SnapshotGate for Bundles {
                 let brought = brought.map_err(|error| error.to_string())?;
                 if brought.missing.is_empty() {
                     if !brought.lost.is_empty() {
-                        tracing::error!(lost = brought.lost.len(), "no member has manifests that the state references");
+                        tracing::error!(
+                            lost = brought.lost.len(),
+                            "installing a snapshot that references manifests that no hub has"
+                        );
                     }
                     return Ok(());
                 }
@@ -46,7 +50,10 @@ impl SnapshotGate for Bundles {
                     let silent: Vec<String> =
                         brought.silent.iter().map(|(node, reason)| format!("node {node}: {reason}")).collect();
                     let (count, silent) = (brought.missing.len(), silent.join("; "));
-                    return Err(format!("{count} manifests that the snapshot references are not here yet ({silent})"));
+                    return Err(format!(
+                        "cannot install the snapshot yet: {count} manifests that it references could not be \
+                         fetched ({silent})"
+                    ));
                 }
                 sleep(PAUSE).await;
             }

@@ -1,4 +1,4 @@
-//! The other hubs, as far as blobs are concerned.
+//! The blob store's view of the hub cluster: members, majorities and requests to other hubs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +14,14 @@ use windlass_raft::{LinkError, NodeId, peers::Peers};
 
 use crate::replica::Replica;
 
-/// What a state references.
+/// The blobs that a state references directly.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Referenced {
     /// Revision of the state.
     pub revision: u64,
-    /// Indexes of bundles; what these name is referenced, too.
+    /// Digests of bundle indexes. The manifests that they list are referenced indirectly.
     pub bundles: BTreeSet<Digest>,
-    /// Details of receipts.
+    /// Digests of detailed status reports from agents.
     pub details: BTreeSet<Digest>,
 }
 
@@ -36,27 +36,27 @@ impl Referenced {
     }
 }
 
-/// The group that this hub is in.
+/// The operations that blob replication needs from the hub cluster. Tests implement it in memory.
 pub trait BlobGroup: Send + Sync + 'static {
     fn this(&self) -> NodeId;
 
-    /// The sets of voters of which each needs a majority: one, or two while the membership changes.
+    /// Returns the voter sets that must each reach a majority. There is one set, or two during a membership change.
     fn quorums(&self) -> Vec<BTreeSet<NodeId>>;
 
-    /// All members, learners too.
+    /// Returns all members of the hub cluster, including learners.
     fn members(&self) -> BTreeSet<NodeId>;
 
-    /// What the newest applied state of this node references. May be slow.
+    /// Returns the blobs that this hub's newest applied state references. This may be slow.
     fn referenced(&self) -> Referenced;
 
     /// Sends a request to [`super::Bundles::serve_peer`] of another node.
     fn ask(&self, node: NodeId, request: Bytes, limit: Duration) -> BoxFuture<'_, Result<Bytes, LinkError>>;
 }
 
-/// The group over Raft and the peer transport.
+/// The production [`BlobGroup`], backed by Raft and the peer transport.
 #[derive(Clone, Debug)]
 pub struct Hubs {
-    /// State and membership.
+    /// The source of the replicated state and the Raft membership.
     pub replica: Replica,
     pub peers: Peers,
 }
@@ -85,30 +85,35 @@ impl BlobGroup for Hubs {
     }
 }
 
-/// Whether every set has its majority among `held`. No set at all asks for nothing: such a node cannot propose either.
+/// Returns whether the nodes in `held` form a majority of every voter set. Returns true if there are no voter sets,
+/// which is safe because such a node cannot propose.
 pub(super) fn satisfied(quorums: &[BTreeSet<NodeId>], held: &BTreeSet<NodeId>) -> bool {
     quorums.iter().all(|voters| voters.intersection(held).count() * 2 > voters.len())
 }
 
-/// Too few voters have what is to be proposed.
+/// The error when blobs could not be replicated to a majority of the voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoQuorum {
     pub held: BTreeSet<NodeId>,
-    /// Who does not, and why.
+    /// The voters that did not confirm storing the blobs, with the reason.
     pub failed: BTreeMap<NodeId, String>,
 }
 
 impl std::fmt::Display for NoQuorum {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let held: Vec<String> = self.held.iter().map(ToString::to_string).collect();
-        write!(f, "no majority of hubs has the manifests, so nothing is proposed: node {} has them", held.join(", "))?;
+        write!(
+            f,
+            "cannot replicate the manifests to a majority of hubs: they are stored only on node {}",
+            held.join(", ")
+        )?;
         self.failed.iter().try_for_each(|(node, reason)| write!(f, "; node {node}: {reason}"))
     }
 }
 
 impl std::error::Error for NoQuorum {}
 
-/// The group, once it is known.
+/// A shared handle to the hub cluster.
 pub(super) type Group = Arc<dyn BlobGroup>;
 
 #[cfg(test)]

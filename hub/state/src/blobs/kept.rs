@@ -1,4 +1,4 @@
-//! Blobs that other hubs count on, before anything references them here.
+//! Temporary leases that protect replicated blobs from garbage collection until the state references them.
 
 use std::{collections::VecDeque, sync::PoisonError};
 
@@ -8,10 +8,10 @@ use windlass_store::blobs::{BlobDigest, BlobLease};
 
 use super::Bundles;
 
-/// Digests kept in this way; beyond, the oldest are given up before their time.
+/// Maximum number of digests under temporary leases. Above this, the oldest leases are released early.
 const KEPT_DIGESTS_MAX: usize = 1 << 20;
 
-/// Leases in the order in which they end.
+/// Temporary blob leases with their expiry times, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     leases: VecDeque<(Instant, BlobLease)>,
@@ -19,7 +19,8 @@ pub(super) struct Kept {
 }
 
 impl Bundles {
-    /// Keeps blobs from collection for a while, present or not.
+    /// Protects blobs from garbage collection for a fixed time (ten minutes by default), whether or not they are
+    /// present yet.
     pub(super) fn keep(&self, digests: &[Digest]) {
         self.keep_lease(self.blobs.lease(digests.iter().map(|digest| BlobDigest(digest.0)).collect()));
     }
@@ -38,7 +39,10 @@ impl Bundles {
         }
         drop(kept);
         if !given_up.is_empty() {
-            tracing::warn!(limit = KEPT_DIGESTS_MAX, "too many blobs are held for other hubs; the oldest are let go");
+            tracing::warn!(
+                limit = KEPT_DIGESTS_MAX,
+                "too many newly replicated blobs are protected from garbage collection; releasing the oldest early"
+            );
         }
     }
 
@@ -49,7 +53,7 @@ impl Bundles {
         while kept.leases.front().is_some_and(|(end, _)| *end <= now) {
             if let Some((_, lease)) = kept.leases.pop_front() {
                 kept.digests = kept.digests.saturating_sub(lease.digests().len());
-                // Dropped without the lock.
+                // Drop the lease later, after the lock has been released.
                 expired.push(lease);
             }
         }

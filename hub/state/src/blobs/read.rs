@@ -1,4 +1,5 @@
-//! Reads for agents and for the API: what is not on this disk, or damaged on it, is fetched from another hub at once.
+//! Reads blobs for agents and the API. Manifests that are missing or damaged locally are fetched from another hub on
+//! demand.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -12,20 +13,23 @@ use windlass_store::blobs::BlobDigest;
 
 use super::{BundleError, Bundles, blocking, fetch::distinct};
 
-/// A read that misses something fetches it, then what that names, then reads.
+/// Maximum attempts for one read: the first may fetch the bundle index, the second its manifests, and the third
+/// succeeds.
 const READ_ATTEMPTS: usize = 3;
 
-/// What was found, and what was not although it is referenced.
+/// The content of the blobs that were found, and the digests of referenced blobs that are missing.
 type Served = (BTreeMap<Digest, Arc<Vec<u8>>>, Vec<Digest>);
 
 impl Bundles {
-    /// Reads a detail; `None` when it is not here (then it is sent for) or no JSON.
+    /// Returns an agent's detailed status report, or `None` if it is missing or not valid JSON. A missing report
+    /// triggers a background repair.
     #[must_use]
     pub fn detail(&self, digest: &Digest) -> Option<Value> {
         serde_json::from_str(&self.detail_text(digest)?).ok()
     }
 
-    /// The same as text: with thousands of objects it is long.
+    /// Returns an agent's detailed status report as unparsed JSON. This avoids parsing a report that may list thousands
+    /// of resources.
     #[must_use]
     pub fn detail_text(&self, digest: &Digest) -> Option<String> {
         let Some(content) = self.read(&BlobDigest(digest.0)).ok()? else {
@@ -35,17 +39,17 @@ impl Bundles {
         String::from_utf8(content.to_vec()).ok()
     }
 
-    /// The manifests of a bundle, Secrets in clear. What is not here is fetched.
+    /// Returns the manifests of a bundle with Secrets decrypted. Missing blobs are fetched from other hubs.
     ///
     /// # Errors
-    /// [`BundleError`] when a manifest is missing everywhere.
+    /// Returns [`BundleError`] if no reachable hub has one of the manifests.
     pub async fn manifests(&self, index: &Digest) -> Result<Vec<Value>, BundleError> {
         let index = *index;
         let mut attempts = 0;
         loop {
             attempts += 1;
             let this = self.clone();
-            // The thread keeps the permit, so a parse whose caller has left still counts.
+            // Move the permit to the blocking thread, so that the limit still applies if the caller is cancelled.
             let permit = Arc::clone(&self.shared.parsers).acquire_owned().await;
             let missed = match blocking(move || {
                 let _permit = permit;
@@ -58,25 +62,30 @@ impl Bundles {
             };
             let first = missed.first().copied().unwrap_or(index);
             if attempts >= READ_ATTEMPTS || !self.recover(missed).await {
-                return Err(BundleError::Content { digest: first, message: "no hub that answers has it".to_owned() });
+                return Err(BundleError::Content {
+                    digest: first,
+                    message: "not found on any reachable hub".to_owned(),
+                });
             }
         }
     }
 
-    /// What bundles name, in the order in which they are asked for; `None` where one is not on this disk.
+    /// Returns the resource list of each bundle, in the order of `bundles`. Returns `None` if any list cannot be read
+    /// from this hub's disk.
     pub async fn indexes(&self, bundles: Vec<Digest>) -> Option<Vec<Arc<Vec<ResourceRef>>>> {
         let this = self.clone();
         let read = move || bundles.iter().map(|bundle| this.index(bundle)).collect::<Result<Option<Vec<_>>, _>>();
         blocking(read).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "bundles cannot be compared");
+            tracing::warn!(%error, "cannot read the resource lists of rendered manifests to compare them");
             None
         })
     }
 
-    /// The blobs that an agent asked for, `None` for those that its assignments do not reference or that no hub has.
+    /// Returns the blobs that the agent of `cluster` requested. A blob's content is `None` if none of that cluster's
+    /// Applications references it, or if no hub has it.
     ///
     /// # Errors
-    /// [`BundleError`] when the store fails.
+    /// Returns [`BundleError`] if the store fails.
     pub async fn serve(
         self,
         state: Arc<State>,
@@ -94,9 +103,10 @@ impl Bundles {
         }
     }
 
-    /// Fetches what a read has missed; says whether another read is worth it.
+    /// Fetches the `missed` blobs from other hubs. Returns whether any arrived, in which case the read should be
+    /// retried.
     async fn recover(&self, missed: Vec<Digest>) -> bool {
-        // Whatever comes of this, what else is missing shall be looked for.
+        // More blobs may be missing, so trigger a full repair regardless of the result.
         self.shared.wanted.notify_one();
         let Some(group) = self.group() else { return false };
         let (count, sources) = (missed.len(), distinct(group.members(), group.this()));
@@ -104,7 +114,7 @@ impl Bundles {
         left.blobs.len() < count
     }
 
-    /// The manifests, or what of them is not here.
+    /// Reads a bundle's manifests from this hub's disk only. The inner error lists the missing blobs.
     pub(super) fn manifests_here(&self, index: &Digest) -> Result<Result<Vec<Value>, Vec<Digest>>, BundleError> {
         let Some(resources) = self.index(index)? else { return Ok(Err(vec![*index])) };
         let (mut manifests, mut missed) = (Vec::with_capacity(resources.len()), Vec::new());
@@ -146,7 +156,7 @@ impl Bundles {
                 }
             }
         }
-        // An index that is not here may name what was not found.
+        // A missing index may list the blobs that were not found, so fetch it too.
         if wanted.iter().any(|digest| !found.contains_key(digest)) {
             missed.append(&mut unread);
         }

@@ -1,7 +1,7 @@
-//! Everything that the state references is on this disk: looked at again and again, and fetched where it is not.
+//! Checks that every blob that the state references is on this hub's disk, and fetches the missing ones.
 //!
-//! A blob that every member says it does not have is *lost*: it holds up nothing, since waiting brings it back no more
-//! than not waiting, and it is told in the log. Details are fetched, but nothing waits for them: an agent names them.
+//! A blob that every member reports as absent is *lost*. It is logged but blocks nothing, because waiting cannot bring
+//! it back. Detailed status reports are fetched too, but they never block anything because agents supply their digests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,39 +20,39 @@ use super::{
     wire::{Answer, Request},
 };
 
-/// Bundles name resources, which may be missing in turn: two levels, and another try.
+/// Maximum fetch passes per repair: one for bundle indexes, one for the manifests that they list, and one retry.
 const LEVELS: usize = 3;
-/// A question about completeness is answered within this time: it may look at every bundle.
+/// Timeout for a completeness request to another hub, which may have to check every bundle.
 const ASK: Duration = Duration::from_secs(30);
 
-/// Whether a node holds what its state references.
+/// A count of the blobs that a hub's state references but its disk lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Completeness {
-    /// Revision of the state that was looked at.
+    /// Revision of the state that was checked.
     pub revision: u64,
-    /// Manifests and indexes that are not on its disk although some member may have them. A learner with any may not
-    /// become a voter.
+    /// Number of missing manifests and indexes that another hub may still have. A learner is not promoted to voter
+    /// until this is zero.
     pub missing: usize,
-    /// Those that no member has.
+    /// Number of missing manifests and indexes that no hub has.
     pub lost: usize,
 }
 
-/// What a repair left undone.
+/// The blobs that a repair could not fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repaired {
-    /// Not here yet.
+    /// Blobs that are still missing but that another hub may have.
     pub missing: BTreeSet<Digest>,
-    /// On no member.
+    /// Blobs that no hub has.
     pub lost: BTreeSet<Digest>,
-    /// Members that did not answer, and why.
+    /// The hubs from which fetching failed, with the error message.
     pub silent: BTreeMap<NodeId, String>,
 }
 
 impl Bundles {
-    /// Looks at everything that this node's state references, and fetches what is missing from the other members.
+    /// Fetches from the other hubs every blob that this hub's state references but its disk lacks.
     ///
     /// # Errors
-    /// [`BundleError`] when this disk fails.
+    /// Returns [`BundleError`] if the local store fails.
     pub async fn repair(&self) -> Result<Repaired, BundleError> {
         let Some(group) = self.group() else { return Ok(Repaired::default()) };
         let referenced = {
@@ -66,26 +66,28 @@ impl Bundles {
         whole.retain(|digest| bundles.contains(digest));
         drop(whole);
         if !repaired.missing.is_empty() || !repaired.lost.is_empty() {
+            let unreachable: Vec<String> =
+                repaired.silent.iter().map(|(node, reason)| format!("node {node}: {reason}")).collect();
             tracing::warn!(
                 missing = repaired.missing.len(),
                 lost = repaired.lost.len(),
-                first = ?repaired.lost.iter().chain(&repaired.missing).next().map(ToString::to_string),
-                silent = ?repaired.silent,
-                "manifests that the state references are not on this disk"
+                first = repaired.lost.iter().chain(&repaired.missing).next().map(ToString::to_string),
+                unreachable = unreachable.join("; "),
+                "some rendered manifests are missing on this hub and could not be fetched from other hubs"
             );
         }
         Ok(repaired)
     }
 
-    /// Waits until a read or a question has missed something that a repair may bring.
+    /// Waits until a read or a completeness check finds a blob missing, which means that a repair should run.
     pub async fn wanted(&self) {
         self.shared.wanted.notified().await;
     }
 
-    /// Whether this node holds what its state references.
+    /// Counts the blobs that this hub's state references but its disk lacks.
     ///
     /// # Errors
-    /// [`BundleError`] when this disk fails.
+    /// Returns [`BundleError`] if the local store fails.
     pub async fn completeness(&self) -> Result<Completeness, BundleError> {
         let Some(group) = self.group() else { return Ok(Completeness { revision: 0, missing: 0, lost: 0 }) };
         let this = self.clone();
@@ -95,7 +97,7 @@ impl Bundles {
             let lost = this.shared.lost.lock().unwrap_or_else(PoisonError::into_inner);
             let (lost, missing): (Vec<_>, Vec<_>) = missing.into_iter().partition(|digest| lost.contains(digest));
             if !missing.is_empty() {
-                // Who asks waits for it: a learner is promoted once nothing is missing.
+                // Trigger a repair now: the leader is waiting to promote this learner once nothing is missing.
                 this.shared.wanted.notify_one();
             }
             Ok(Completeness { revision: referenced.revision, missing: missing.len(), lost: lost.len() })
@@ -103,10 +105,10 @@ impl Bundles {
         .await
     }
 
-    /// The same of another node; to be asked before a learner becomes a voter.
+    /// Queries how many referenced blobs are missing on the hub `node`. Call this before promoting a learner to voter.
     ///
     /// # Errors
-    /// [`LinkError`] when it does not answer.
+    /// Returns [`LinkError`] if that hub does not respond.
     pub async fn completeness_of(&self, node: NodeId) -> Result<Completeness, LinkError> {
         let group = self.group().ok_or_else(|| LinkError::Unreachable("this hub is starting".to_owned()))?;
         match self.ask(&group, node, &Request::Complete, ASK).await? {
@@ -114,12 +116,12 @@ impl Bundles {
                 let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
                 Ok(Completeness { revision, missing: count(missing), lost: count(lost) })
             }
-            _ => Err(LinkError::Refused("it answered something else".to_owned())),
+            _ => Err(LinkError::Refused("the hub sent an unexpected type of response".to_owned())),
         }
     }
 
-    /// Brings `bundles` with all that they name, and `details`. `all` says that the sources are all other members: what
-    /// none of them has is lost.
+    /// Fetches the missing blobs of `bundles` (indexes and manifests) and the status reports `details` from `sources`.
+    /// Set `all` if `sources` are all other hubs; a blob that none of them has is then recorded as lost.
     pub(super) async fn bring(
         &self,
         group: &Group,
@@ -156,14 +158,15 @@ impl Bundles {
         Ok(repaired)
     }
 
-    /// What is not here of these bundles: indexes, and what the indexes that are here name. Blocks.
+    /// Returns the blobs of `bundles` that this hub lacks: missing indexes, and missing manifests of the indexes that
+    /// are present. Blocks on disk IO.
     pub(super) fn absent(&self, bundles: &BTreeSet<Digest>) -> Result<BTreeSet<Digest>, BundleError> {
         let mut absent = BTreeSet::new();
         for bundle in bundles {
             if self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).contains(bundle) {
                 continue;
             }
-            // Read from the disk, not from the cache of decoded ones: it must be there.
+            // Check the store first: the index may still be in the decoded cache although it is no longer on disk.
             if !self.blobs.has(&BlobDigest(bundle.0)) {
                 absent.insert(*bundle);
                 continue;
@@ -175,7 +178,7 @@ impl Bundles {
                     continue;
                 }
                 Err(error @ BundleError::Content { .. }) => {
-                    tracing::error!(%error, "an index cannot be read");
+                    tracing::error!(%error, "cannot decode the index of a set of rendered manifests");
                     absent.insert(*bundle);
                     continue;
                 }
@@ -191,7 +194,7 @@ impl Bundles {
         Ok(absent)
     }
 
-    /// Those of `digests` that are not here.
+    /// Returns the digests that are not stored on this hub.
     pub(super) fn missing(&self, digests: &[Digest]) -> Vec<Digest> {
         let digests: Vec<BlobDigest> = digests.iter().map(|digest| BlobDigest(digest.0)).collect();
         self.blobs.missing(&digests).into_iter().map(|digest| Digest(digest.0)).collect()

@@ -1,4 +1,5 @@
-//! Sealed blobs follow the operator key of the group. Names and contents stay, so nothing that refers to them changes.
+//! Re-encrypts blobs after the operator key has been rotated. Digests and plaintext stay the same, so references remain
+//! valid.
 
 use std::sync::PoisonError;
 
@@ -9,37 +10,40 @@ use windlass_protocol::ids::Digest;
 use super::{BundleError, Bundles};
 
 impl Bundles {
-    /// Seals every blob on this disk with `key` that is sealed with another one. Blocks.
+    /// Re-encrypts with `key` every blob on this hub's disk that is encrypted with another operator key. Blocks on disk
+    /// IO.
     ///
     /// # Errors
-    /// [`BundleError`] when the store fails; what was done stays.
+    /// Returns [`BundleError`] if the store fails. Blobs that were already re-encrypted stay that way.
     pub fn reseal(&self, key: KeyId) -> Result<(), BundleError> {
         let is_outdated = |head: &[u8]| self.sealer.is_outdated(key, head);
         let packs = self.blobs.renew(&is_outdated, &|digest, content| self.renewed(key, &Digest(digest.0), content))?;
         if packs > 0 {
-            // A damaged blob is given up on the way.
+            // Rewriting a pack drops its damaged blobs, so check all bundles again.
             self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).clear();
             self.shared.wanted.notify_one();
         }
         Ok(())
     }
 
-    /// Whether this hub holds the operator key of its group.
+    /// Returns whether this hub has the hub cluster's current operator key.
     pub fn holds_key(&self) -> bool {
         self.sealer.key_id().is_ok()
     }
 
-    /// Tells one way to name sealed blobs from another; `None` without the group's key.
+    /// Returns a fingerprint of the key from which digests of encrypted blobs are computed, so that callers can detect
+    /// when it changes. Returns `None` if this hub lacks the current operator key.
     pub fn naming(&self) -> Option<Digest> {
         self.sealer.name(&[]).ok()
     }
 
-    /// A blob as it is to lie on the disk.
+    /// Returns `content` re-encrypted with `key` if it is encrypted with another known operator key, and unchanged
+    /// otherwise.
     pub fn renewed(&self, key: KeyId, digest: &Digest, content: Bytes) -> Bytes {
         if !self.sealer.is_outdated(key, &content) {
             return content;
         }
-        // What only looks as if it were sealed stays what it is.
+        // Plain content can start like an encrypted value by coincidence. It fails to decrypt and is kept unchanged.
         self.sealer.reseal(key, &digest.0, &content).map_or(content, Bytes::from)
     }
 }

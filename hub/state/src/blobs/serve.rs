@@ -1,4 +1,4 @@
-//! What this hub answers to others about blobs.
+//! Handles blob requests from other hubs.
 
 use bytes::Bytes;
 use windlass_protocol::{codec, ids::Digest};
@@ -12,13 +12,17 @@ use super::{
 };
 
 impl Bundles {
-    /// Answers a request of the authenticated hub `from` that came as [`windlass_raft::peers::CallKind::Bulk`].
+    /// Handles a blob request ([`windlass_raft::peers::CallKind::Bulk`]) from the authenticated hub `from`.
     ///
     /// # Errors
-    /// A sentence for the caller.
+    /// Returns the error message to send to that hub.
     pub async fn serve_peer(&self, from: NodeId, request: Bytes) -> Result<Bytes, String> {
-        let request: Request = codec::from_bytes(&request, MESSAGE_BYTES_MAX)
-            .map_err(|error| format!("the request about blobs cannot be decoded ({error}); upgrade the older hub"))?;
+        let request: Request = codec::from_bytes(&request, MESSAGE_BYTES_MAX).map_err(|error| {
+            format!(
+                "cannot decode the blob request ({error}); if the hubs run different Windlass versions, upgrade \
+                 the older hub"
+            )
+        })?;
         let group = self.group().ok_or("this hub is starting; try again")?;
         let answer = match request {
             Request::Hold { digests } => self.hold_for(&group, from, digests).await?,
@@ -36,22 +40,26 @@ impl Bundles {
         codec::to_bytes(&answer, MESSAGE_BYTES_MAX).map(Bytes::from).map_err(|error| error.to_string())
     }
 
-    /// When this returns, all of them are on disk and leased.
+    /// Fetches any of `digests` that are missing from the hub `from`. On success, all of them are on disk and
+    /// temporarily protected from garbage collection.
     async fn hold_for(&self, group: &Group, from: NodeId, digests: Vec<Digest>) -> Result<Answer, String> {
         if digests.len() > HOLD_DIGESTS_MAX {
-            return Err(format!("{} blobs in one request, the limit is {HOLD_DIGESTS_MAX}", digests.len()));
+            return Err(format!("the request lists {} blobs, but the limit is {HOLD_DIGESTS_MAX}", digests.len()));
         }
-        // Leased before looking: what is found present cannot be collected any more.
+        // Take the lease first, so that a blob found present cannot be garbage-collected afterwards.
         self.keep(&digests);
         let missing = self.missing(&digests);
         let fetched = self.fetch(group, from, missing).await.map_err(|error| error.to_string())?;
         match fetched.absent.first() {
             None => Ok(Answer::Held),
-            Some(digest) => Err(format!("node {from} does not have blob {digest} either")),
+            Some(digest) => Err(format!(
+                "cannot replicate blob {digest}: node {from} requested this but did not supply a valid copy"
+            )),
         }
     }
 
-    /// Reads up to one answer's worth. Blocks.
+    /// Reads as much of the requested blobs as fits into one response, starting at `offset` in the first blob. Blocks
+    /// on disk IO.
     fn pieces(&self, digests: &[Digest], offset: u64) -> Result<Answer, BundleError> {
         let (mut pieces, mut room) = (Vec::new(), PIECES_BYTES);
         let mut offset = usize::try_from(offset).unwrap_or(usize::MAX);

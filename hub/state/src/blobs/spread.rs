@@ -1,8 +1,9 @@
-//! On a quorum before it is proposed.
+//! Replicates blobs to a majority of hubs before a command that references them is proposed.
 //!
-//! A round tells every other voter to hold some digests; each fetches what it lacks from here, syncs it and answers. The
-//! round ends with a majority (of both sets, while the membership changes); whoever is slower finishes behind it. What
-//! comes while rounds are under way waits and shares the next one: one sync per hub for many.
+//! In a replication *round*, this hub sends a list of digests to every other voter. Each voter fetches the blobs that
+//! it lacks, syncs them and responds. The round succeeds once a majority has responded (of both voter sets during a
+//! membership change), and slower voters finish in the background. Requests that arrive while rounds are running are
+//! batched into the next round, so they share one fsync per hub.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -25,17 +26,17 @@ use super::{
     wire::{Answer, HOLD_DIGESTS_MAX, Request},
 };
 
-/// Between two attempts at one node within a round.
+/// Delay before retrying a failed replication request to a hub.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Rounds at a time: half of the bulk calls that a peer takes. The other half is for the fetches that they cause, in
-/// both directions: else two hubs could wait for each other.
+/// Maximum number of concurrent replication rounds: half of the bulk request limit per peer. The other half is left for
+/// the fetches that rounds cause, or two hubs could deadlock.
 const ROUNDS_MAX: usize = windlass_raft::peers::BULK_CALLS_MAX / 2;
-/// Rounds that have their majority, and finish with the slower nodes.
+/// Maximum number of replication rounds that keep waiting for slower hubs in the background after reaching a majority.
 const BEHIND_MAX: usize = 16;
-/// Digests that wait for a round; more are refused.
+/// Maximum number of digests in the replication queue. Further requests are rejected.
 const WAITING_MAX: usize = 1 << 18;
 
-/// Who waits for a round.
+/// The queue of replication requests that have not been started yet.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     tickets: VecDeque<Ticket>,
@@ -50,18 +51,19 @@ struct Ticket {
 }
 
 impl Bundles {
-    /// Has the blobs of these leases on a majority of voters, this node included, and keeps them from collection there
-    /// and here for ten minutes: time enough to commit what references them. Without a group, they are here.
+    /// Replicates the leased blobs to a majority of voters, counting this hub. They are protected from garbage
+    /// collection for ten minutes, which is enough to commit a command that references them. A single hub has nothing
+    /// to replicate.
     ///
     /// # Errors
-    /// [`BundleError::NoQuorum`] names the nodes that did not answer within ten seconds.
+    /// Returns [`BundleError::NoQuorum`] if no majority confirms within ten seconds.
     pub async fn secure<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
         let digests: BTreeSet<Digest> =
             leases.into_iter().flat_map(|lease| lease.digests().iter().map(|digest| Digest(digest.0))).collect();
         let digests: Vec<Digest> = digests.into_iter().collect();
         self.keep(&digests);
         let Some(group) = self.group() else { return Ok(()) };
-        // Alone, and the blobs are here: nobody to ask.
+        // This hub is a majority on its own and already has the blobs.
         if satisfied(&group.quorums(), &BTreeSet::from([group.this()])) {
             return Ok(());
         }
@@ -70,7 +72,7 @@ impl Bundles {
             answers.push(self.queue(&group, some.to_vec())?);
         }
         for answer in answers {
-            answer.await.map_err(|_| BundleError::Worker("the round ended".to_owned()))??;
+            answer.await.map_err(|_| BundleError::Worker("replication stopped without a result".to_owned()))??;
         }
         Ok(())
     }
@@ -95,19 +97,20 @@ impl Bundles {
         Ok(answer)
     }
 
-    /// Makes rounds until nobody waits.
+    /// Runs replication rounds until the queue is empty.
     async fn rounds(self, group: Group) {
         while let Some(tickets) = self.next_round() {
             let digests: BTreeSet<Digest> = tickets.iter().flat_map(|ticket| ticket.digests.iter().copied()).collect();
             let result = self.round(&group, digests.into_iter().collect()).await;
             for ticket in tickets {
-                // An error says that nobody waits any more.
+                // Sending only fails if the caller is no longer waiting.
                 let _ = ticket.done.send(result.clone());
             }
         }
     }
 
-    /// Takes whole tickets up to the size of one request; ends this series of rounds when there is none.
+    /// Removes as many queued requests as fit into one replication round. Returns `None` and releases this task's round
+    /// slot if the queue is empty.
     fn next_round(&self) -> Option<Vec<Ticket>> {
         let mut waiting = self.shared.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut tickets, mut size) = (Vec::new(), 0);
@@ -136,7 +139,7 @@ impl Bundles {
         let mut asked = JoinSet::new();
         for node in quorums.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().filter(|node| *node != this)
         {
-            failed.insert(node, format!("no answer within {limit:?}"));
+            failed.insert(node, format!("no response within {limit:?}"));
             let (group, digests, bundles) = (Group::clone(group), digests.clone(), self.clone());
             asked.spawn(async move { (node, bundles.hold(&group, node, digests, deadline).await) });
         }
@@ -151,20 +154,20 @@ impl Bundles {
                     held.insert(node);
                 }
                 Ok(Some(Ok((node, Err(reason))))) => drop(failed.insert(node, reason)),
-                Ok(Some(Err(error))) => tracing::error!(%error, "a round of blobs ended"),
+                Ok(Some(Err(error))) => tracing::error!(%error, "a blob replication task failed"),
                 Ok(None) | Err(_) => return Err(NoQuorum { held, failed }),
             }
         }
     }
 
-    /// Asks one node until it holds them, or time is up.
+    /// Requests that `node` stores `digests`, and retries until it confirms or `deadline` passes.
     async fn hold(&self, group: &Group, node: NodeId, digests: Vec<Digest>, deadline: Instant) -> Result<(), String> {
         let request = Request::Hold { digests };
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let reason = match self.ask(group, node, &request, left).await {
                 Ok(Answer::Held) => return Ok(()),
-                Ok(_) => return Err("it answered something else".to_owned()),
+                Ok(_) => return Err("the hub sent an unexpected type of response".to_owned()),
                 Err(error) => error.to_string(),
             };
             if left <= PAUSE {
@@ -174,7 +177,8 @@ impl Bundles {
         }
     }
 
-    /// Lets the slower nodes of a round finish, in bounds: the others get the blobs by repair.
+    /// Lets replication to the slower hubs finish in the background. If [`BEHIND_MAX`] rounds are already doing that,
+    /// cancels it instead; those hubs then get the blobs through repair.
     fn finish_behind(&self, mut rest: JoinSet<(NodeId, Result<(), String>)>) {
         if rest.is_empty() {
             return;
@@ -187,7 +191,7 @@ impl Bundles {
     }
 }
 
-/// Places for rounds that finish behind.
+/// Creates the semaphore that limits how many replication rounds finish in the background.
 pub(super) fn behind() -> std::sync::Arc<tokio::sync::Semaphore> {
     std::sync::Arc::new(tokio::sync::Semaphore::new(BEHIND_MAX))
 }

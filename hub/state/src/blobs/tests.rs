@@ -1,4 +1,4 @@
-//! Bundles on one node, and on several that reach each other in memory.
+//! Tests of [`Bundles`] on a single hub. The submodules test several hubs.
 
 mod hubs;
 mod several;
@@ -15,7 +15,7 @@ pub(super) fn bundles(folder: &std::path::Path) -> Bundles {
 }
 
 #[tokio::test]
-async fn secrets_are_sealed_on_disk_and_come_back() {
+async fn secrets_are_encrypted_on_disk_and_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     let bundles = bundles(folder.path());
     let secret =
@@ -32,7 +32,7 @@ async fn secrets_are_sealed_on_disk_and_come_back() {
 }
 
 #[tokio::test]
-async fn blobs_follow_the_operator_key_under_their_names() {
+async fn reencrypted_blobs_keep_their_digests() {
     let folder = tempfile::tempdir().unwrap();
     let object = |kind: &str, name: &str| json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}});
     let manifests = vec![object("Secret", "a"), object("ConfigMap", "c")];
@@ -45,7 +45,7 @@ async fn blobs_follow_the_operator_key_under_their_names() {
         let files = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
         files.filter(|content| content.windows(8).any(|part| part == old_key.0)).count()
     };
-    // The bytes of the other Secret stay beside those of the one that both have.
+    // The collected Secret's bytes stay in the pack file, next to the Secret that both bundles share.
     let keep = old.lease(&digest).unwrap().unwrap();
     assert!(old.collect(&state).unwrap().blobs_removed > 0);
     assert!(holds_old() > 0);
@@ -55,9 +55,9 @@ async fn blobs_follow_the_operator_key_under_their_names() {
     let new_key = old.sealer.key_id().unwrap();
     assert_ne!(new_key, old_key);
     old.reseal(new_key).unwrap();
-    assert_eq!(holds_old(), 0, "something is still sealed with the old key");
+    assert_eq!(holds_old(), 0, "a file still contains data encrypted with the old key");
     assert_eq!(old.manifests(&digest).await.unwrap(), manifests);
-    assert!(old.manifests(&forgotten).await.is_err(), "a collection is not undone");
+    assert!(old.manifests(&forgotten).await.is_err(), "re-encryption must not restore collected blobs");
     drop((keep, old));
 
     let blobs = BlobStore::open(folder.path(), BlobOptions::default()).unwrap();
@@ -77,7 +77,7 @@ fn limits_name_the_manifest() {
 }
 
 #[tokio::test]
-async fn a_worker_is_kept_while_the_queue_for_the_disk_is_full() {
+async fn a_full_write_queue_blocks_the_render_worker() {
     let folder = tempfile::tempdir().unwrap();
     let bundles = bundles(folder.path());
     let bundle =

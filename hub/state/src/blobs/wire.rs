@@ -1,23 +1,23 @@
-//! What hubs ask each other about blobs (append-only enums).
+//! Wire format of blob requests between hubs. For compatibility, only append variants to these enums.
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::ids::Digest;
 
-/// A request to another hub.
+/// A blob request to another hub.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// Have these on disk and keep them for a while; fetch what is missing from the one who asks.
+    /// Makes the receiver store these blobs and lease them temporarily. It fetches missing ones from the sender.
     Hold { digests: Vec<Digest> },
-    /// As much of these as fits into one answer, in their order, the first from `offset` on.
+    /// Requests as much of these blobs as fits into one response, in order, starting at `offset` in the first blob.
     Get { digests: Vec<Digest>, offset: u64 },
-    /// Whether everything that your state references is on your disk.
+    /// Requests the number of blobs that the receiver's state references but its disk lacks.
     Complete,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
     Held,
-    /// For the first of the digests asked for; all but the last are whole.
+    /// The content of the first requested blobs, in order. Only the last one can be incomplete.
     Pieces(Vec<Piece>),
     Complete {
         revision: u64,
@@ -26,26 +26,27 @@ pub(super) enum Answer {
     },
 }
 
-/// A blob, or a part of it.
+/// A blob or a chunk of a blob in a response to another hub.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Piece {
-    /// Not here, or damaged.
+    /// The responding hub lacks the blob, or its copy is damaged.
     Absent,
     Part {
-        /// Bytes of the whole blob.
+        /// Size of the complete blob in bytes.
         total: u64,
         #[serde(with = "windlass_protocol::codec::as_bytes")]
         content: Vec<u8>,
     },
 }
 
-/// Content in one answer: bounds what a slow link holds up, and what both sides hold in memory.
+/// Maximum blob content in one response. It limits memory use on both hubs and the time that one response occupies a
+/// slow link.
 pub(super) const PIECES_BYTES: usize = 1 << 20;
-/// Digests in one request to get.
+/// Maximum number of digests in a [`Request::Get`].
 pub(super) const GET_DIGESTS_MAX: usize = 1_024;
-/// Digests in one request to hold.
+/// Maximum number of digests in a [`Request::Hold`].
 pub(super) const HOLD_DIGESTS_MAX: usize = 4_096;
-/// Largest encoded request or answer.
+/// Maximum size of an encoded blob request or response.
 pub(super) const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 #[cfg(test)]
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encodings_hold_still() {
+    fn messages_have_their_golden_bytes() {
         let digest = Digest([7; 32]);
         let seven = [7; 32];
         let encode = |request: &Request| codec::to_bytes(request, MESSAGE_BYTES_MAX).unwrap();

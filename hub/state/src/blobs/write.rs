@@ -1,4 +1,5 @@
-//! What is stored at the same time shares one file and one sync: a commit for a whole fleet is thousands of small bundles.
+//! Batches concurrently stored bundles into one file and one fsync. One Git commit can produce thousands of small
+//! bundles across a fleet.
 
 use std::sync::{Arc, PoisonError};
 
@@ -9,23 +10,23 @@ use windlass_store::blobs::{BlobDigest, BlobLease};
 
 use super::{BundleError, Bundles, blocking};
 
-/// Bytes of all bundles that wait for the disk. A larger bundle waits alone.
+/// Maximum total size of the bundles in the write queue. A larger bundle is admitted only when the queue is empty.
 pub(super) const QUEUED_BYTES_MAX: usize = 128 << 20;
 
-/// A bundle, ready to be stored.
+/// The rendered manifests of one Application (a bundle), encoded as blobs and ready to be stored.
 #[derive(Debug)]
 pub struct Encoded {
-    /// Address of its index.
+    /// Digest of the bundle's index, which identifies the bundle.
     pub digest: Digest,
-    /// The index and what it names.
+    /// The index blob and the manifest blobs that it lists.
     pub(super) blobs: Vec<(BlobDigest, Bytes)>,
 }
 
-/// What waits for the disk.
+/// The queue of bundles that are waiting to be written to disk.
 #[derive(Debug, Default)]
 pub(super) struct Writing {
     waiting: Vec<Waiting>,
-    /// Somebody writes, and looks here again afterwards.
+    /// Whether a writer task is running. It checks the queue again before it exits.
     busy: bool,
 }
 
@@ -37,16 +38,17 @@ struct Waiting {
 }
 
 impl Bundles {
-    /// Stores a bundle here; the lease is to be held until it is committed.
+    /// Stores a bundle on this hub's disk. Keep the returned lease until the command that references the bundle is
+    /// committed.
     ///
     /// # Errors
-    /// [`BundleError`] when the store fails.
+    /// Returns [`BundleError`] if the store fails.
     pub async fn save(&self, bundle: Encoded) -> Result<BlobLease, BundleError> {
         self.save_releasing(bundle, ()).await
     }
 
-    /// As [`Self::save`], and drops `worker` once the bundle is queued. While the queue is full, the worker therefore renders no further
-    /// bundle, which limits the memory of all bundles in flight.
+    /// Stores a bundle like [`Self::save`], and drops the render permit `worker` once the bundle is queued. A full
+    /// queue therefore stops further rendering, which limits the memory used by unwritten bundles.
     pub async fn save_releasing(&self, bundle: Encoded, worker: impl Send) -> Result<BlobLease, BundleError> {
         let bytes: usize = bundle.blobs.iter().map(|(_, content)| content.len()).sum();
         let bytes = u32::try_from(bytes.min(QUEUED_BYTES_MAX)).unwrap_or(u32::MAX);
@@ -62,13 +64,15 @@ impl Bundles {
         if begin {
             tokio::spawn(self.clone().write_waiting());
         }
-        let lease = stored.await.map_err(|_| BundleError::Worker("the writer ended".to_owned()))??;
-        // A repair need not read it to know that all of it is here.
+        let lease =
+            stored.await.map_err(|_| BundleError::Worker("the writer stopped without a result".to_owned()))??;
+        // Record the bundle as complete so that repairs need not read it.
         self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).insert(bundle.digest);
         Ok(lease)
     }
 
-    /// Writes until nobody waits. A group is never held back to grow: it is what came while the one before it was written.
+    /// Writes batches until the queue is empty. Each batch consists of the bundles that arrived during the previous
+    /// write and is never delayed to collect more.
     async fn write_waiting(self) {
         while let Some(group) = self.next_group() {
             let this = self.clone();
@@ -77,7 +81,7 @@ impl Bundles {
                 Ok(())
             });
             if let Err(error) = written.await {
-                tracing::error!(%error, "bundles are not stored");
+                tracing::error!(%error, "failed to store rendered manifests");
             }
         }
     }
@@ -102,11 +106,11 @@ impl Bundles {
         for Waiting { blobs, done, room } in group {
             let stored = match &whole {
                 Ok(_) => Ok(self.blobs.lease(blobs.into_iter().map(|(digest, _)| digest).collect())),
-                // Each for itself: one that is refused must not take the others along.
+                // Retry each bundle separately, so that one rejected bundle does not fail the others.
                 Err(_) => self.blobs.put_batch(blobs).map_err(BundleError::from),
             };
             drop(room);
-            // Whoever gave up needs no lease.
+            // If the caller is no longer waiting, the lease is simply dropped.
             let _ = done.send(stored);
         }
     }

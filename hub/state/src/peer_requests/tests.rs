@@ -1,5 +1,5 @@
-//! The bytes of what hubs ask each other, as they were when they were first sent: while a group is upgraded, hubs of two releases talk.
-//! A new variant gets a line of its own; a line is never changed.
+//! Golden encodings of the messages between hubs. They must stay stable because different Windlass versions communicate
+//! during an upgrade. Add a line for each new variant, and never change an existing line.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ fn text(text: &str) -> String {
 }
 
 #[test]
-fn questions_have_their_golden_bytes() {
+fn requests_have_their_golden_bytes() {
     let push = PushHint { urls: vec![text("u")], reference: text("refs/heads/main") };
     let pull_request = PullRequestHint { repository: text("a/b"), project: Some(7) };
     check(&Ask::Propose(vec![1, 2]), "00020102");
@@ -35,7 +35,7 @@ fn questions_have_their_golden_bytes() {
 }
 
 #[test]
-fn answers_have_their_golden_bytes() {
+fn responses_have_their_golden_bytes() {
     let status = MemberStatus {
         last_log: Some(5),
         applied: Some(4),

@@ -1,17 +1,18 @@
-//! A repository that is tried before it is registered.
+//! Repository settings from an API request, used to test a repository before it is registered.
 
 use std::{collections::BTreeMap, fmt};
 
-/// What somebody says of a repository, in the fields of its Secret. `Debug` shows none of it.
+/// Repository settings from an API request, keyed by the field names of a repository Secret. `Debug` omits them because
+/// they can contain credentials.
 #[derive(Clone, Default)]
 pub struct RepositoryFields {
     pub fields: BTreeMap<String, String>,
-    /// Credentials are among them; otherwise those that the hub knows are used.
+    /// Whether `fields` includes credentials. If not, the registered credentials are used.
     pub has_credentials: bool,
 }
 
 impl RepositoryFields {
-    /// A field; empty where it is absent.
+    /// Returns the value of `field`, or an empty string if it is not set.
     #[must_use]
     pub fn text(&self, field: &str) -> String {
         self.fields.get(field).cloned().unwrap_or_default()

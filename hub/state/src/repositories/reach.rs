@@ -1,25 +1,27 @@
-//! Which repositories credentials are for. They go to the server that their URL names and to no other, whatever a URL looks like.
+//! Matches repository URLs against the URL of a credential Secret. Credentials are only sent to the server that their
+//! Secret names, even if another URL looks similar.
 
 use windlass_protocol::percent;
 
-/// A server, and a place on it.
+/// A normalized repository URL or URL prefix, used to decide which credentials apply to a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Reach {
     scheme: String,
     host: String,
-    /// Unless it is the scheme's own.
+    /// The port, or `None` for the scheme's default port.
     port: Option<String>,
     path: Vec<String>,
 }
 
 impl Reach {
-    /// `None` for what names no server, and for paths that lead up again.
+    /// Parses a Git URL. Returns `None` if it has no host, an unsupported scheme, or a path that could escape its
+    /// prefix (such as `..`).
     pub(super) fn parse(url: &str) -> Option<Self> {
         let url = url.trim();
         let (scheme, rest) = match url.split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase().replace("git+ssh", "ssh"), rest.to_owned()),
             None => {
-                // `git@host:path` is `ssh://git@host/path`.
+                // `git@host:path` is equivalent to `ssh://git@host/path`.
                 let (host, path) = url.split_once(':').filter(|(host, _)| !host.is_empty() && !host.contains('/'))?;
                 ("ssh".to_owned(), format!("{host}/{path}"))
             }
@@ -51,7 +53,7 @@ impl Reach {
         Some(Self { scheme, host, port, path })
     }
 
-    /// The same for a Helm repository. One in a registry has no scheme, or `oci://`.
+    /// Parses a Helm repository URL. An OCI registry URL, which has no scheme or `oci://`, is treated as HTTPS.
     pub(super) fn of_charts(url: &str) -> Option<Self> {
         let url = url.trim();
         match url.split_once("://") {
@@ -69,23 +71,23 @@ impl Reach {
         self.scheme == "ssh"
     }
 
-    /// Whether it is this very repository.
+    /// Returns whether `repository` is on the same server and has exactly the same path.
     pub(super) fn is(&self, repository: &Self) -> bool {
         self.is_on(repository) && self.path == repository.path
     }
 
-    /// Whether the repository is here or below, by whole parts of the path.
+    /// Returns whether `repository` is on the same server and at or below this path. Only whole path segments match.
     pub(super) fn holds(&self, repository: &Self) -> bool {
         self.is_on(repository) && repository.path.starts_with(&self.path)
     }
 
-    /// How much of a URL it names: the closest one counts.
+    /// Returns the number of path segments. Among matching credential templates, the one with the most segments wins.
     pub(super) const fn depth(&self) -> usize {
         self.path.len()
     }
 
     fn is_on(&self, repository: &Self) -> bool {
-        // What may go in the clear may go encrypted, never the other way round.
+        // Credentials for HTTP may also be sent over HTTPS, but not the reverse.
         let is_as_safe = self.scheme == repository.scheme || (self.scheme == "http" && repository.scheme == "https");
         is_as_safe && self.host == repository.host && self.port == repository.port
     }

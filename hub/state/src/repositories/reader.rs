@@ -1,5 +1,5 @@
-//! The one way from a commit to files that are rendered or generated from: signed as the project demands, with the submodules that it
-//! permits.
+//! Reads the files of a commit for rendering and for generators. All such reads pass through here, so the project's
+//! rules for commit signatures and submodule credentials are always enforced.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use windlass_source::{Checkouts, CommitId, Keyring, Repository, SourceError, Sou
 
 use super::Repositories;
 
-/// For one rendering, or one run of generators.
+/// Reads repository files under one project's rules, for one rendering or one run of an ApplicationSet's generators.
 pub struct Reader {
     sources: Sources,
     all: Repositories,
     rules: Arc<SourceRules>,
-    /// For what is named directly.
+    /// The rules for repositories that a generator names directly, as opposed to submodules.
     naming: Arc<SourceRules>,
     keyring: Arc<Keyring>,
     checkouts: Arc<Checkouts>,
@@ -37,7 +37,8 @@ impl Repositories {
         }
     }
 
-    /// By the project that the template of an ApplicationSet names. As in Argo CD, none holds where that is itself a template.
+    /// Returns a reader for an ApplicationSet's generators, using the rules of the project in its template. As in Argo
+    /// CD, no project's rules apply if the project name is itself templated.
     pub fn reader_for_set(&self, sources: &Sources, state: &State, set: &Value) -> Reader {
         let project = json::text(set, &["spec", "template", "spec", "project"]);
         let rules = Arc::new(SourceRules::named(state, project));
@@ -57,12 +58,13 @@ impl std::fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// What a generator names.
+    /// Returns the repository at a generator's `url` with the credentials that apply to it.
     pub fn repository(&self, url: &str) -> Repository {
         self.all.repository(url, &self.naming)
     }
 
-    /// The files of `commit`, to which `reference` was resolved.
+    /// Returns the files of `commit`, to which `reference` was resolved. Verifies signatures if the project requires
+    /// them.
     pub async fn tree(
         &self,
         repository: &Repository,
@@ -79,7 +81,7 @@ impl Reader {
         Ok(tree)
     }
 
-    /// Whether a submodule or a file of Git LFS was missed that may be there soon.
+    /// Returns whether a read missed a submodule or Git LFS file that may become available soon.
     pub fn is_incomplete(&self) -> bool {
         self.checkouts.is_incomplete()
     }

@@ -1,5 +1,5 @@
-//! Which Secrets serve which project. One that names a `project` serves that alone; the others are common, and serve a project where its
-//! `sourceRepos` list the repository.
+//! Decides which repository Secrets a project may use. A Secret with a `project` field applies only to that project.
+//! Other Secrets are global and apply to any project whose `sourceRepos` permit the repository.
 
 use std::sync::Arc;
 
@@ -9,21 +9,23 @@ use windlass_source::{Access, Chart, Scope};
 use super::{Entry, Reach, Repositories};
 
 impl Repositories {
-    /// Projects and clusters of a state; the repositories of a project are among its sources.
+    /// Returns the planner's view of the projects and clusters in `state`, with each project-scoped repository added to
+    /// its project's permitted sources.
     pub fn applications(&self, state: &State) -> Applications {
         let mut applications = Applications::new(state);
         self.exact.iter().for_each(|entry| applications.permit(&entry.project, &entry.url));
         applications
     }
 
-    /// Projects without Secrets of their own for a repository have the same scope, and so share its polls.
+    /// Returns the credential scope in which a project accesses `url`. Projects without their own Secret for the
+    /// repository get the same scope, so they share its polling.
     pub(super) fn scope(&self, url: &str, rules: &SourceRules) -> Scope {
         let project = &rules.project;
         let has_own = !project.is_empty() && self.of(url, project).iter().any(|entries| !entries.is_empty());
         Scope { project: if has_own { project.clone() } else { String::new() }, is_unlisted: !rules.may_read(url) }
     }
 
-    /// With only those Secrets that count for a URL in a scope.
+    /// Returns a copy that contains only the Secrets that apply to `url` in the given scope.
     pub(super) fn within(&self, url: &str, Scope { project, is_unlisted }: &Scope) -> Self {
         let mut own = if project.is_empty() { Default::default() } else { self.of(url, project) };
         let has_credentials =
@@ -32,7 +34,7 @@ impl Repositories {
         if has_credentials(&common) {
             let has_charts = common.iter().flatten().any(|entry| entry.charts.is_some());
             for entry in own.iter_mut().flatten() {
-                // A tenant does not choose the way that common credentials take.
+                // Ignore the tenant's connection options, such as a proxy, which could redirect the global credentials.
                 let access = Access { has_lfs: entry.access.has_lfs, ..Access::default() };
                 let charts = entry
                     .charts
@@ -50,7 +52,8 @@ impl Repositories {
         }
     }
 
-    /// The repositories and the templates of a project that are about a URL, of Git or of charts.
+    /// Returns the `repository` Secrets and the `repo-creds` Secrets of `project` that match `url` as either a Git or a
+    /// Helm URL.
     fn of(&self, url: &str, project: &str) -> [Vec<Arc<Entry>>; 2] {
         let wanted = std::cell::LazyCell::new(|| [Reach::parse(url), Reach::of_charts(url)]);
         let fitting = |entries: &[Arc<Entry>], fits: fn(&Reach, &Reach) -> bool| {

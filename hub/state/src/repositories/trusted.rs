@@ -1,4 +1,5 @@
-//! Whom the hub believes, from Argo CD's three ConfigMaps: ssh servers, authorities of https servers, signers of commits.
+//! Trust settings for repositories, read from Argo CD's three ConfigMaps: SSH known hosts, TLS certificate authorities
+//! and GPG keys.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,13 +10,13 @@ use windlass_source::{GPG_KEYS_CONFIG_MAP, KNOWN_HOSTS_CONFIG_MAP, KNOWN_HOSTS_K
 #[derive(Debug)]
 pub(super) struct Trusted {
     pub(super) known_hosts: Arc<str>,
-    /// By host.
+    /// PEM certificates of trusted authorities, keyed by host name.
     pub(super) roots: BTreeMap<String, Arc<str>>,
     pub(super) keyring: Arc<Keyring>,
 }
 
 impl Trusted {
-    /// Notes the revision of each object that is read.
+    /// Reads the trust settings from `state`, and appends the revision of each ConfigMap to `revisions`.
     pub(super) fn new(state: &State, revisions: &mut Vec<u64>) -> Self {
         let mut data = |name: &str| -> BTreeMap<String, String> {
             let record = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, name));

@@ -1,7 +1,7 @@
-//! The operator key file of a running hub.
+//! Rereads the operator key file of a running hub and reports problems with it.
 //!
-//! Invariant: a key is reported as being in the file only if the last attempt to read the file found it there. Keys that have left the
-//! file stay in memory, so the hub keeps working and can be saved until it stops.
+//! Invariant: a key is reported as being in the file only if the last read found it there. Keys that were removed from
+//! the file stay in memory, so the hub keeps working and an operator can repair the file before it restarts.
 
 use std::{
     fmt, fs, io,
@@ -14,7 +14,7 @@ use windlass_hub_core::state::KeyId;
 
 use super::{SealError, Sealer};
 
-/// The reason why a hub could not start again with its operator key file.
+/// A problem with the operator key file that would prevent the hub from restarting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyFileProblem {
     /// The file is missing, empty, unreadable or malformed. Only the affected hub knows the cause.
@@ -26,7 +26,8 @@ pub enum KeyFileProblem {
 }
 
 impl KeyFileProblem {
-    /// Returns the problem of a file that contains the keys `held`, for a hub whose disk is encrypted with `disk`.
+    /// Checks that a key file with the keys `held` contains both the `current` key and the key `disk` that encrypts the
+    /// hub's disk. Returns the problem if it does not.
     pub fn find(held: &[KeyId], current: KeyId, disk: Option<KeyId>) -> Option<Self> {
         if held.is_empty() {
             Some(Self::Unusable { cause: None, key: current })
@@ -68,7 +69,8 @@ impl fmt::Display for KeyFileProblem {
 }
 
 impl Sealer {
-    /// Reads the key file again. If it cannot be used, no key is in the file until a later call succeeds.
+    /// Rereads the operator key file. If it is unusable, the loaded keys stay in memory but are reported as missing
+    /// from the file until a later call succeeds.
     pub fn refresh(&self, path: &Path) {
         let loaded = read(path).and_then(|text| match self.reload(&text) {
             Ok(()) => Ok(()),
@@ -80,7 +82,8 @@ impl Sealer {
         }
     }
 
-    /// Returns the problem of this hub's file as it was last read. See [`KeyFileProblem::find`] for the arguments.
+    /// Returns the problem with this hub's operator key file as of the last read, if any. See [`KeyFileProblem::find`]
+    /// for the arguments.
     pub fn file_problem(&self, current: KeyId, disk: Option<KeyId>) -> Option<KeyFileProblem> {
         let keys = self.keys();
         match keys.file_error() {

@@ -1,4 +1,4 @@
-//! The operator keys of one file, and what derives from each.
+//! Parses the operator key file and derives the working keys from each operator key.
 
 use std::sync::Arc;
 
@@ -8,22 +8,22 @@ use windlass_protocol::{ids::Digest, resource::Kind};
 
 use super::{FORMAT, OPERATOR_KEY_BYTES, SealError};
 
-/// One operator key.
+/// The ID of an operator key and the working keys derived from it.
 pub(super) struct OperatorKey {
     pub(super) id: KeyId,
     pub(super) cipher: LessSafeKey,
-    /// Keys of backups derive from it.
+    /// The secret from which the encryption key of each backup is derived.
     pub(super) backups: [u8; 32],
-    /// What a group goes by that began with this key.
+    /// The derived keys that a hub cluster uses if this is its first operator key.
     pub(super) derived: Derived,
 }
 
-/// What stays the same when the operator key changes.
+/// Keys that are derived from the first operator key and normally stay the same when that key is rotated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Derived {
-    /// Names of sealed blobs.
+    /// The key for computing the digests of encrypted blobs.
     pub(super) naming: [u8; 32],
-    /// Random values of templates.
+    /// The seed for random values in templates.
     pub(super) templates: [u8; 32],
 }
 
@@ -55,7 +55,8 @@ impl Derived {
     }
 }
 
-/// The keys that a hub can open things with: those of its file, the newest last, and before them what the file once held.
+/// The operator keys that a hub can decrypt with: first those that were removed from its key file since startup, then
+/// those in the file, with the newest last.
 #[derive(Clone)]
 pub(super) struct Keys {
     keys: Vec<Arc<OperatorKey>>,
@@ -65,7 +66,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// From the text of a file: one key a line.
+    /// Parses the content of an operator key file, which has one key per line.
     pub(super) fn parse(text: &str) -> Result<Self, SealError> {
         let mut keys: Vec<Arc<OperatorKey>> = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
@@ -77,13 +78,13 @@ impl Keys {
             };
             let key = OperatorKey::new(&key)?;
             if keys.iter().any(|known| known.id == key.id) {
-                return Err(SealError::File(format!("line {number}: the key {} stands there twice", key.id)));
+                return Err(SealError::File(format!("line {number}: the key {} is listed twice", key.id)));
             }
             keys.push(Arc::new(key));
         }
         if keys.is_empty() || keys.len() > HELD_KEYS_MAX {
             let count = keys.len();
-            return Err(SealError::File(format!("it holds {count} keys; expected one to {HELD_KEYS_MAX}")));
+            return Err(SealError::File(format!("the file contains {count} keys; expected 1 to {HELD_KEYS_MAX}")));
         }
         Ok(Self { in_file: keys.len(), keys, file_error: None })
     }
@@ -101,7 +102,7 @@ impl Keys {
         self.file_error.as_deref()
     }
 
-    /// Keeps what `before` knew: it may still be needed until the next start.
+    /// Adds the keys of `before` that are no longer in the file, because the running hub may still need them.
     pub(super) fn after(mut self, before: &Self) -> Self {
         let gone = before.keys.iter().filter(|key| !self.keys.iter().any(|known| known.id == key.id));
         self.keys = gone.chain(&self.keys).cloned().collect();
@@ -124,24 +125,25 @@ impl Keys {
         SealError::WrongKey { found, ours: if self.in_file == 0 { "none".to_owned() } else { names(&self.in_file()) } }
     }
 
-    /// Those that the file holds, the newest last.
+    /// Returns the IDs of the keys that are in the file, with the newest last.
     pub(super) fn in_file(&self) -> Vec<KeyId> {
         self.keys.iter().skip(self.keys.len().saturating_sub(self.in_file)).map(|key| key.id).collect()
     }
 }
 
-/// Keys as people are told them.
+/// Formats key IDs as a comma-separated list for messages.
 pub fn names(keys: &[KeyId]) -> String {
     keys.iter().map(KeyId::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The operator key that something was sealed with; `None` for what is not sealed.
+/// Returns the ID of the operator key that encrypted `sealed`, or `None` if the value does not have the encrypted
+/// format.
 pub fn sealed_with(sealed: &[u8]) -> Option<KeyId> {
     let rest = sealed.strip_prefix(&[FORMAT])?;
     rest.first_chunk().copied().map(KeyId)
 }
 
-/// The Secrets that are sealed with another key.
+/// Returns the Secrets in `state` that are encrypted with an operator key other than `key`.
 pub fn outdated(state: &State, key: KeyId) -> impl Iterator<Item = (&ObjectKey, &ObjectRecord, &[u8])> {
     state.objects(Kind::Secret, None).filter_map(move |(name, record)| {
         let sealed = record.sealed.as_deref().filter(|sealed| sealed_with(sealed) != Some(key))?;

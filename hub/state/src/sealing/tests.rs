@@ -1,4 +1,4 @@
-//! One key, and several of a group that goes from one to the next.
+//! Tests of encryption at rest with a single operator key and across a key rotation.
 
 use windlass_hub_core::{
     Command, Envelope,
@@ -14,7 +14,7 @@ use crate::trust::change_key;
 const OLD: &str = "0101010101010101010101010101010101010101010101010101010101010101";
 const NEW: &str = "0202020202020202020202020202020202020202020202020202020202020202";
 
-/// The state of a group of one hub whose root is sealed with `sealer`.
+/// Returns the state of a single-hub cluster whose root key is encrypted with `sealer`.
 fn group(sealer: &Sealer) -> Arc<LiveState> {
     let live = Arc::new(LiveState::default());
     let uids = (0..3).map(|number| number.to_string()).collect();
@@ -49,14 +49,14 @@ fn apply(live: &LiveState, command: Command) {
 }
 
 #[test]
-fn names_and_random_values_outlive_the_key_that_they_came_from() {
+fn digests_and_template_seeds_survive_a_key_rotation() {
     let old = Sealer::parse(OLD).unwrap();
     let (name, templates, id) = (old.name(b"x").unwrap(), old.templates().unwrap(), old.key_id().unwrap());
     let (live, sealed) = (group(&old), old.seal(b"a", b"content").unwrap());
 
     let both = Sealer::parse(&format!("{OLD}\n{NEW}\n")).unwrap();
     both.follow(Arc::clone(&live));
-    assert_eq!(both.key_id().unwrap(), id, "the group still has its first key");
+    assert_eq!(both.key_id().unwrap(), id, "the hub cluster must still use its first key");
     let new = both.held()[1];
     apply(&live, Command::HoldKeys { node: 1, keys: HeldKeys { held: both.held(), disk: id } });
     let change = |names| change_key(live.state().trust(), &both, (new, names), Vec::new()).unwrap();
@@ -65,12 +65,15 @@ fn names_and_random_values_outlive_the_key_that_they_came_from() {
 
     assert_eq!((both.key_id().unwrap(), both.name(b"x").unwrap()), (new, name));
     let fresh = both.seal(b"a", b"fresh").unwrap();
-    assert!(matches!(old.open(b"a", &fresh), Err(SealError::WrongKey { .. })), "the old key opens nothing new");
-    assert_eq!(both.open(b"a", &sealed).unwrap(), b"content", "what is not sealed again yet");
+    assert!(
+        matches!(old.open(b"a", &fresh), Err(SealError::WrongKey { .. })),
+        "the old key must not decrypt new values"
+    );
+    assert_eq!(both.open(b"a", &sealed).unwrap(), b"content", "values encrypted with the old key must stay readable");
     let resealed = both.reseal(new, b"a", &sealed).unwrap();
 
     let only = Sealer::parse(NEW).unwrap();
-    assert_ne!(only.name(b"x").unwrap(), name, "a group that began with it");
+    assert_ne!(only.name(b"x").unwrap(), name, "a new hub cluster with this key computes different digests");
     only.follow(Arc::clone(&live));
     assert_eq!((only.name(b"x").unwrap(), only.templates().unwrap()), (name, templates));
     assert_eq!(only.open(b"a", &resealed).unwrap(), b"content");
@@ -81,12 +84,16 @@ fn names_and_random_values_outlive_the_key_that_they_came_from() {
     let error = old.seal(b"a", b"x").unwrap_err().to_string();
     assert!(error.contains(&new.to_string()) && error.contains("operator_key_file"), "{error}");
     old.reload(&format!("{OLD}\n{NEW}")).unwrap();
-    assert_eq!(old.name(b"x").unwrap(), name, "the file is enough, without a restart");
+    assert_eq!(old.name(b"x").unwrap(), name, "reloading the key file must be enough, without a restart");
 
     apply(&live, Command::ChangeKey { change: Box::new(change(Names::Renewed).unwrap()) });
     assert_eq!(change(Names::Renewed), None, "done already");
     let fresh = Sealer::parse(NEW).unwrap();
-    assert_eq!((both.name(b"x"), both.templates()), (fresh.name(b"x"), fresh.templates()), "after a theft");
+    assert_eq!(
+        (both.name(b"x"), both.templates()),
+        (fresh.name(b"x"), fresh.templates()),
+        "rotating a compromised key must replace the derived keys"
+    );
 }
 
 #[test]
@@ -99,19 +106,19 @@ fn a_file_of_keys_is_checked_line_by_line() {
     }
     let sealer = Sealer::parse(OLD).unwrap();
     assert!(sealer.reload("half a li").is_err());
-    assert_eq!(sealer.held().len(), 1, "a file that is being written changes nothing");
+    assert_eq!(sealer.held().len(), 1, "a partly written key file must not change the keys");
     sealer.reload(NEW).unwrap();
     assert_eq!(sealer.held(), Sealer::parse(NEW).unwrap().held());
     let sealed = Sealer::parse(OLD).unwrap().seal(b"a", b"x").unwrap();
     assert_eq!(
         sealer.open(b"a", &sealed).unwrap(),
         b"x",
-        "a key that left the file too early is good until the next start"
+        "a key that was removed from the file must stay usable until a restart"
     );
 }
 
 #[test]
-fn what_kubectl_applied_is_sealed_with_the_data() {
+fn the_last_applied_annotation_is_encrypted_with_the_data() {
     let sealer = Sealer::new(&[7; 32]).unwrap();
     let mut secret = json!({"metadata": {"name": "a", "namespace": "b", "annotations": {"x": "y"}},
         "stringData": {"password": "hunter2"}});
@@ -125,7 +132,7 @@ fn what_kubectl_applied_is_sealed_with_the_data() {
 }
 
 #[test]
-fn sealed_values_open_only_where_they_belong() {
+fn decryption_needs_the_same_key_and_context() {
     let sealer = Sealer::new(&[7; 32]).unwrap();
     let sealed = sealer.seal(b"a", b"content").unwrap();
     assert!(!sealed.windows(7).any(|part| part == b"content"));

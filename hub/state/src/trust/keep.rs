@@ -1,4 +1,4 @@
-//! Keeps the listeners of a running hub at what the state says everybody trusts: on the signal of a change, and on a period.
+//! Updates the TLS configuration of a running hub's listeners when the trusted roots in the state change.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,20 +14,22 @@ use windlass_transport::{
 use super::Trust;
 use crate::{replica::Replica, sealing::Sealer};
 
-/// What a signal missed is found then; a node that installed a snapshot gets no signal.
+/// Interval between checks for changed roots. Polling is needed because installing a snapshot sends no change
+/// notification.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Whoever shows this hub's certificate.
+/// The listeners that present this hub's TLS certificate.
 #[derive(Debug)]
 pub struct Listeners {
     pub agents: ListenerControl,
     pub api: HttpsControl,
     pub peers: Option<Peers>,
-    /// Names in the certificate for agents and users.
+    /// The host names to include in the certificate for agents and API clients.
     pub names: Vec<String>,
 }
 
-/// Follows the state until shutdown.
+/// Keeps this hub's keys and listener certificates in line with the trusted roots in the state, until `shutdown` is
+/// cancelled.
 pub async fn keep(
     trust: Arc<Trust>,
     sealer: Arc<Sealer>,
@@ -38,7 +40,10 @@ pub async fn keep(
     let mut effects = replica.live().effects();
     loop {
         if let Err(error) = follow(&trust, &sealer, &replica, &listeners) {
-            tracing::error!(error = format!("{error:#}"), "this hub cannot follow the group's trust bundle");
+            tracing::error!(
+                error = format!("{error:#}"),
+                "failed to update this hub's certificates to the hub cluster's current trust bundle"
+            );
         }
         let deadline = tokio::time::Instant::now() + PERIOD;
         loop {
@@ -64,12 +69,17 @@ fn follow(trust: &Trust, sealer: &Sealer, replica: &Replica, listeners: &Listene
     }
     let identity = trust.hub_identity(node, &listeners.names, now, replica.new_serial()?)?;
     let tls = ServerTls::new(identity, trust.bundle(), PeerAdmission::Enrolment)?;
-    listeners.agents.update_tls(&tls).context("the agents' listener")?;
-    listeners.api.update_tls(&tls).context("the API's listener")?;
+    listeners.agents.update_tls(&tls).context("cannot update the TLS certificate of the agent listener")?;
+    listeners.api.update_tls(&tls).context("cannot update the TLS certificate of the API listener")?;
     if let Some(peers) = &listeners.peers {
         let certificate = trust.hub_identity(node, &[], now, replica.new_serial()?)?;
-        peers.set_tls(&PeerTls { certificate, bundle: trust.bundle() }).context("the peers' listener")?;
+        peers
+            .set_tls(&PeerTls { certificate, bundle: trust.bundle() })
+            .context("cannot update the TLS certificate of the hub-to-hub listener")?;
     }
-    tracing::info!(version = state.trust().version, "this hub has taken over the group's trust bundle");
+    tracing::info!(
+        version = state.trust().version,
+        "updated this hub's certificates to the hub cluster's new trust bundle"
+    );
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The root of the trust domain as the group keeps it: in the replicated state, its key sealed with the operator key. Opened
-//! only to sign an issuing key: at a join and at a rotation.
+//! The root certificate authority. It is stored in the replicated state, with its private key encrypted by the operator
+//! key. The key is decrypted only when it is needed, such as for a join, a rotation or a backup.
 
 use serde::{Deserialize, Serialize};
 use windlass_hub_core::{
@@ -12,28 +12,28 @@ use windlass_transport::identity::{KeyMaterial, SubjectKey, TrustDomain};
 use super::{ISSUER_LIFE, ROOT_KEY_FILE, TrustError, validity};
 use crate::sealing::{Names, SealError, Sealer};
 
-/// The root of the trust domain with its key: it signs issuing keys.
+/// The root certificate with its decrypted private key, used to sign the hubs' issuing keys.
 #[derive(Debug)]
 pub struct SigningRoot {
     root: TrustDomain,
 }
 
 impl SigningRoot {
-    /// Opens what the state holds.
+    /// Decrypts the root key in the state's trust record.
     ///
     /// # Errors
-    /// [`TrustError`] when there is none, or it is sealed with another operator key.
+    /// Returns [`TrustError`] if there is no root key or this hub lacks the operator key that encrypted it.
     pub fn open(trust: &TrustRecord, sealer: &Sealer) -> Result<Self, TrustError> {
         let key = open_key(trust, sealer, ROOT_KEY_FILE)?;
-        // The first one signs.
+        // The first root in the bundle is the one that signs.
         let first = super::rotation::blocks(&trust.roots).into_iter().next().unwrap_or_default();
         Ok(Self { root: TrustDomain::from_pem(first, KeyMaterial::from_pem(&key)?)? })
     }
 
-    /// A chain (PEM, leaf first) for the issuing key of a node.
+    /// Signs the issuing key of the hub `node` and returns its certificate chain (PEM, leaf first).
     ///
     /// # Errors
-    /// [`TrustError::Identity`].
+    /// Returns [`TrustError::Identity`] if the certificate cannot be created.
     pub fn sign_issuer(&self, key: &SubjectKey, node: u64, serial: u128, now: Millis) -> Result<String, TrustError> {
         Ok(self.root.sign_issuer(key, &node.to_string(), serial, validity(now, ISSUER_LIFE)?)?)
     }
@@ -43,13 +43,13 @@ impl SigningRoot {
     }
 }
 
-/// What a new group needs to go on with the trust domain, as a backup holds it.
+/// The root certificates and root key in a backup. They let a restored hub cluster keep its certificate authority.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TrustMaterial {
-    /// Roots (PEM), the signing one first.
+    /// The root certificates (PEM), starting with the one that signs.
     pub roots: String,
-    /// Key of the first root (PEM). Sealed only by the backup itself.
+    /// The private key of the first root (PEM). It is protected only by the encryption of the backup.
     pub root_key: String,
 }
 
@@ -59,26 +59,27 @@ impl std::fmt::Debug for TrustMaterial {
     }
 }
 
-/// Roots and root key in clear, for a backup.
+/// Returns the root certificates and the decrypted root key, for a backup.
 ///
 /// # Errors
-/// [`TrustError::Seal`] when the key was sealed with another operator key.
+/// Returns [`TrustError::Seal`] if this hub lacks the operator key that encrypted the root key.
 pub fn root_material(sealer: &Sealer, known: &TrustRecord) -> Result<TrustMaterial, TrustError> {
     let root_key = open_key(known, sealer, "the root key in the state")?;
     Ok(TrustMaterial { roots: known.roots.clone(), root_key })
 }
 
-/// What puts the operator key `id` in the place of the group's; `None` when it is there. `away`: hubs that may come back without it.
+/// Builds the state change that makes `id` the hub cluster's operator key, or returns `None` if nothing would change.
+/// `away` lists unreachable hubs that are allowed to lack the new key.
 ///
 /// # Errors
-/// [`TrustError::Seal`] when this hub does not hold the group's key.
+/// Returns [`TrustError::Seal`] if this hub lacks the current or the new operator key.
 pub fn change_key(
     known: &TrustRecord,
     sealer: &Sealer,
     (id, names): (KeyId, Names),
     away: Vec<u64>,
 ) -> Result<Option<KeyChange>, TrustError> {
-    let seal = |source| TrustError::Seal { path: "the root key in the state".into(), source };
+    let seal = |cause| TrustError::Seal { path: "the root key in the state".into(), cause };
     let Some(key) = sealer.succeed(id, names).map_err(seal)? else { return Ok(None) };
     let root_key = sealer.reseal(id, ROOT_KEY_FILE.as_bytes(), &known.sealed_root_key).map_err(seal)?;
     Ok(Some(KeyChange {
@@ -90,9 +91,9 @@ pub fn change_key(
     }))
 }
 
-/// The root's key (PEM); errors call it `name`.
+/// Decrypts the root's private key (PEM). Error messages refer to the key as `name`.
 fn open_key(trust: &TrustRecord, sealer: &Sealer, name: &str) -> Result<String, TrustError> {
-    let seal = |source| TrustError::Seal { path: name.into(), source };
+    let seal = |cause| TrustError::Seal { path: name.into(), cause };
     let key = sealer.open(ROOT_KEY_FILE.as_bytes(), &trust.sealed_root_key).map_err(seal)?;
     String::from_utf8(key).map_err(|_| seal(SealError::Damaged))
 }

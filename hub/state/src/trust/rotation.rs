@@ -1,12 +1,13 @@
-//! Replacing the root of the trust domain while agents and hubs are connected.
+//! Rotates the root certificate while agents and hubs stay connected.
 //!
-//! 1. [`begin`]: a new root, signed by the old one, stands first in the bundle. Every hub signs its own issuing key with it and
-//!    shows the cross-signed certificate, so that whoever knows only the old root still gets through. Agents are told the
-//!    bundle over their sessions and renew.
-//! 2. [`finish`]: the old root leaves the bundle. Who was offline all the time still believes the hubs by the cross-signed
-//!    certificate, is refused with its old certificate, and renews as a stranger.
+//! 1. [`begin`] puts a new root, cross-signed by the old one, first in the trust bundle. Every hub signs its issuing
+//!    key with the new root and also presents the cross-signed certificate, so clients that trust only the old root can
+//!    still connect. Agents receive the new bundle over their sessions and renew their certificates.
+//! 2. [`finish`] removes the old root from the bundle. An agent that was offline throughout still trusts the hubs
+//!    through the cross-signed certificate. Its old certificate is rejected, so it renews over an unauthenticated
+//!    connection.
 //!
-//! The records made here are proposed by the API; every hub follows the state.
+//! The API proposes the records that these functions return, and every hub then updates its files from the state.
 
 use std::{fs, sync::Arc};
 
@@ -21,17 +22,17 @@ use super::{
 };
 use crate::sealing::Sealer;
 
-/// Clusters that a refusal names.
+/// Maximum number of cluster names in the error about agents that are not ready for the new root.
 const NAMED_MAX: usize = 5;
 
-/// The root cannot be replaced now.
+/// An error from starting or finishing a root certificate rotation.
 #[derive(Debug, thiserror::Error)]
 pub enum RotationError {
-    /// Two roots are in the bundle.
-    #[error("a rotation is under way: finish it first (`windlass hub rotate-root --finish`)")]
+    /// A rotation cannot start because another one is in progress.
+    #[error("a root certificate rotation is already in progress: finish it with `windlass hub rotate-root --finish`")]
     UnderWay,
-    /// One root is in the bundle.
-    #[error("no rotation is under way: begin one with `windlass hub rotate-root`")]
+    /// There is no rotation to finish.
+    #[error("no root certificate rotation is in progress: start one with `windlass hub rotate-root`")]
     NotUnderWay,
     #[error(transparent)]
     Trust(#[from] TrustError),
@@ -43,16 +44,17 @@ impl From<IdentityError> for RotationError {
     }
 }
 
-/// Whether the bundle holds more than one root.
+/// Returns whether a root rotation is in progress, which means that the trust bundle has more than one root.
 #[must_use]
 pub fn is_rotating(trust: &TrustRecord) -> bool {
     blocks(&trust.roots).len() > 1
 }
 
-/// A record with a new root before the present one. `random` supplies serial numbers.
+/// Starts a root rotation: returns a trust record with a new root in front of the current one. `random` supplies serial
+/// numbers.
 ///
 /// # Errors
-/// [`RotationError`] while another rotation is under way, or with another operator key.
+/// Returns [`RotationError`] if a rotation is already in progress or the root key cannot be decrypted.
 pub fn begin(
     trust: &TrustRecord,
     sealer: &Sealer,
@@ -70,15 +72,15 @@ pub fn begin(
     Ok(TrustRecord {
         version: trust.version + 1,
         roots: format!("{}{}", new.certificate_pem(), old.certificate_pem()),
-        sealed_root_key: sealed.map_err(|source| TrustError::Seal { path: ROOT_KEY_FILE.into(), source })?,
+        sealed_root_key: sealed.map_err(|cause| TrustError::Seal { path: ROOT_KEY_FILE.into(), cause })?,
         cross,
     })
 }
 
-/// A record without the old root.
+/// Finishes a root rotation: returns a trust record without the old root.
 ///
 /// # Errors
-/// [`RotationError::NotUnderWay`].
+/// Returns [`RotationError::NotUnderWay`] if no rotation is in progress.
 pub fn finish(trust: &TrustRecord) -> Result<TrustRecord, RotationError> {
     let roots = blocks(&trust.roots);
     match roots.as_slice() {
@@ -87,11 +89,14 @@ pub fn finish(trust: &TrustRecord) -> Result<TrustRecord, RotationError> {
     }
 }
 
-/// Names of connected clusters whose agents would be refused once only the first root is left: they have not got it, or their
-/// certificate was issued below another one. By what agents say of themselves; at most a few are named, with the number of all.
+/// Finds the connected clusters whose agents would be rejected if the root rotation finished now. Returns the first few
+/// names and the total count.
+///
+/// An agent is not ready if it reports that it lacks the new root or that its certificate was issued under another
+/// root.
 ///
 /// # Errors
-/// [`RotationError::Trust`] when the roots cannot be read.
+/// Returns [`RotationError::Trust`] if the roots cannot be parsed.
 pub fn unready(state: &State) -> Result<(Vec<String>, usize), RotationError> {
     let first = TrustBundle::from_pem(&state.trust().roots)?.pins()?.first().map(RootPin::to_string);
     let first = first.unwrap_or_default();
@@ -114,11 +119,12 @@ pub fn unready(state: &State) -> Result<(Vec<String>, usize), RotationError> {
 }
 
 impl Trust {
-    /// Makes this node's keys and files follow the state; gives whether anything changed. Certificates of listeners are the
-    /// caller's business.
+    /// Updates this hub's issuer certificate and trusted roots to match the state's trust record, and returns whether
+    /// anything changed. The caller must then reissue the listeners' certificates.
     ///
     /// # Errors
-    /// [`TrustError`] with another operator key, or when a file cannot be written; what was in use stays then.
+    /// Returns [`TrustError`] if the root key cannot be decrypted or a file cannot be written. The previous keys then
+    /// stay in use.
     pub fn follow(
         &self,
         trust: &TrustRecord,
@@ -140,19 +146,20 @@ impl Trust {
         }
         write_private(&self.folder.join("cross.pem"), trust.cross.as_bytes())?;
         write_private(&self.folder.join("root.pem"), trust.roots.as_bytes())?;
-        // A convenience for people holds up no change of keys.
+        // The kubeconfig is only a convenience, so a failure must not block the rotation.
         if let Err(error) = self.renew_kubeconfig(keys.bundle.pem(), &trust.roots) {
-            tracing::warn!(error = error.to_string(), "the administrator's kubeconfig keeps the roots that it had");
+            tracing::warn!(error = error.to_string(), "failed to update the root certificates in admin.kubeconfig");
         }
         let keys = Keys::load(&self.folder, sealer)?;
         *self.keys.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Arc::new(keys);
         Ok(true)
     }
 
-    /// The administrator's kubeconfig beside the keys goes on working; whatever else people wrote into it stays.
+    /// Replaces the root certificates in the data directory's `admin.kubeconfig`, preserving any other edits to the
+    /// file.
     fn renew_kubeconfig(&self, before: &str, now: &str) -> Result<(), TrustError> {
         let path = self.folder.with_file_name(ADMIN_KUBECONFIG);
-        // Many keep it elsewhere.
+        // The file is often moved elsewhere, so its absence is not an error.
         let Ok(text) = fs::read_to_string(&path) else { return Ok(()) };
         let renewed = text.replace(&STANDARD.encode(before), &STANDARD.encode(now));
         if renewed == text { Ok(()) } else { write_private(&path, renewed.as_bytes()) }
@@ -160,7 +167,7 @@ impl Trust {
 }
 
 impl Keys {
-    /// Reads what is in the trust folder.
+    /// Loads the issuing key and the certificates from the trust directory `folder`.
     pub(super) fn load(folder: &std::path::Path, sealer: &Sealer) -> Result<Self, TrustError> {
         let read = |name: &str| {
             let path = folder.join(name);
@@ -171,15 +178,18 @@ impl Keys {
         let issuer = IssuingAuthority::from_pem(&read("issuer.pem")?, KeyMaterial::from_pem(&key)?)?;
         let pin = bundle.pins()?.first().copied().ok_or_else(|| TrustError::OperatorKey {
             path: folder.join("root.pem"),
-            message: "the bundle holds no root".to_owned(),
+            message: "the trust bundle contains no root certificate".to_owned(),
         })?;
-        // There is none before the first rotation.
+        // The file does not exist before the first rotation.
         let cross = if folder.join("cross.pem").exists() { read("cross.pem")? } else { String::new() };
         Ok(Self { issuer, bundle, pin, cross })
     }
 
-    /// The chain that this hub shows for a leaf: with the cross-signed root, and the old one for those who have only its pin.
-    /// The new root's own certificate is left out then: its pin is that of the cross-signed one.
+    /// Returns the certificate chain that this hub presents in TLS handshakes.
+    ///
+    /// After a rotation has begun, the chain includes the cross-signed root. While the old root is still in the bundle,
+    /// it replaces the new self-signed root, for clients that only have the old pin. The new pin still matches the
+    /// cross-signed certificate.
     pub(super) fn shown(&self, chain: &str) -> String {
         let parts = blocks(chain);
         let [leaf, issuer, root] = parts.as_slice() else { return chain.to_owned() };
@@ -192,7 +202,7 @@ impl Keys {
     }
 }
 
-/// The certificates of a PEM text, each with its line end.
+/// Splits PEM text into its certificates, each including its trailing newline.
 pub(super) fn blocks(pem: &str) -> Vec<&str> {
     const END: &str = "-----END CERTIFICATE-----";
     let mut found = Vec::new();

@@ -64,7 +64,11 @@ async fn calls_beyond_the_limit_wait_and_other_classes_do_not() {
     for (number, answer) in soon(join_all(many)).await.into_iter().enumerate() {
         assert_eq!(answer.unwrap().unwrap(), format!("1 Service {number}"));
     }
-    assert_eq!(echo.most.load(Ordering::SeqCst), SERVICE_CALLS_MAX + 1, "only the Raft request may run in addition to the service limit");
+    assert_eq!(
+        echo.most.load(Ordering::SeqCst),
+        SERVICE_CALLS_MAX + 1,
+        "only the Raft request may run in addition to the service limit"
+    );
 }
 
 #[tokio::test]
@@ -140,7 +144,10 @@ async fn a_peer_that_restarts_or_moves_is_dialled_again() {
     let wrong = soon(link.call(bytes("d"), PATIENCE)).await.unwrap_err();
     assert!(wrong.to_string().contains("/hub/3 answered instead of hub 2"), "{wrong}");
     let link = one.network().link(2, &member(&address.to_string()));
-    eventually("the peer is reachable at the corrected address", async || link.call(bytes("e"), PATIENCE).await.is_ok()).await;
+    eventually("the peer is reachable at the corrected address", async || {
+        link.call(bytes("e"), PATIENCE).await.is_ok()
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -35,7 +35,10 @@ async fn another_cluster_is_refused() {
     let stray = Identity { cluster: StoreId::from_bytes([8; 16]), ..identity(1) };
     let one = world.start(world.config(stray));
     let message = rejection(&one, 2, &two).await;
-    assert!(message.contains("node 1") && message.contains("cluster 0808") && message.contains("cluster 0707"), "{message}");
+    assert!(
+        message.contains("node 1") && message.contains("cluster 0808") && message.contains("cluster 0707"),
+        "{message}"
+    );
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Blobs of three hubs over loopback QUIC and Raft, with the real state.
+//! Tests of blob replication between three hubs with loopback QUIC, Raft and the real state machine.
 
 use std::net::SocketAddr;
 
@@ -104,7 +104,7 @@ impl Group {
         soon(hub.peers.shutdown()).await;
     }
 
-    /// The one that a quorum confirms.
+    /// Waits for a leader that a quorum confirms, and returns it.
     async fn leader(&self) -> Arc<Hub> {
         let search = async {
             loop {
@@ -145,7 +145,7 @@ impl Group {
         self.propose(Command::Write { writes: vec![write] }).await;
     }
 
-    /// An Application with a bundle, the way the planner does it.
+    /// Creates an Application, replicates its bundle and activates it, as the planner does.
     async fn deploy(&self, name: &str) -> Digest {
         self.create(
             Kind::Application,
@@ -188,7 +188,7 @@ impl Group {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_brings_its_manifests_along() {
+async fn installing_a_snapshot_fetches_its_manifests() {
     let mut group = Group::start().await;
     group.found().await;
     let leader = group.leader().await;
@@ -204,22 +204,22 @@ async fn a_snapshot_brings_its_manifests_along() {
     let mut status = hub.replica.raft().status();
     let installed = status.wait_for(|status| status.snapshot.is_some());
     soon(installed).await.unwrap();
-    // At this moment already, and with no repair: what the snapshot references is on this disk.
+    // The snapshot's manifests must be on disk as soon as it is installed, without a repair.
     let state = hub.replica.state();
     let referenced = Referenced::of(&state);
     assert!(!referenced.bundles.is_empty());
     for digest in &referenced.bundles {
         assert!(hub.bundles.manifests_here(digest).unwrap().is_ok(), "{digest}");
     }
-    // The rest of the log references more; a repair brings it, and the others can ask.
+    // Later log entries reference more blobs. A repair fetches them, and the leader can query the result.
     digests.push(group.deploy("last").await);
     let leader = group.leader().await;
-    eventually("the hub is complete", async || {
+    eventually("the hub has all referenced blobs", async || {
         soon(hub.bundles.repair()).await.unwrap();
         let newest = leader.replica.state().meta().revision.0;
         soon(leader.bundles.completeness_of(away))
             .await
-            .is_ok_and(|told| told == Completeness { revision: newest, missing: 0, lost: 0 })
+            .is_ok_and(|report| report == Completeness { revision: newest, missing: 0, lost: 0 })
     })
     .await;
     for digest in &digests {
@@ -231,7 +231,7 @@ async fn a_snapshot_brings_its_manifests_along() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_gets_only_what_its_own_assignments_name() {
+async fn an_agent_gets_only_the_blobs_of_its_own_cluster() {
     let mut group = Group::start().await;
     group.found().await;
     group.create(Kind::Cluster, "", "west", "other", json!({"metadata": {"name": "west"}})).await;

@@ -1,4 +1,4 @@
-//! Several nodes: majorities, repairs, replaced disks, damage, and what a collection may take.
+//! Tests with several in-memory hubs: majorities, repair, replaced disks, corruption and garbage collection.
 
 use std::time::Instant;
 
@@ -17,7 +17,7 @@ struct Net {
     down: Mutex<BTreeSet<NodeId>>,
     quorums: Mutex<Vec<BTreeSet<NodeId>>>,
     referenced: Mutex<Referenced>,
-    /// Requests, by what they are.
+    /// Number of requests sent, by request type.
     asked: Mutex<BTreeMap<&'static str, usize>>,
 }
 
@@ -84,7 +84,7 @@ impl Fleet {
         this
     }
 
-    /// A node with an empty disk.
+    /// Adds a node with an empty disk.
     fn add(&mut self, node: NodeId) {
         let folder = tempfile::tempdir().unwrap();
         let blobs = BlobStore::open(folder.path(), BlobOptions::default()).unwrap();
@@ -113,7 +113,7 @@ impl Fleet {
         referenced.bundles.insert(bundle);
     }
 
-    /// Whether a node can read a bundle without asking anybody.
+    /// Returns whether `node` has the whole bundle on its own disk.
     fn has(&self, node: NodeId, bundle: &Digest) -> bool {
         self.at(node).manifests_here(bundle).unwrap().is_ok()
     }
@@ -132,10 +132,10 @@ fn config(name: &str, bytes: usize) -> Value {
 }
 
 #[tokio::test]
-async fn a_majority_has_it_before_it_may_be_proposed() {
+async fn blobs_reach_a_majority_and_repair_fills_the_rest() {
     let fleet = Fleet::new(&[1, 2, 3]);
     fleet.down(&[3]);
-    // Secrets, many small ones, and one of several pieces.
+    // Include a Secret, a manifest that needs several chunks, and many small manifests.
     let mut manifests = vec![secret(), config("large", 5 << 19)];
     manifests.extend((0..2_000).map(|number| config(&format!("c{number}"), 10)));
     let (digest, lease) = fleet.at(1).put(&manifests).unwrap();
@@ -143,10 +143,14 @@ async fn a_majority_has_it_before_it_may_be_proposed() {
     assert!(fleet.has(2, &digest) && !fleet.has(3, &digest));
     assert_eq!(fleet.at(2).manifests(&digest).await.unwrap(), manifests);
 
-    // The third gets it by repair, once it is back.
+    // The third node gets the bundle through repair once it is reachable again.
     fleet.reference(digest);
-    let told = fleet.at(3).repair().await.unwrap();
-    assert_eq!((told.missing.len(), told.silent.len()), (1, 2), "the index, and nobody to ask");
+    let report = fleet.at(3).repair().await.unwrap();
+    assert_eq!(
+        (report.missing.len(), report.silent.len()),
+        (1, 2),
+        "the index is missing and both sources are unreachable"
+    );
     fleet.down(&[]);
     assert_eq!(fleet.at(1).completeness_of(3).await.unwrap(), Completeness { revision: 1, missing: 1, lost: 0 });
     assert_eq!(fleet.at(3).repair().await.unwrap(), Repaired::default());
@@ -166,9 +170,9 @@ async fn without_a_majority_the_missing_nodes_are_named() {
     assert_eq!(held, &BTreeSet::from([1]));
     assert_eq!(failed.keys().copied().collect::<Vec<_>>(), [2, 3]);
     let text = error.to_string();
-    assert!(text.contains("node 1 has them; node 2: unreachable: it is down; node 3:"), "{text}");
-    assert!(began.elapsed() >= round / 2, "it was tried for a while");
-    // A node that comes back within the round counts.
+    assert!(text.contains("node 1; node 2: unreachable: it is down; node 3:"), "{text}");
+    assert!(began.elapsed() >= round / 2, "replication must be retried before it fails");
+    // Replication succeeds if a node becomes reachable before the timeout.
     let first = fleet.at(1);
     let asked = fleet.asked("hold");
     let (secured, ()) = tokio::join!(first.secure([&lease]), async {
@@ -178,13 +182,13 @@ async fn without_a_majority_the_missing_nodes_are_named() {
         fleet.down(&[3]);
     });
     secured.unwrap();
-    // While the membership changes, both sets need their majority.
+    // During a membership change, both voter sets need a majority.
     fleet.vote(&[&[1, 2, 3], &[1, 4, 5]]);
     assert!(matches!(fleet.at(1).secure([&lease]).await, Err(BundleError::NoQuorum(_))));
 }
 
 #[tokio::test]
-async fn one_node_asks_nobody() {
+async fn a_single_node_sends_no_requests() {
     let fleet = Fleet::new(&[1]);
     let (_, lease) = fleet.at(1).put(&[config("c", 10)]).unwrap();
     fleet.at(1).secure([&lease]).await.unwrap();
@@ -197,7 +201,7 @@ async fn one_node_asks_nobody() {
 }
 
 #[tokio::test]
-async fn many_at_a_time_share_rounds() {
+async fn concurrent_requests_share_replication_rounds() {
     let fleet = Fleet::new(&[1, 2, 3]);
     let one = fleet.at(1);
     let leases: Vec<BlobLease> =
@@ -209,7 +213,7 @@ async fn many_at_a_time_share_rounds() {
 }
 
 #[tokio::test]
-async fn a_replaced_disk_is_filled_and_then_another_is_lost() {
+async fn blobs_survive_the_replacement_of_every_node() {
     let mut fleet = Fleet::new(&[1, 2, 3]);
     let mut bundles = Vec::new();
     for number in 0..100 {
@@ -255,14 +259,14 @@ async fn a_damaged_blob_is_read_from_another_hub_and_repaired() {
         content[3_000] ^= 1;
         std::fs::write(&path, content).unwrap();
     }
-    assert!(fleet.at(1).manifests_here(&digest).unwrap().is_err(), "one of them is damaged");
+    assert!(fleet.at(1).manifests_here(&digest).unwrap().is_err(), "one manifest must be damaged");
     assert_eq!(fleet.at(1).manifests(&digest).await.unwrap(), manifests);
     assert!(fleet.has(1, &digest));
-    tokio::time::timeout(Duration::from_secs(30), fleet.at(1).wanted()).await.expect("a repair was asked for");
+    tokio::time::timeout(Duration::from_secs(30), fleet.at(1).wanted()).await.expect("the read must trigger a repair");
 }
 
 #[tokio::test]
-async fn what_no_member_has_is_lost_and_holds_up_nothing() {
+async fn a_blob_that_no_member_has_is_lost_rather_than_missing() {
     let fleet = Fleet::new(&[1, 2, 3]);
     let nowhere = Digest([9; 32]);
     fleet.reference(nowhere);
@@ -272,21 +276,21 @@ async fn what_no_member_has_is_lost_and_holds_up_nothing() {
     fleet.down(&[]);
     let repaired = fleet.at(1).repair().await.unwrap();
     assert_eq!((repaired.missing, repaired.lost), (BTreeSet::new(), BTreeSet::from([nowhere])));
-    let told = fleet.at(2).completeness_of(1).await.unwrap();
-    assert_eq!((told.missing, told.lost), (0, 1));
-    let error = fleet.at(1).manifests(&nowhere).await.unwrap_err().to_string();
-    assert!(error.contains("no hub that answers has it"), "{error}");
+    let report = fleet.at(2).completeness_of(1).await.unwrap();
+    assert_eq!((report.missing, report.lost), (0, 1));
+    let error = fleet.at(1).manifests(&nowhere).await.unwrap_err();
+    assert!(matches!(&error, BundleError::Content { digest, .. } if *digest == nowhere), "{error}");
 }
 
 #[tokio::test]
-async fn a_collection_takes_nothing_that_is_held_for_a_proposal() {
-    // Nothing references it yet, on any node: what counts is for how long it is held.
+async fn garbage_collection_keeps_leased_blobs() {
+    // No state references the bundle, so only the leases protect it.
     for (kept, stays) in [(Timing::default().kept, true), (Duration::ZERO, false)] {
         let fleet = Fleet::timed(&[1, 2, 3], Timing { kept, ..Timing::default() });
-        // Else the majority may be one without node 2.
+        // Stop node 3 so that node 2 has to be part of the majority.
         fleet.down(&[3]);
         let (digest, lease) = fleet.at(1).put(&[config("a", 10)]).unwrap();
-        // Twice: what is there already is held as well.
+        // Replicate twice: blobs that are already present must be leased too.
         fleet.at(1).secure([&lease]).await.unwrap();
         fleet.at(1).secure([&lease]).await.unwrap();
         for node in [1, 2] {

@@ -1,4 +1,4 @@
-//! A rotation of one node's keys on its disk.
+//! Tests of how a root rotation updates one hub's key and certificate files.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -37,7 +37,7 @@ fn pins(pem: &str) -> Vec<RootPin> {
 }
 
 #[test]
-fn blocks_join_to_the_whole() {
+fn pem_splits_into_certificates_without_loss() {
     let name = TrustDomainName::new("fleet.example").unwrap();
     let root = || {
         let key = KeyMaterial::generate().unwrap();
@@ -70,7 +70,7 @@ fn a_node_follows_a_rotation_and_survives_a_restart_in_between() {
 
     let trust = Trust::load(&config, &sealer).unwrap();
     assert_eq!(trust.pin(), new);
-    assert!(!trust.follow(&begun, &sealer, 1, NOW, 9).unwrap(), "it is there already");
+    assert!(!trust.follow(&begun, &sealer, 1, NOW, 9).unwrap(), "the files are already up to date");
     let identity = trust.hub_identity(1, &[], NOW, 10).unwrap();
     assert_eq!(identity.root_among(&trust.bundle()), Some(new));
     assert_eq!(blocks(identity.chain_pem()).len(), 4);
@@ -81,14 +81,14 @@ fn a_node_follows_a_rotation_and_survives_a_restart_in_between() {
     assert_eq!(pins(trust.bundle().pem()), [new]);
     assert_eq!(blocks(trust.hub_identity(1, &[], NOW, 12).unwrap().chain_pem()).len(), 4);
 
-    // And once more: each new root is signed by the one before.
+    // Rotate again: each new root is cross-signed by the previous one.
     let again = begin(&finished, &sealer, NOW, serials()).unwrap();
     assert!(trust.follow(&again, &sealer, 1, NOW, 13).unwrap());
     assert_eq!(pins(&again.roots).into_iter().chain([old]).collect::<BTreeSet<_>>().len(), 3);
 }
 
 #[test]
-fn the_administrators_kubeconfig_follows() {
+fn a_rotation_updates_the_admin_kubeconfig() {
     let folder = tempfile::tempdir().unwrap();
     let (config, sealer) = (config(folder.path()), sealer(1));
     let trust = Trust::create(&config, &sealer, "fleet.example", 1, NOW, serials()).unwrap();
@@ -114,4 +114,17 @@ fn another_operator_key_changes_nothing() {
     let begun = begin(&founding, &sealer(1), NOW, serials()).unwrap();
     assert!(trust.follow(&begun, &sealer(2), 1, NOW, 9).is_err());
     assert_eq!(Trust::load(&config, &sealer(1)).unwrap().pin(), pins(&founding.roots)[0]);
+}
+
+#[test]
+fn an_error_chain_names_its_cause_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = config(folder.path());
+    let missing = Trust::load(&config, &sealer(1)).unwrap_err();
+    Trust::create(&config, &sealer(1), "fleet.example", 1, NOW, serials()).unwrap();
+    let wrong_key = Trust::load(&config, &sealer(2)).unwrap_err();
+    for (error, cause) in [(missing, "os error"), (wrong_key, "operator_key_file")] {
+        let chain = format!("{:#}", anyhow::Error::from(error));
+        assert_eq!(chain.matches(cause).count(), 1, "{chain}");
+    }
 }
