@@ -1,4 +1,4 @@
-//! One set of parameters and a template to one Application.
+//! Renders and validates one Application from a template and one parameter set.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,9 @@ use super::{
     names::check_name,
 };
 
-/// The generator's template over the set's, as `mergo.Merge` does it in Argo CD: what the generator leaves out or empty comes
-/// from the set; maps are merged, lists are not.
+/// Merges a generator's template over the ApplicationSet's template, as Argo CD does with `mergo.Merge`.
+///
+/// Fields that the generator omits or leaves empty come from the ApplicationSet. Maps are merged, but lists are not.
 pub(super) fn merge_templates(generator: Option<&Value>, set: &Value) -> Value {
     let Some(generator) = generator else { return set.clone() };
     let mut merged = generator.clone();
@@ -27,7 +28,7 @@ pub(super) fn merge_templates(generator: Option<&Value>, set: &Value) -> Value {
     merged
 }
 
-/// The recursion is as deep as the template, which the API bounds.
+/// Fills the missing and empty fields of `target` from `from`. The API's nesting limit bounds the recursion.
 fn fill(target: &mut Value, from: &Value) {
     if let (Value::Object(target), Value::Object(from)) = (&mut *target, from) {
         for (key, value) in from {
@@ -43,7 +44,7 @@ fn fill(target: &mut Value, from: &Value) {
     }
 }
 
-/// What every Application of a set has in common.
+/// The inputs for rendering Applications that are the same for a whole ApplicationSet.
 pub(super) struct Making<'a> {
     pub(super) set: &'a NamespacedName,
     pub(super) spec: &'a ApplicationSetSpec,
@@ -52,7 +53,7 @@ pub(super) struct Making<'a> {
 }
 
 impl Making<'_> {
-    /// Renders the template and the patch, and checks what came out.
+    /// Renders the template and `templatePatch` with `params`, and validates the resulting Application.
     pub(super) fn application(
         &self,
         template: &Template,
@@ -80,7 +81,8 @@ impl Making<'_> {
         Ok(application)
     }
 
-    /// `templatePatch`: one text, rendered as a whole; the project stays. Gives warnings.
+    /// Renders `templatePatch` and merges it into `application`, without changing `spec.project`. Returns any YAML
+    /// warnings.
     fn patch(
         &self,
         patch: &str,
@@ -98,7 +100,7 @@ impl Making<'_> {
             return Ok(warnings);
         }
         if !patch.is_object() {
-            return Err(bad("it must be a map".to_owned()));
+            return Err(bad("the patch must be a YAML map".to_owned()));
         }
         let project = json::at(application, &["spec", "project"]).cloned();
         strategic::merge(application, &patch).map_err(|error| bad(error.to_string()))?;
@@ -122,7 +124,8 @@ impl Making<'_> {
         if !namespace.is_empty() && namespace != set.namespace {
             let set_namespace = &set.namespace;
             warnings.push(format!(
-                "metadata.namespace: {namespace} is ignored: Applications live in their set's namespace {set_namespace}"
+                "metadata.namespace: {namespace} is ignored, because Applications are created in the \
+                 ApplicationSet's namespace {set_namespace}"
             ));
         }
         let finalizers = reader.texts(&rendered, "finalizers")?;
@@ -130,7 +133,7 @@ impl Making<'_> {
         let annotations = reader.map(&rendered, "annotations")?;
 
         let spec = rendered.get_mut("spec").map(Value::take).unwrap_or_default();
-        // The API drops what no Application has.
+        // Drop unknown fields, as the API server would.
         let mut application = json!({ "spec": spec });
         let unknown = prune(Kind::Application, Scope::Main, &mut application);
         warnings.extend(unknown.iter().map(|path| {
@@ -152,7 +155,7 @@ impl Making<'_> {
     }
 }
 
-/// Reads parts of a rendered Application; errors name the Application and the field.
+/// Reads fields of a rendered Application, and returns errors that name the Application and the field.
 struct Reader<'a> {
     name: &'a str,
 }
@@ -166,7 +169,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Warnings about fields that the template type does not have.
+    /// Returns a warning for each key of `value` that is not in `known`.
     fn unknown(&self, value: &Value, prefix: &str, known: &[&str]) -> Vec<String> {
         let keys = value.as_object().into_iter().flat_map(Map::keys);
         let unknown = keys.filter(|key| !known.contains(&key.as_str()));
@@ -178,13 +181,13 @@ impl Reader<'_> {
         let entries = match json::at(rendered, &["metadata", field]) {
             None | Some(Value::Null) => return Ok(BTreeMap::new()),
             Some(Value::Object(entries)) => entries,
-            Some(_) => return Err(self.error(format!("metadata.{field}"), "must be a map of texts")),
+            Some(_) => return Err(self.error(format!("metadata.{field}"), "must be a map of strings")),
         };
         let text = |(key, value): (&String, &Value)| match value {
             Value::String(text) => Ok((key.clone(), text.clone())),
             other => {
                 Err(self
-                    .error(format!("metadata.{field}.{key}"), format!("must be a text, not {other}: put it in quotes")))
+                    .error(format!("metadata.{field}.{key}"), format!("must be a string, not {other}: put it in quotes")))
             }
         };
         entries.iter().map(text).collect()
@@ -194,16 +197,16 @@ impl Reader<'_> {
         let items = match json::at(rendered, &["metadata", field]) {
             None | Some(Value::Null) => return Ok(Vec::new()),
             Some(Value::Array(items)) => items,
-            Some(_) => return Err(self.error(format!("metadata.{field}"), "must be a list of texts")),
+            Some(_) => return Err(self.error(format!("metadata.{field}"), "must be a list of strings")),
         };
         let text = |item: &Value| match item {
             Value::String(text) => Ok(text.clone()),
-            _ => Err(self.error(format!("metadata.{field}"), "must be a list of texts")),
+            _ => Err(self.error(format!("metadata.{field}"), "must be a list of strings")),
         };
         items.iter().map(text).collect()
     }
 
-    /// Checks the fields that Argo CD's schema requires, and gives the project.
+    /// Checks the fields that Argo CD's schema requires, and returns the project name.
     fn check_spec(&self, spec: &Value, warnings: &mut Vec<String>) -> Result<String, GenerateCause> {
         let required = |field: &str| self.error(field, "Required value");
         if !spec.is_object() {

@@ -1,7 +1,7 @@
-//! The byte budget of one run of the generators.
+//! Limits the memory that one generator run can use.
 //!
-//! Invariant: everything that a run keeps is charged here before it is added to a list. A run therefore never uses more memory than
-//! its limits plus one item, however counts and sizes multiply.
+//! All data that a run keeps is charged to the budget before it is added to a list. A run therefore never exceeds its
+//! limits by more than one item, however counts and sizes multiply.
 
 use std::cell::Cell;
 
@@ -9,20 +9,22 @@ use serde_json::{Map, Value};
 
 use super::{GenerateCause, GenerateLimits, Size, SizeLimit, Sources};
 
-/// One set of parameters may use this fraction of the memory limit, because rendering copies it several times.
+/// The memory limit is divided by this to get the limit for one parameter set, because rendering copies a set several
+/// times.
 const PARAMETER_SET_DIVISOR: usize = 8;
-/// A run may allocate this multiple of the memory limit in total. This limits the time of a matrix whose results are all discarded.
+/// The total that a run may allocate, as a multiple of the memory limit. It bounds the time spent on a matrix whose
+/// results are all discarded.
 const WORK_FACTOR: usize = 8;
 
-/// The bytes that one run uses.
+/// Tracks the memory use of one generator run and enforces its limits.
 pub(super) struct Budget<'a> {
     limits: &'a GenerateLimits,
     sources: &'a dyn Sources,
-    /// Parameters and parameter files that are alive.
+    /// The size of the parameter sets and parameter files that are currently in memory.
     parameters: Cell<Size>,
-    /// Applications, and the reasons for refused ones.
+    /// The size of the generated Applications and of the error messages for rejected ones.
     applications: Cell<Size>,
-    /// Memory that was ever charged.
+    /// The total memory charged so far, including memory that was released again.
     work: Cell<usize>,
 }
 
@@ -31,13 +33,13 @@ impl<'a> Budget<'a> {
         Self { limits, sources, parameters: Cell::default(), applications: Cell::default(), work: Cell::default() }
     }
 
-    /// Checks the size of one set of parameters that is about to be built.
+    /// Returns an error if a parameter set of this size would exceed the limit for a single set.
     pub(super) fn check_parameter_set(&self, size: Size) -> Result<(), GenerateCause> {
         let limit = self.limits.memory() / PARAMETER_SET_DIVISOR;
         self.require(size.memory, limit, SizeLimit::ParameterSet)
     }
 
-    /// Charges data that generators read or produce, until it is released.
+    /// Adds parameter data to the budget until it is released. Fails if a limit is exceeded.
     pub(super) fn charge(&self, size: Size) -> Result<(), GenerateCause> {
         self.parameters.set(self.parameters.get() + size);
         self.require(self.parameters.get().json, self.limits.bytes, SizeLimit::Parameters)?;
@@ -48,14 +50,15 @@ impl<'a> Budget<'a> {
         self.parameters.set(self.parameters.get().saturating_sub(size));
     }
 
-    /// Charges an Application, or the reason why it is refused, until the end of the run.
+    /// Adds an Application, or its error message, to the budget for the rest of the run.
     pub(super) fn charge_application(&self, size: Size) -> Result<(), GenerateCause> {
         self.applications.set(self.applications.get() + size);
         self.require(self.applications.get().json, self.limits.bytes, SizeLimit::Applications)?;
         self.charge_work(size)
     }
 
-    /// Charges data that is dropped at once. Every charge ends here, so this is also where a run is interrupted.
+    /// Adds temporary data to the total work and checks the memory limits. All charges call this, so it is also where
+    /// the caller can interrupt a run.
     pub(super) fn charge_work(&self, size: Size) -> Result<(), GenerateCause> {
         self.work.set(self.work.get().saturating_add(size.memory));
         let memory = (self.parameters.get() + self.applications.get()).memory;
@@ -91,7 +94,7 @@ impl<'a> ParameterSets<'a> {
         Ok(())
     }
 
-    /// Changes the set at an index, and charges its new size.
+    /// Modifies the parameter set at `index` and updates the budget with its new size.
     pub(super) fn update(
         &mut self,
         index: usize,
@@ -120,7 +123,8 @@ impl<'a> ParameterSets<'a> {
         self.sets.iter().map(|(set, _)| set)
     }
 
-    /// Returns the sets in order, and releases each one when it is handed out. Stop early only to end the run.
+    /// Returns the parameter sets in order, releasing each from the budget. Sets that are not consumed stay charged, so
+    /// stop early only when the run ends.
     pub(super) fn into_sets(mut self) -> impl Iterator<Item = Map<String, Value>> {
         let budget = self.budget;
         std::mem::take(&mut self.sets).into_iter().map(move |(set, size)| {

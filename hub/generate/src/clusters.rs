@@ -1,8 +1,8 @@
-//! The cluster generator: one set of parameters for each registered Cluster that the selector matches.
+//! The cluster generator, which produces one parameter set for each registered Cluster that matches the selector.
 //!
-//! Labels are those that an administrator set; nothing that an agent says about itself is read. In Argo CD a cluster is a Secret
-//! labelled `argocd.argoproj.io/secret-type: cluster`, and selectors name that label to leave out the local cluster, which has
-//! no Secret: every Cluster counts as so labelled here, but for an `in-cluster` that nobody has given a label.
+//! Only labels set by an administrator are used, never data reported by an agent. In Argo CD, a cluster is a Secret
+//! labelled `argocd.argoproj.io/secret-type: cluster`, and selectors use that label to exclude the local cluster, which
+//! has no Secret. Every Cluster therefore implicitly has that label, except for an `in-cluster` without labels.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,14 @@ use windlass_protocol::{
 
 use super::{Engine, GenerateCause, Inputs, ParameterSets, Size, normalize};
 
-/// What the cluster generator sees of a registered Cluster.
+/// The fields of a registered Cluster that the cluster generator uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterView {
-    /// Name, as Applications write it.
+    /// The name that Applications use in `destination.name`.
     pub name: String,
-    /// API server URL, as Applications write it.
+    /// The URL that Applications use in `destination.server`.
     pub server: String,
-    /// Project that the cluster is reserved for; empty for none.
+    /// The project that the cluster is restricted to, or an empty string.
     pub project: String,
     /// Labels set by an administrator.
     pub labels: BTreeMap<String, String>,
@@ -33,7 +33,7 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Of a Cluster object.
+    /// Extracts the generator's fields from a Cluster object.
     #[must_use]
     pub fn of_cluster(cluster: &Value) -> Self {
         let texts = |field: &str| -> BTreeMap<String, String> {
@@ -53,13 +53,13 @@ impl ClusterView {
         }
     }
 
-    /// The local cluster as Argo CD knows it when it has no Secret.
+    /// Returns Argo CD's implicit `in-cluster` entry, which has no Secret and no labels.
     #[must_use]
     pub fn local() -> Self {
         Self { name: IN_CLUSTER_NAME.to_owned(), server: IN_CLUSTER_SERVER.to_owned(), ..Self::default() }
     }
 
-    /// Argo CD's local cluster: one that has no Secret, and so no labels to select.
+    /// Returns whether this is the implicit `in-cluster` entry, which no label selector matches.
     fn is_local(&self) -> bool {
         self.name == IN_CLUSTER_NAME && self.labels.is_empty()
     }
@@ -77,10 +77,11 @@ impl From<ClusterSecret> for ClusterView {
     }
 }
 
-/// The value of [`SECRET_TYPE_LABEL`] on clusters.
+/// The value of [`SECRET_TYPE_LABEL`] that marks a cluster Secret.
 const SECRET_TYPE: &str = "cluster";
 
-/// Annotations that Argo CD or kubectl keep for themselves: copied into an Application they would trigger or leak something.
+/// Internal annotations of Argo CD and kubectl, which are not exposed as parameters. In an Application they could
+/// trigger actions or leak data.
 const OWN_ANNOTATIONS: [&str; 7] = [
     "argocd.argoproj.io/hydrate",
     "argocd.argoproj.io/hydrate-timestamp",
@@ -97,7 +98,8 @@ pub(super) fn sets<'a>(generator: &ClusterGenerator, inputs: &Inputs<'a>) -> Res
     let selects = !selector.match_labels.is_empty() || !selector.match_expressions.is_empty();
     let is_selected =
         |cluster: &&ClusterView| !selects || !cluster.is_local() && selector.matches(|key| cluster.label(key));
-    // Of several clusters with one name the last counts, as in Argo CD: it happens while one moves, or was registered twice.
+    // As in Argo CD, the last of several clusters with the same name wins. This happens during a migration or after a
+    // duplicate registration.
     let selected: BTreeMap<&str, &ClusterView> =
         clusters.iter().filter(is_selected).map(|cluster| (cluster.name.as_str(), cluster)).collect();
     let mut result = ParameterSets::new(budget);

@@ -1,7 +1,7 @@
-//! The generators that combine others: `matrix` multiplies two, `merge` overrides the first with those that have the same keys.
+//! The `matrix` and `merge` generators, which combine the output of child generators.
 //!
-//! The second child of a matrix may use the parameters of the first: its texts are rendered for each of its sets. What it has no
-//! tags for is made once.
+//! The second child of a matrix may use parameters of the first, and is then rendered and run once per parameter set. A
+//! second child without template expressions runs only once.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ use super::{
     produce,
 };
 
-/// Kinds whose `values` may hold tags of the generator itself.
+/// The generator types whose `values` may refer to the generator's own parameters.
 const WITH_VALUES: [&str; 6] = ["clusterDecisionResource", "clusters", "git", "plugin", "pullRequest", "scmProvider"];
 
-/// Kinds that hold other generators.
+/// The generator types that contain child generators.
 const NESTING: [&str; 2] = ["matrix", "merge"];
 
-/// Every set of the first child with every one of the second.
+/// Runs a matrix generator, combining each parameter set of the first child with each set of the second.
 pub(super) fn matrix<'a>(
     generator: &MatrixGenerator,
     inputs: &Inputs<'a>,
@@ -68,7 +68,8 @@ const MANY_IN_MATRIX: &str = "found more than two generators, Matrix support onl
 const FEW_IN_MERGE: &str = "found less than two generators, Merge requires two or more";
 const NO_MERGE_KEYS: &str = "no merge keys were specified, Merge requires at least one";
 
-/// The sets of the first child, in their order, each overridden by the set of every other child that has the same merge keys.
+/// Runs a merge generator. Returns the first child's parameter sets in order, each overridden by the sets of later
+/// children that have the same merge key values.
 pub(super) fn merge<'a>(
     generator: &MergeGenerator,
     inputs: &Inputs<'a>,
@@ -96,7 +97,7 @@ pub(super) fn merge<'a>(
     Ok(result)
 }
 
-/// Where each combination of merge keys is; it must be there once.
+/// Maps the digest of each set's merge key values to the index of the set. Fails if two sets have the same values.
 fn by_key(
     sets: &ParameterSets<'_>,
     keys: &[String],
@@ -117,7 +118,7 @@ fn by_key(
     Ok(places)
 }
 
-/// The parameters of a nested generator; its own `template` is not used, as in Argo CD.
+/// Runs a child generator and returns its parameter sets. As in Argo CD, the child's own `template` is ignored.
 fn child<'a>(
     parent: &'static str,
     index: usize,
@@ -136,12 +137,13 @@ fn child<'a>(
     Ok(produced.pop().map_or_else(|| ParameterSets::new(inputs.budget), |one| one.sets))
 }
 
-/// A generator whose texts hold tags of another one.
+/// The second child of a matrix, parsed as a template over the first child's parameters.
 struct Child {
     template: Template,
-    /// The texts of `values`: they may hold tags of the generator itself too, which stay for it.
+    /// The path and content of each `values` string. They are rendered separately, because they may also refer to the
+    /// child's own parameters.
     values: Vec<(Vec<String>, String)>,
-    /// Argo CD selects by the selector as it is written.
+    /// The child's selector, which is not rendered, as in Argo CD.
     selector: Option<Value>,
 }
 
@@ -178,7 +180,8 @@ impl Child {
     }
 }
 
-/// Takes the texts of every `values` out of a generator and of what it nests; what is no text stays, to be an error later.
+/// Moves the `values` strings of a generator and its children into `taken`. Other value types stay in place and cause
+/// an error later.
 fn take_values(generator: &mut Value, path: &mut Vec<String>, taken: &mut Vec<(Vec<String>, String)>) {
     let Value::Object(kinds) = generator else { return };
     for (kind, inner) in kinds.iter_mut() {

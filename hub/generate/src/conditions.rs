@@ -1,10 +1,10 @@
-//! `status.conditions` of an ApplicationSet, with Argo CD's types, reasons and sentences.
+//! Builds `status.conditions` of an ApplicationSet, with Argo CD's types, reasons and messages.
 
 use serde::{Deserialize, Serialize};
 
 use super::GeneratorRun;
 
-/// A condition of an ApplicationSet: unlike those of an Application it says True or False.
+/// A status condition of an ApplicationSet. Unlike an Application condition, it has a True or False status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ApplicationSetCondition {
@@ -13,17 +13,17 @@ pub struct ApplicationSetCondition {
     pub kind: String,
     /// `True`, `False` or `Unknown`.
     pub status: String,
-    /// One word, for machines.
+    /// A machine-readable reason in CamelCase.
     pub reason: String,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
-    /// RFC 3339; set when the condition enters the state.
+    /// The time of the last transition in RFC 3339 format. It is set when the condition is stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<String>,
 }
 
 impl ApplicationSetCondition {
-    /// A condition whose time is set when it enters the state.
+    /// Creates a condition without a transition time, which is set when the condition is stored.
     #[must_use]
     pub fn new(kind: &str, status: bool, reason: &str, message: impl Into<String>) -> Self {
         Self {
@@ -36,7 +36,8 @@ impl ApplicationSetCondition {
     }
 }
 
-/// The three conditions that every run of the generators leaves, in Argo CD's order.
+/// Returns the ErrorOccurred, ParametersGenerated and ResourcesUpToDate conditions for a generator run, in Argo CD's
+/// order.
 #[must_use]
 pub fn conditions(run: &GeneratorRun) -> Vec<ApplicationSetCondition> {
     const ERROR: &str = "ErrorOccurred";
@@ -58,7 +59,7 @@ pub fn conditions(run: &GeneratorRun) -> Vec<ApplicationSetCondition> {
             ]
         }
         (Ok(_), [refused, others @ ..]) => {
-            // One tells what to look for, and keeps the status small.
+            // Report only the first error, to keep the status small.
             let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
             let message = format!("{refused}{more}");
             vec![

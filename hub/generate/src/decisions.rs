@@ -1,9 +1,12 @@
-//! The cluster decision resource: one set of parameters for each cluster that another object's status lists.
+//! The cluster decision resource generator, which produces one parameter set per cluster listed in another object's
+//! status.
 //!
-//! A ConfigMap in the control namespace says which objects (`apiVersion`, `kind` as its plural) and where their list is
-//! (`statusListKey`, `matchKey`). A hub reads kinds of its own API; what stands in for one may know others. A ConfigMap may hold the
-//! decisions too, which Argo CD does not know: `apiVersion: v1`, `kind: configmaps`, and the list as YAML under `data.<statusListKey>`;
-//! whoever decides writes it there.
+//! A ConfigMap in the control namespace specifies the type of that object (`apiVersion`, and `kind` as a plural) and
+//! the location of the list (`statusListKey`, `matchKey`). A hub can read only kinds of its own API, but other callers
+//! may supply more.
+//!
+//! As an extension to Argo CD, the decisions can be stored in a ConfigMap. Set `apiVersion: v1` and `kind: configmaps`,
+//! and write the list as YAML under `data.<statusListKey>`.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +20,7 @@ use windlass_template::{Params, flatten};
 
 use super::{ClusterView, GenerateCause, Inputs, ParameterSets};
 
-/// Where the list is when the ConfigMap does not say it.
+/// The default value of `statusListKey`.
 const DEFAULT_LIST: &str = "clusters";
 
 pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
@@ -29,7 +32,7 @@ pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Re
     let maps = inputs.sources.objects(Kind::ConfigMap, Some(CONTROL_NAMESPACE));
     let described = maps.iter().find(|map| json::text(map, &["metadata", "name"]) == reference);
     let described = described.ok_or_else(|| {
-        decision(format!("configMapRef: there is no ConfigMap {reference:?} in the namespace {CONTROL_NAMESPACE}"))
+        decision(format!("configMapRef: ConfigMap {reference:?} not found in namespace {CONTROL_NAMESPACE}"))
     })?;
     let field = |name: &str| json::text(described, &["data", name]);
     let (api_version, plural) = (field("apiVersion"), field("kind"));
@@ -53,16 +56,16 @@ pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Re
     if objects.is_empty() {
         return Err(decision(format!("no {plural} found in the namespace {CONTROL_NAMESPACE}")));
     }
-    // Of several with one name the first counts, as in Argo CD.
+    // As in Argo CD, the first of several clusters with the same name wins.
     let clusters: BTreeMap<&str, &ClusterView> =
         inputs.clusters.iter().rev().map(|cluster| (cluster.name.as_str(), cluster)).collect();
     let mut result = ParameterSets::new(inputs.budget);
     for object in &objects {
         for entry in decisions(kind, object, list)? {
             let Value::Object(entry) = entry else {
-                return Err(decision(format!("{}: an entry of the list {list} is no map", shown(object))));
+                return Err(decision(format!("{}: every entry of the list {list} must be a map", shown(object))));
             };
-            // A cluster that is not registered (any longer) is left out, as in Argo CD.
+            // As in Argo CD, skip clusters that are not registered.
             if let Some(cluster) = entry.get(key).and_then(|name| clusters.get(text(name).as_str())) {
                 result.push(set(generator, cluster, &entry, inputs))?;
             }
@@ -87,21 +90,22 @@ fn set(
     set
 }
 
-/// The kind that a ConfigMap describes, if the hub has it.
+/// Looks up the kind that the generator's ConfigMap specifies in the hub's API. Fails for unknown kinds and for
+/// Secrets.
 fn own_kind(reference: &str, api_version: &str, plural: &str) -> Result<&'static KindInfo, GenerateCause> {
     let found = KINDS.iter().find(|info| info.api_version() == api_version && info.plural.eq_ignore_ascii_case(plural));
     found.filter(|info| info.kind != Kind::Secret).ok_or_else(|| {
         let kinds = KINDS.iter().filter(|info| info.status || matches!(info.kind, Kind::ConfigMap | Kind::PlacementDecision));
         let kinds: Vec<String> = kinds.map(|info| format!("{} {}", info.api_version(), info.plural)).collect();
         decision(format!(
-            "ConfigMap {reference:?}: the hub has no kind {plural:?} of {api_version:?}; it has {}. Whoever decides can write the list into \
-             a ConfigMap",
+            "ConfigMap {reference:?}: the hub has no kind {plural:?} of {api_version:?}. Use one of these kinds, \
+             for example by writing the decisions to a ConfigMap: {}",
             kinds.join(", ")
         ))
     })
 }
 
-/// The list of an object: of its status, or of a ConfigMap's data.
+/// Returns the list of decisions from an object's status, or from a ConfigMap's data.
 fn decisions(kind: Option<Kind>, object: &Value, list: &str) -> Result<Vec<Value>, GenerateCause> {
     let found = if kind == Some(Kind::ConfigMap) {
         let text = json::text(object, &["data", list]);
@@ -112,7 +116,7 @@ fn decisions(kind: Option<Kind>, object: &Value, list: &str) -> Result<Vec<Value
     match found {
         Value::Array(entries) => Ok(entries),
         Value::Null => Ok(Vec::new()),
-        _ => Err(decision(format!("{}: {list} is no list", shown(object)))),
+        _ => Err(decision(format!("{}: {list} must be a list", shown(object)))),
     }
 }
 

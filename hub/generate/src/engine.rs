@@ -1,5 +1,6 @@
-//! How the texts of a set are rendered, and the shape that parameters have for it: flat texts with dotted names for Argo CD's
-//! default templating, a JSON tree for Go templates.
+//! Renders ApplicationSet templates, and stores parameters in the form that each template syntax needs.
+//!
+//! Argo CD's default syntax uses flat strings with dotted names. Go templates use a JSON tree.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 
@@ -16,28 +17,29 @@ use windlass_template::{
 
 use super::{Budget, GenerateCause, GenerateLimits, ParameterSets, Size, Sources};
 
-/// The templating of one set.
+/// The template syntax of an ApplicationSet, as selected by `spec.goTemplate`.
 #[derive(Clone, Debug)]
 pub(super) enum Engine {
-    /// `{{ name }}` over flat texts.
+    /// Argo CD's default syntax, which replaces `{{ name }}` with a string parameter.
     Flat,
-    /// Go templates, with their options.
+    /// Go templates, with the values of `spec.goTemplateOptions`.
     Go(Vec<String>, Around),
 }
 
-/// What the Go templates of one run share.
+/// The clock, random seed and step budget that all Go templates of one run share.
 #[derive(Clone, Debug)]
 pub(super) struct Around {
-    /// What `now` is. Without it, what is random fails as well.
+    /// The time that the `now` function returns. If `None`, time and random functions fail.
     now: Option<Millis>,
-    /// Names the set, so that nobody learns its passwords and keys from a set of his own.
+    /// The seed for random functions. It is derived from the ApplicationSet's name, so another ApplicationSet cannot
+    /// reproduce its passwords and keys.
     secret: Digest,
-    /// Steps that all renderings together may still take, and may take in all.
+    /// The template execution steps that remain for this run, out of the total `steps`.
     left: Rc<Cell<usize>>,
     steps: usize,
 }
 
-/// A template that was read once and is rendered for each set of parameters.
+/// A parsed template that is rendered once per parameter set.
 #[derive(Debug)]
 pub(super) enum Template {
     Flat(Value),
@@ -63,7 +65,7 @@ impl Engine {
         matches!(self, Self::Go(..))
     }
 
-    /// A map as a set of parameters.
+    /// Converts a JSON map into a parameter set, flattening it unless Go templates are used.
     pub(super) fn set_of(
         &self,
         map: &Map<String, Value>,
@@ -80,7 +82,7 @@ impl Engine {
         Ok(set)
     }
 
-    /// Adds a value under a path of one name or two.
+    /// Inserts a parameter at `path`, which has one or two segments.
     pub(super) fn insert(&self, set: &mut Map<String, Value>, path: &[&str], value: Value) {
         match (self, path) {
             (Self::Go(..), [outer, inner]) => match set.get_mut(*outer) {
@@ -96,7 +98,7 @@ impl Engine {
         }
     }
 
-    /// Adds `values.*`: each text is rendered over the parameters there were before, never over another of the values.
+    /// Renders a generator's `values` and adds them as `values.*` parameters. A value cannot refer to another value.
     pub(super) fn append_values(
         &self,
         values: &BTreeMap<String, String>,
@@ -132,7 +134,8 @@ impl Engine {
         }
     }
 
-    /// Renders a text that may name parameters which come later: then it stays as it is.
+    /// Renders `text`, but leaves references to parameters that `set` lacks unrendered, so that they can be resolved
+    /// later.
     pub(super) fn render_known(
         &self,
         text: &str,
@@ -155,7 +158,7 @@ impl Engine {
         }
     }
 
-    /// Keeps the sets of parameters that match a selector, by their flat names.
+    /// Returns the parameter sets that match a generator's `selector`, using flattened parameter names as label keys.
     pub(super) fn select<'a>(
         &self,
         selector: Option<&LabelSelector>,
@@ -183,7 +186,8 @@ impl Engine {
         Ok(selected)
     }
 
-    /// What a merge key names: a parameter, or for Go templates a place in the tree, as Argo CD's documentation has it.
+    /// Returns the value of a merge key. With Go templates, a dotted name can also be a path into nested parameters, as
+    /// Argo CD documents.
     pub(super) fn lookup<'a>(&self, set: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
         set.get(name).or_else(|| {
             let (first, rest) = name.split_once('.').filter(|_| self.is_go())?;
@@ -191,7 +195,9 @@ impl Engine {
         })
     }
 
-    /// One set of a matrix. With Go templates the first child wins, deeply; without, both must agree.
+    /// Combines one parameter set from each child of a matrix.
+    ///
+    /// With Go templates, the sets are deep-merged and `first` wins. Otherwise, conflicting values are an error.
     pub(super) fn multiply(
         &self,
         first: &Map<String, Value>,
@@ -213,7 +219,7 @@ impl Engine {
         Ok(set)
     }
 
-    /// What a set of a later child of a merge does to that of the first.
+    /// Overrides `base` with the matching parameter set of a later child of a merge generator.
     pub(super) fn override_with(&self, base: &mut Map<String, Value>, set: &Map<String, Value>) {
         if self.is_go() {
             overlay(base, set);
@@ -224,7 +230,7 @@ impl Engine {
 }
 
 impl Template {
-    /// `digest` is that of the parameters.
+    /// Renders the template with the parameters `set`. `digest` must be their digest, and seeds random functions.
     pub(super) fn render(
         &self,
         set: &Map<String, Value>,
@@ -238,18 +244,19 @@ impl Template {
     }
 }
 
-/// Flat parameters as the default templating takes them; what is no text has no tag.
+/// Returns the string parameters of `set`. The default template syntax cannot refer to other types.
 fn texts(set: &Map<String, Value>) -> Params {
     set.iter().filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect()
 }
 
-/// Tells one set of parameters from another.
+/// Returns a digest that identifies a parameter set by its content.
 pub(super) fn digest(set: &Map<String, Value>) -> Digest {
     Digest::of(serde_json::to_string(set).unwrap_or_default().as_bytes())
 }
 
 impl Around {
-    /// What is random comes from the parameters: the same ones give the same Application in every run.
+    /// Renders a Go template within the run's step budget. Random functions are seeded from the parameters, so every
+    /// run produces the same Application.
     fn render(
         &self,
         template: &GoTemplate,
@@ -285,19 +292,21 @@ impl Around {
         limits: &Limits,
     ) -> Result<String, TemplateError> {
         let template = GoTemplate::parse(&Value::from(text), options)?;
-        // A text never gives anything else.
+        // A string template always renders to a string.
         Ok(self.render(&template, set, digest(set), limits)?.as_str().unwrap_or_default().to_owned())
     }
 }
 
-/// Go's words for a key that is not there.
+/// Returns whether `error` is one of Go's errors for a missing map key or field.
 fn is_missing_key(error: &TemplateError) -> bool {
     let text = error.to_string();
     text.contains("map has no entry for key") || text.contains("can't evaluate field")
 }
 
-/// Parameters as Go values. Labels, annotations and `values` are maps of strings there: `index` gives an empty text for what they
-/// lack, where a map of anything gives `<no value>`, which compares with nothing.
+/// Converts parameters to Go template values.
+///
+/// Labels, annotations and `values` become `map[string]string`, as in Argo CD. `index` then returns an empty string for
+/// a missing key instead of `<no value>`, which cannot be compared.
 fn typed(set: &Map<String, Value>) -> Result<go::Value, TemplateError> {
     let mut entries = go::Entries::default();
     for (key, value) in set {
@@ -318,7 +327,7 @@ fn typed(set: &Map<String, Value>) -> Result<go::Value, TemplateError> {
     Ok(go::Value::map(entries))
 }
 
-/// A map that holds only texts as a map of strings.
+/// Converts a JSON value to a Go value, using `map[string]string` if it is a map with only string values.
 fn strings(value: &Value) -> Result<go::Value, TemplateError> {
     let Value::Object(map) = value else { return plain(value) };
     let text = |(key, value): (&String, &Value)| Some((key.as_str().into(), value.as_str()?.into()));
@@ -332,8 +341,10 @@ fn plain(value: &Value) -> Result<go::Value, TemplateError> {
     go::Value::from_json(value).map_err(|error| TemplateError { path: String::new(), kind: error.into() })
 }
 
-/// `mergo.Merge` with `WithOverride` on maps: maps are merged, anything else is replaced, but a map never replaces something that
-/// is no map and not empty. The recursion is as deep as the parameters, which parsers bound.
+/// Deep-merges `from` into `target`, like `mergo.Merge` with `WithOverride`.
+///
+/// Maps are merged and other values are replaced, except that a map never replaces a non-empty value of another type.
+/// Parser limits bound the recursion.
 fn overlay(target: &mut Map<String, Value>, from: &Map<String, Value>) {
     for (key, value) in from {
         match (target.get_mut(key), value) {
@@ -344,7 +355,7 @@ fn overlay(target: &mut Map<String, Value>, from: &Map<String, Value>) {
     }
 }
 
-/// Go's zero values.
+/// Returns whether Go would treat `value` as empty: null, false, 0, or an empty string, list or map.
 pub(super) fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,

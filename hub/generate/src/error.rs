@@ -1,4 +1,4 @@
-//! Why a set cannot be generated, with the generator, the file and the line that are to blame.
+//! Errors of ApplicationSet generation, which identify the generator, file and line at fault.
 
 use std::fmt;
 
@@ -6,12 +6,14 @@ use windlass_template::TemplateError;
 
 use super::ProviderError;
 
-/// A set could not be generated, and nothing of it may be changed; or a single Application of it could not.
+/// An error that prevents generating either a whole ApplicationSet or one of its Applications.
+///
+/// If the whole ApplicationSet fails, none of its Applications may be changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GenerateError {
-    /// Index in `spec.generators`; `None` when the set itself is at fault.
+    /// The index in `spec.generators`, or `None` if the error is not specific to a generator.
     pub generator: Option<usize>,
-    /// Kind of the generator, such as `git`; empty when the set itself is at fault.
+    /// The generator type, such as `git`. Empty if the error is not specific to a generator.
     pub kind: &'static str,
     pub cause: GenerateCause,
 }
@@ -25,7 +27,7 @@ impl GenerateError {
         Self { generator: None, kind: "", cause }
     }
 
-    /// Argo CD's reason of the condition ErrorOccurred.
+    /// Returns the reason that Argo CD uses for this error in the ErrorOccurred condition.
     #[must_use]
     pub const fn reason(&self) -> &'static str {
         match self.cause {
@@ -35,7 +37,7 @@ impl GenerateError {
         }
     }
 
-    /// The name of the one Application that is at fault, as far as it is known; `None` when the whole set is.
+    /// Returns the name of the affected Application, or `None` if the error affects the whole ApplicationSet.
     #[must_use]
     pub fn application(&self) -> Option<&str> {
         match &self.cause {
@@ -50,7 +52,7 @@ impl GenerateError {
 impl fmt::Display for GenerateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.generator, &self.cause) {
-            // Argo CD's sentence, which tools look for, comes first and alone.
+            // Tools match on Argo CD's message for duplicate names, so it gets no prefix.
             (None, cause) | (_, cause @ GenerateCause::DuplicateName { .. }) => write!(f, "{cause}"),
             (Some(index), cause) => write!(f, "generators[{index}] ({}): {cause}", self.kind),
         }
@@ -59,19 +61,20 @@ impl fmt::Display for GenerateError {
 
 impl std::error::Error for GenerateError {}
 
+/// The cause of a [`GenerateError`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GenerateCause {
-    /// The entry has no kind that is known.
-    #[error("the entry names no known generator; nothing is changed")]
+    /// An entry of `spec.generators` has no supported generator type.
+    #[error("the entry has no supported generator type; existing Applications are left unchanged")]
     NoKind,
-    /// A generator of generators has too few or too many.
+    /// A matrix or merge generator has the wrong number of children, or no merge keys.
     #[error("{problem}")]
     Children {
-        /// Argo CD's sentence.
+        /// The message, in Argo CD's wording.
         problem: &'static str,
     },
-    /// A matrix or merge in one that is nested itself.
-    #[error("generators that combine others can be nested only once")]
+    /// A matrix or merge generator is nested more than one level deep.
+    #[error("matrix and merge generators can be nested only once")]
     TooDeep,
     /// A nested generator failed.
     #[error("{parent}.generators[{index}]: {cause}")]
@@ -81,17 +84,17 @@ pub enum GenerateCause {
         index: usize,
         cause: Box<Self>,
     },
-    /// Both children of a matrix have a parameter, with different values; Argo CD's sentence.
+    /// The two children of a matrix produce different values for the same parameter. The message is Argo CD's.
     #[error("found duplicate key {key} with different value, a: {first} ,b: {second}")]
     Different {
-        /// Name of the parameter.
+        /// The name of the parameter.
         key: String,
-        /// Value of the first child.
+        /// The value from the first child.
         first: String,
-        /// Value of the second child.
+        /// The value from the second child.
         second: String,
     },
-    /// Two sets of parameters of one child of a merge have the same keys; Argo CD's sentence.
+    /// Two parameter sets from one child of a merge generator have the same merge key values. The message is Argo CD's.
     #[error(
         "the parameters from a generator were not unique by the given mergeKeys, Merge requires all param sets to be unique. \
          Duplicate key was {key}"
@@ -100,93 +103,93 @@ pub enum GenerateCause {
         /// The merge keys and their values, as JSON.
         key: String,
     },
-    /// An entry of `ignoreApplicationDifferences` is no place.
+    /// An `ignoreApplicationDifferences` expression is invalid or uses unsupported jq syntax.
     #[error(
-        "ignoreApplicationDifferences: {expression:?} cannot be read: JSON pointers and jq paths with `select(PATH == VALUE)` can"
+        "ignoreApplicationDifferences: unsupported expression {expression:?}: use a JSON pointer, or a jq path \
+         with optional `select(PATH == VALUE)` filters"
     )]
     Ignored { expression: String },
-    /// A cluster decision resource is not as its generator needs it.
+    /// A cluster decision resource, or the ConfigMap that describes it, is missing or invalid.
     #[error("{0}")]
     Decision(String),
     /// `templatePatch` cannot be rendered or applied.
     #[error("application {application:?}: templatePatch: {message}")]
     Patch {
-        /// Name of the Application.
         application: String,
         message: String,
     },
-    /// A git generator without `files` and `directories`.
+    /// A Git generator has neither `files` nor `directories`.
     #[error("one of `files` and `directories` is required")]
     NoPaths,
-    /// A glob cannot be read.
+    /// A path pattern is invalid.
     #[error("{0}")]
     Glob(#[from] windlass_protocol::glob::GlobError),
     /// A repository cannot be read.
     #[error("{0}")]
     Source(#[from] SourceUnavailable),
-    /// A network service gives no parameters.
+    /// An SCM provider, pull request or plugin generator could not get its parameters.
     #[error("{0}")]
     Provider(#[from] ProviderError),
-    /// A parameter file is bad.
+    /// A parameter file of a Git generator is invalid or too large.
     #[error("unable to process file '{path}'{}: {message}", .line.map(|line| format!(", line {line}")).unwrap_or_default())]
     File {
-        /// Path in the repository.
+        /// The path of the file in the repository.
         path: String,
-        /// Line, from 1, if known.
+        /// The 1-based line number, if known.
         line: Option<u32>,
         message: String,
     },
-    /// An element of a list is bad.
+    /// A list element or a child generator is invalid.
     #[error("{path}: {message}")]
     Element {
-        /// Path of the element, such as `elements[2].replicas`.
+        /// The path of the invalid field, such as `elements[2].replicas`.
         path: String,
         message: String,
     },
-    /// A parameter made of others cannot be rendered.
+    /// An entry of a generator's `values` cannot be rendered.
     #[error("{name}: {message}")]
     Parameter {
-        /// Name of the parameter.
+        /// The name of the parameter, such as `values.region`.
         name: String,
         message: String,
     },
     /// The template cannot be rendered.
     #[error("template.{0}")]
     Template(#[from] TemplateError),
-    /// Two sets of parameters give one name; Argo CD's sentence.
+    /// Two parameter sets produce the same Application name. The message is Argo CD's.
     #[error("ApplicationSet {set} contains applications with duplicate name: {application}")]
     DuplicateName {
-        /// Name of the set.
+        /// The name of the ApplicationSet.
         set: String,
-        /// The name that comes twice.
+        /// The duplicated Application name.
         application: String,
     },
-    /// A field of a rendered Application is missing or wrong.
+    /// A field of a rendered Application is missing or invalid.
     #[error("application {application:?}: {field}: {message}")]
     Field {
-        /// Name of the Application, as far as it is known.
+        /// The rendered name of the Application, which may be empty.
         application: String,
-        /// Path of the field in the template.
+        /// The path of the field in the template.
         field: String,
         message: String,
     },
-    /// A bound of [`super::GenerateLimits`].
-    #[error("more than {limit} {name}")]
+    /// A count exceeds its limit in [`super::GenerateLimits`].
+    #[error("the generator produces more than {limit} {name}")]
     Limit {
-        /// What was counted.
+        /// The plural noun for the counted items, such as `Applications`.
         name: &'static str,
         limit: usize,
     },
-    /// A limit that derives from [`super::GenerateLimits::bytes`].
+    /// A size exceeds one of the limits that are derived from [`super::GenerateLimits::bytes`].
     #[error("{} the limit of {limit} bytes (limits.applicationset_bytes = {configured}): {}", .kind.subject(), .kind.advice())]
     TooLarge {
         kind: SizeLimit,
         /// The limit that was exceeded.
         limit: usize,
-        /// The setting that it derives from.
+        /// The configured value of `limits.applicationset_bytes`.
         configured: usize,
     },
-    /// The caller ended the run.
+    /// The caller interrupted the run.
     #[error("{0}")]
     Interrupted(#[from] Interruption),
 }
@@ -194,17 +197,17 @@ pub enum GenerateCause {
 /// The quantity that exceeded its byte limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SizeLimit {
-    /// Memory of the parameters of one Application.
+    /// The memory used by the parameters of one Application.
     ParameterSet,
-    /// JSON bytes of all parameters and parameter files.
+    /// The JSON size of all parameters and parameter files.
     Parameters,
-    /// JSON bytes of all Applications of the set.
+    /// The JSON size of all Applications of the ApplicationSet.
     Applications,
-    /// Memory of parameters and Applications together.
+    /// The memory used by parameters and Applications together.
     Memory,
-    /// Memory of everything that the generators produced, discarded parameters included.
+    /// The total memory that the generators allocated, including discarded parameters.
     Work,
-    /// JSON bytes of the Applications of all sets.
+    /// The JSON size of the Applications of all ApplicationSets.
     AllSets,
 }
 
@@ -231,13 +234,13 @@ impl SizeLimit {
     }
 }
 
-/// The reason why the caller ends a run early: see [`super::Sources::reserve`].
+/// The reason why [`super::Sources::reserve`] stopped a generator run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Interruption {
-    /// The client no longer waits for the result.
+    /// The client is no longer waiting for the result.
     #[error("the request was cancelled")]
     Cancelled,
-    /// Concurrent runs share one memory limit.
+    /// Concurrent previews have exceeded their shared memory limit.
     #[error(
         "concurrent previews together exceed their memory limit (see limits.applicationset_bytes): try again later"
     )]
@@ -245,7 +248,7 @@ pub enum Interruption {
 }
 
 impl GenerateCause {
-    /// Returns the cause inside of any nested generators.
+    /// Returns the root cause, unwrapping the errors of nested generators.
     #[must_use]
     pub fn innermost(&self) -> &Self {
         if let Self::Child { cause, .. } = self { cause.innermost() } else { self }
@@ -256,12 +259,12 @@ impl GenerateCause {
     }
 }
 
-/// A repository or a revision cannot be read (yet).
+/// The error for a repository or revision that cannot be read or has not been fetched yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("repository {repo_url} at {revision}: {message}")]
 pub struct SourceUnavailable {
     pub repo_url: String,
-    /// Revision as it was asked for.
+    /// The revision as the generator specifies it.
     pub revision: String,
     pub message: String,
 }

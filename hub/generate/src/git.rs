@@ -1,11 +1,14 @@
-//! The git generator: one set of parameters for each file, or for each object of a file that holds a list, or for each directory.
+//! The Git generator, which produces one parameter set per directory, per file, or per list entry in a file.
 //!
-//! A plain set of parameters has `path`, `path.basename`, `path[0]`; for Go templates `path` is a map with `path`, `basename`,
-//! `segments`. Globs of `files` are git pathspecs, as in Argo CD by default: `*` crosses `/`, and a plain path also names what lies below it.
-//! Globs of `directories` are Go's `path.Match`: `*` stops at `/`. What an `exclude` item matches is out, wherever it stands.
+//! With the default template syntax, the parameters include `path`, `path.basename` and `path[0]`. With Go templates,
+//! `path` is a map with `path`, `basename` and `segments`.
 //!
-//! Git cleans its pathspecs, so `./clusters/*` and `clusters//*` are what `clusters/*` is. Nobody cleans the others: `./apps/*` matches no
-//! directory, and excludes none.
+//! `files` patterns are Git pathspecs, as in Argo CD by default: `*` matches `/`, and a plain path also matches
+//! everything below it. `directories` patterns follow Go's `path.Match`, in which `*` does not match `/`. An `exclude`
+//! item applies regardless of its position in the list.
+//!
+//! Pathspecs are normalized, so `./clusters/*` and `clusters//*` equal `clusters/*`. Directory patterns are not, so
+//! `./apps/*` neither matches nor excludes anything.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -18,20 +21,20 @@ use windlass_protocol::{
 
 use super::{Engine, GO_YAML, GenerateCause, GenerateLimits, Inputs, ParameterSets, Size, SourceFile, normalize};
 
-/// Directories that a generator may descend.
+/// The maximum directory depth that a Git generator searches.
 const DEPTH_MAX: usize = 64;
 
-/// Bytes of all parameter files of one generator: 100,000 files of more than 1 KB.
+/// The size limit for all parameter files of one generator. It fits 100,000 files of about 1.3 KB.
 const FILES_BYTES_MAX: usize = 128 << 20;
 
-/// What the items of a generator select, read once for many paths. Globs that cannot be read select nothing.
+/// The compiled `files` or `directories` patterns of a Git generator. If a pattern is invalid, nothing is selected.
 #[derive(Clone, Debug)]
 pub struct Selection {
     what: Selected,
     globs: Vec<(Glob, bool)>,
-    /// What the selected paths begin with: the texts of the globs before their first wildcard.
+    /// The literal prefix of each pattern, up to its first wildcard. Directories outside these prefixes are skipped.
     prefixes: Vec<String>,
-    /// Names in the longest path that can be selected.
+    /// The maximum number of path segments that a selected path can have.
     names_max: usize,
 }
 
@@ -42,13 +45,13 @@ enum Selected {
 }
 
 impl Selection {
-    /// Of `git.files`.
+    /// Compiles the patterns of `git.files`.
     #[must_use]
     pub fn files(items: &[GitItem]) -> Self {
         Self::new(items, Selected::Files)
     }
 
-    /// Of `git.directories`. Hidden directories are never selected, as in Argo CD.
+    /// Compiles the patterns of `git.directories`. As in Argo CD, hidden directories are never selected.
     #[must_use]
     pub fn directories(items: &[GitItem]) -> Self {
         Self::new(items, Selected::Directories)
@@ -64,7 +67,7 @@ impl Selection {
             path.split(['*', '?', '[', '\\']).next().unwrap_or_default().to_owned()
         };
         let wanted = || items.iter().filter(|item| !item.exclude);
-        // Only for directories does a star stop at a slash.
+        // `*` can match several path segments in file patterns, but only one in directory patterns.
         let names = |item: &GitItem| if what == Selected::Files { DEPTH_MAX + 1 } else { item.path.split('/').count() };
         let names_max = wanted().map(names).max().unwrap_or_default();
         Self {
@@ -75,16 +78,17 @@ impl Selection {
         }
     }
 
-    /// Whether a path is selected.
+    /// Returns whether `path` is selected.
     #[must_use]
     pub fn has(&self, path: &str) -> bool {
         (self.what == Selected::Files || is_visible(path)) && is_selected(&self.globs, path)
     }
 
-    /// The selected paths of a tree, sorted by directory; `list` gives the names in a directory and whether each is one itself.
+    /// Walks a tree and returns the selected paths, grouped by directory. `list` returns the entries of a directory,
+    /// each with whether it is a directory.
     ///
     /// # Errors
-    /// The first of `list`, and a tree that is too deep.
+    /// Fails if `list` fails or the tree is too deep.
     pub fn find(
         &self,
         mut list: impl FnMut(&str) -> Result<Vec<(String, bool)>, String>,
@@ -107,7 +111,7 @@ impl Selection {
     /// Returns the selected files of a tree with their contents. `list` is as for [`Self::find`].
     ///
     /// # Errors
-    /// The first error of `list` or `read`, or files that are too large together. Reading stops there.
+    /// Stops at the first error of `list` or `read`, or when the files exceed their total size limit.
     pub fn read_files(
         &self,
         list: impl FnMut(&str) -> Result<Vec<(String, bool)>, String>,
@@ -127,13 +131,13 @@ impl Selection {
         Ok(files)
     }
 
-    /// Whether something inside of a directory may be selected.
+    /// Returns whether `directory` can contain a selected path. Fails if it is nested too deeply.
     fn may_be_in(&self, directory: &str) -> Result<bool, String> {
         let inside = format!("{directory}/");
         let begins = |prefix: &String| inside.as_bytes().iter().zip(prefix.as_bytes()).all(|(a, b)| a == b);
         let names = directory.split('/').count();
         if names > DEPTH_MAX {
-            return Err(format!("{directory}: more than {DEPTH_MAX} directories deep"));
+            return Err(format!("{directory} is nested more than {DEPTH_MAX} directories deep"));
         }
         Ok(names < self.names_max && self.prefixes.iter().any(begins))
     }
@@ -142,7 +146,7 @@ impl Selection {
 pub(super) fn sets<'a>(generator: &GitGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
     let Inputs { sources, engine, limits, budget, .. } = inputs;
     let revision = if generator.revision.is_empty() { "HEAD" } else { generator.revision.as_str() };
-    // The caller remembers every reference that a run reads, so this is never released.
+    // The caller keeps every Git reference that a run reads, so this charge is never released.
     budget.charge(Size::of_bytes(generator.repo_url.len() + revision.len()))?;
     let mut result = ParameterSets::new(budget);
     if !generator.directories.is_empty() {
@@ -151,7 +155,7 @@ pub(super) fn sets<'a>(generator: &GitGenerator, inputs: &Inputs<'a>) -> Result<
         {
             let effect = if item.exclude { "excludes" } else { "matches" };
             inputs.warn(format!(
-                "directories: the path {:?} {effect} nothing: write it without ./, // and a / at its end",
+                "directories: the path {:?} {effect} nothing: remove any ./, // or trailing /",
                 item.path
             ));
         }
@@ -188,7 +192,7 @@ fn check_count(count: usize, limits: &GenerateLimits) -> Result<(), GenerateCaus
     if count > limits.paths { Err(GenerateCause::Limit { name: "paths", limit: limits.paths }) } else { Ok(()) }
 }
 
-/// Items with their globs read, and whether they exclude.
+/// Compiles the pattern of each item, and pairs it with the item's `exclude` flag.
 fn compile(items: &[GitItem], dialect: Dialect) -> Result<Vec<(Glob, bool)>, GenerateCause> {
     let glob = |item: &GitItem| match dialect {
         Dialect::Pathspec => Glob::new(&pathspec(&item.path)?, dialect),
@@ -197,25 +201,25 @@ fn compile(items: &[GitItem], dialect: Dialect) -> Result<Vec<(Glob, bool)>, Gen
     items.iter().map(|item| Ok((glob(item)?, item.exclude))).collect()
 }
 
-/// A pathspec as git takes it: cleaned, and relative to the root of the repository.
+/// Normalizes a pathspec as Git does, relative to the repository root.
 fn pathspec(path: &str) -> Result<Cow<'_, str>, GlobError> {
     let refuse = |problem| GlobError { pattern: path.chars().take(80).collect(), problem };
     match path.strip_prefix(':') {
         _ if path.is_empty() => return Err(refuse("is empty; write `.` to match all files")),
         Some("/") => return Ok(Cow::Borrowed("*")),
         Some(top) if top.starts_with('/') => return pathspec(top.trim_start_matches('/')),
-        Some(_) => return Err(refuse("begins with git's `:`, of which only `:/` can be read")),
+        Some(_) => return Err(refuse("uses unsupported Git pathspec magic; only the prefix `:/` is supported")),
         None => {}
     }
     let cleaned = clean(path).ok_or_else(|| refuse("leads out of the repository"))?;
     if cleaned.is_empty() {
         return Ok(Cow::Borrowed("*"));
     }
-    // What is behind a slash at the end lies in a directory.
+    // Keep a trailing slash, because it matches only the contents of a directory.
     Ok(if path.ends_with('/') { Cow::Owned(format!("{cleaned}/")) } else { cleaned })
 }
 
-/// A path without `.`, `..` and slashes too many; `None` when it leads out of the repository.
+/// Resolves `.`, `..` and repeated slashes in a path. Returns `None` if the path leaves the repository.
 fn clean(path: &str) -> Option<Cow<'_, str>> {
     if path.split('/').all(|part| !matches!(part, "" | "." | "..")) {
         return Some(Cow::Borrowed(path));
@@ -243,7 +247,9 @@ fn is_visible(path: &str) -> bool {
     !path.is_empty() && !path.split('/').any(|part| part.starts_with('.'))
 }
 
-/// The parameters of one file: one set for an object, or an empty file; one for each object of a list, of which an empty entry is one.
+/// Parses one parameter file and adds its parameter sets to `result`.
+///
+/// An object or an empty file produces one set. A list produces one set per entry, including empty entries.
 fn file_sets(
     generator: &GitGenerator,
     file: &SourceFile,
@@ -254,7 +260,7 @@ fn file_sets(
     let bad = |line: Option<u32>, message: String| GenerateCause::File { path: file.path.clone(), line, message };
     if file.content.len() > limits.file_bytes {
         let message =
-            format!("the file has {} bytes, a parameter file may have {}", file.content.len(), limits.file_bytes);
+            format!("the file has {} bytes, which exceeds the limit of {} for a parameter file", file.content.len(), limits.file_bytes);
         return Err(bad(None, message));
     }
     let ValueDocument { value, line, warnings } = yaml::first_value(&file.content, &GO_YAML)
@@ -276,7 +282,7 @@ fn file_sets(
         let map = match object {
             Value::Object(map) => map,
             Value::Null => &empty,
-            _ => return Err(bad(Some(line), format!("unable to parse file: entry {index} of the list is no object"))),
+            _ => return Err(bad(Some(line), format!("unable to parse file: entry {index} of the list is not an object"))),
         };
         if result.len() == limits.applications {
             return Err(GenerateCause::Limit { name: "Applications", limit: limits.applications });
@@ -290,7 +296,7 @@ fn file_sets(
     Ok(())
 }
 
-/// `path` and its kin; they win over what the file says under these names.
+/// Adds the `path` parameters, such as `path.basename`. They override parameters of the same name from the file.
 fn insert_path(engine: &Engine, prefix: &str, directory: &str, file: Option<&str>, set: &mut Map<String, Value>) {
     let basename = directory.rsplit('/').next().unwrap_or(directory);
     let mut parts = vec![("basename", basename.to_owned()), ("basenameNormalized", normalize(basename))];
@@ -301,7 +307,7 @@ fn insert_path(engine: &Engine, prefix: &str, directory: &str, file: Option<&str
         let mut path: Map<String, Value> = parts.into_iter().map(|(key, text)| (key.to_owned(), json!(text))).collect();
         path.insert("path".to_owned(), json!(directory));
         path.insert("segments".to_owned(), directory.split('/').collect());
-        // What the file says under this name is gone as a whole.
+        // This replaces the file's own value of that name instead of merging with it.
         let (name, value) = if prefix.is_empty() { ("path", json!(path)) } else { (prefix, json!({ "path": path })) };
         set.insert(name.to_owned(), value);
         return;

@@ -1,18 +1,19 @@
-//! `ignoreApplicationDifferences`: fields of generated Applications that stay as people set them.
+//! Implements `ignoreApplicationDifferences`, which preserves manual changes to selected fields of generated
+//! Applications.
 //!
-//! JSON pointers, and those jq expressions that say where something is: `.spec.source.helm.values`, `.spec.sources[0]`,
-//! `.metadata.annotations["a/b"]`, `.spec.sources[] | select(.ref == "values") | .targetRevision`. Anything else of jq is an
-//! error that names the expression.
+//! It supports JSON pointers and jq path expressions such as `.spec.source.helm.values`, `.spec.sources[0]`,
+//! `.metadata.annotations["a/b"]` and `.spec.sources[] | select(.ref == "values") | .targetRevision`. Any other jq
+//! syntax is an error.
 
 use serde_json::{Map, Value};
 use windlass_protocol::resource::IgnoredApplicationDifferences;
 
 use super::GenerateCause;
 
-/// Characters of one expression.
+/// The maximum length of a jq expression, in characters.
 const EXPRESSION_CHARS_MAX: usize = 1_000;
 
-/// The rules of one set.
+/// The parsed `ignoreApplicationDifferences` rules of one ApplicationSet.
 #[derive(Clone, Debug, Default)]
 pub struct IgnoredFields {
     rules: Vec<Rule>,
@@ -20,26 +21,26 @@ pub struct IgnoredFields {
 
 #[derive(Clone, Debug)]
 struct Rule {
-    /// Only of this Application; of all when empty.
+    /// The Application that the rule applies to. Empty means all Applications.
     name: String,
     path: Vec<Step>,
 }
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A key of a map, or the index of a list.
+    /// Selects a map key or a list index.
     Into(String),
-    /// Every element.
+    /// Selects every element, like `[]` in jq.
     Each,
-    /// Only where a value inside is this one.
+    /// Continues only if the nested field at this path has this value, like `select(PATH == VALUE)` in jq.
     Where(Vec<String>, Value),
 }
 
 impl IgnoredFields {
-    /// Reads the rules.
+    /// Parses the rules.
     ///
     /// # Errors
-    /// [`GenerateCause::Ignored`] names the expression that cannot be read.
+    /// Returns [`GenerateCause::Ignored`] for the first invalid or unsupported expression.
     pub fn new(rules: &[IgnoredApplicationDifferences]) -> Result<Self, GenerateCause> {
         let mut read = Vec::new();
         for rule in rules {
@@ -53,18 +54,18 @@ impl IgnoredFields {
         Ok(Self { rules: read })
     }
 
-    /// Gives the fields of `wanted` that the rules name the values that they have in `live`.
+    /// Copies the ignored fields of the Application `name` from `live` into `wanted`.
     pub fn keep(&self, name: &str, live: &Value, wanted: &mut Value) {
         for rule in self.rules.iter().filter(|rule| rule.name.is_empty() || rule.name == name) {
             if let Some(place) = plain(&rule.path) {
                 let kept = at(live, &place).cloned();
-                // An element that only the new list has is as the set says.
+                // A list element that does not exist in `live` keeps its generated value.
                 if kept.is_some() || !place.iter().any(|key| key.parse::<usize>().is_ok()) {
                     put(wanted, &place, kept);
                 }
                 continue;
             }
-            // What a selection finds may have moved: the first here is the first there.
+            // Selected elements may have moved, so pair the matches in `live` and `wanted` by their order.
             let (mut from, mut to) = (Vec::new(), Vec::new());
             find(live, &rule.path, &mut Vec::new(), &mut from);
             find(wanted, &rule.path, &mut Vec::new(), &mut to);
@@ -75,7 +76,7 @@ impl IgnoredFields {
     }
 }
 
-/// The place that a path without selections names.
+/// Returns the keys of `path`, or `None` if it contains `[]` or `select`.
 fn plain(path: &[Step]) -> Option<Vec<String>> {
     let key = |step: &Step| if let Step::Into(key) = step { Some(key.clone()) } else { None };
     path.iter().map(key).collect()
@@ -85,13 +86,13 @@ fn at<'a>(value: &'a Value, place: &[String]) -> Option<&'a Value> {
     place.iter().try_fold(value, |value, key| inside(value, key))
 }
 
-/// RFC 6901.
+/// Parses a JSON pointer (RFC 6901).
 fn pointer(text: &str) -> Option<Vec<Step>> {
     let keys = text.strip_prefix('/')?.split('/');
     Some(keys.map(|key| Step::Into(key.replace("~1", "/").replace("~0", "~"))).collect())
 }
 
-/// Every place that a path names; a last key that is missing is a place, too.
+/// Appends to `places` the location of every field that `path` matches. A missing final map key is also a match.
 fn find(value: &Value, path: &[Step], at: &mut Vec<String>, places: &mut Vec<Vec<String>>) {
     let Some((step, rest)) = path.split_first() else {
         places.push(at.clone());
@@ -130,7 +131,7 @@ fn inside<'a>(value: &'a Value, key: &str) -> Option<&'a Value> {
     }
 }
 
-/// Sets or takes away what is at a place; elements of lists are only ever replaced, so that the others stay where they are.
+/// Sets or removes the field at `place`. List elements are never added or removed, so their indexes stay valid.
 fn put(value: &mut Value, place: &[String], new: Option<Value>) {
     let Some((last, parents)) = place.split_last() else { return };
     let mut parent = value;
@@ -160,7 +161,7 @@ fn put(value: &mut Value, place: &[String], new: Option<Value>) {
     }
 }
 
-/// A jq expression on its way to a path.
+/// A parser for the supported subset of jq path expressions.
 struct Expression<'a> {
     rest: &'a str,
 }
@@ -175,7 +176,7 @@ impl<'a> Expression<'a> {
         (expression.rest.is_empty() && !steps.is_empty()).then_some(steps)
     }
 
-    /// `PATH | select(...) | PATH`; jq takes a path after `select(...)` without a bar, too.
+    /// Parses `PATH | select(...) | PATH`. As in jq, a path may also follow `select(...)` without a pipe.
     fn pipe(&mut self) -> Option<Vec<Step>> {
         let mut steps = Vec::new();
         loop {
@@ -209,7 +210,7 @@ impl<'a> Expression<'a> {
         Some(Step::Where(plain(&path)?, value))
     }
 
-    /// `.a."b"[0]["c"][]`
+    /// Parses a sequence of field and index accesses, such as `.a."b"[0]["c"][]`.
     fn steps(&mut self, steps: &mut Vec<Step>) -> Option<()> {
         loop {
             if self.take("[") {
@@ -240,7 +241,7 @@ impl<'a> Expression<'a> {
         }
     }
 
-    /// A text in quotes.
+    /// Parses a quoted JSON string.
     fn text(&mut self) -> Option<String> {
         let mut texts = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
         let text = texts.next()?.ok()?;
@@ -308,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_path_is_an_error() {
+    fn unsupported_expressions_are_rejected() {
         for text in ["", "spec", ".a | length", ".a[", "select(.a)", ".a | select(.b == c)", ".a // 1", ".."] {
             let rule = IgnoredApplicationDifferences {
                 jq_path_expressions: vec![text.to_owned()],

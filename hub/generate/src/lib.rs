@@ -1,12 +1,15 @@
-//! ApplicationSets to Applications: generators give sets of parameters, each set of parameters renders the template once.
+//! Generates Applications from an ApplicationSet. Each generator produces parameter sets, and each set renders the
+//! template once.
 //!
-//! Everything that has to be fetched is asked of [`Sources`], which answers from trees at a pinned commit, so equal inputs give
-//! equal Applications on every node. An error of a generator or a template gives no Application at all: whoever calls changes and
-//! deletes nothing then (a set that truly makes no Application is `Ok` and empty; the brake judges that). One that comes out wrong, or
-//! has the name of another, is refused alone. Projects are not judged here: the planner of `windlass-hub-core` checks them.
+//! If a generator or the template fails, the run produces no Applications, and the caller must not change or delete
+//! any. An ApplicationSet that really generates nothing returns `Ok` with an empty list, which the planner's deletion
+//! safeguard checks. An invalid or duplicate Application is rejected without affecting the others.
 //!
-//! Every generator gives sets of parameters as maps, in the shape that the templating of the set wants: see `engine.rs`. All of them
-//! are charged to the byte budget of the run: see `budget.rs`.
+//! `engine.rs` stores parameters in the form that the template syntax needs, and `budget.rs` limits their memory.
+//!
+//! This crate never uses the network, the disk or a clock. It gets all external data from [`Sources`], so equal inputs
+//! produce equal Applications on every hub. It also never checks Applications against their project; the planner does
+//! that.
 
 mod application;
 mod budget;
@@ -59,97 +62,103 @@ pub use self::{
     size::Size,
 };
 
-/// What generators may ask the shell for; the shell answers from trees at a pinned commit.
+/// The external data that generators need, supplied by the caller. Git data comes from trees at a pinned commit.
 ///
-/// The first two methods may answer with more than was asked for: the caller filters with [`Selection`].
+/// `files` and `directories` may return extra paths, because the generator filters them again. [`Selection`] can narrow
+/// them in advance.
 pub trait Sources {
-    /// The files that the items select, paths from the root of the repository.
+    /// Returns the files that match `items`, with paths relative to the repository root.
     ///
     /// # Errors
-    /// [`SourceUnavailable`] when the repository or the revision is not there (yet).
+    /// Fails if the repository or revision cannot be read or has not been fetched yet.
     fn files(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable>;
 
-    /// The directories that the items select, paths from the root of the repository.
+    /// Returns the directories that match `items`, relative to the repository root.
     ///
     /// # Errors
-    /// [`SourceUnavailable`] when the repository or the revision is not there (yet).
+    /// Fails if the repository or revision cannot be read or has not been fetched yet.
     fn directories(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<String>, SourceUnavailable>;
 
-    /// The objects of a kind of the hub's own API, of one namespace if given; for cluster decision resources.
+    /// Returns the objects of `kind` in the hub's own API, optionally from one namespace. The cluster decision resource
+    /// generator uses it.
     fn objects(&self, kind: Kind, namespace: Option<&str>) -> Vec<Value> {
         let _ = (kind, namespace);
         Vec::new()
     }
 
-    /// The objects of a kind that the hub does not have, by its `apiVersion` and plural; `None` where such kinds cannot be asked for.
+    /// Returns the objects of a kind that the hub's API does not serve, or `None` if the caller cannot provide that
+    /// kind.
     fn foreign_objects(&self, api_version: &str, plural: &str, namespace: &str) -> Option<Vec<Value>> {
         let _ = (api_version, plural, namespace);
         None
     }
 
-    /// Wall time: what Go templates get from `now`. Without it they fail where they ask for it, or for something random.
+    /// Returns the time for the `now` template function. If it is `None`, time and random functions fail.
     fn now(&self) -> Option<Millis> {
         None
     }
 
-    /// Where passwords and keys of Go templates come from, with the name of the set and the parameters: the same ones in every
-    /// run, and a secret as long as this is one.
+    /// Returns the secret seed for template functions that generate passwords and keys.
+    ///
+    /// It is combined with the ApplicationSet's name and the parameters, so results are stable across runs and cannot
+    /// be predicted without it.
     fn secret(&self) -> [u8; 32] {
         [0; 32]
     }
 
-    /// What a network service answers to a generator.
+    /// Returns the latest result of an SCM provider, pull request or plugin request.
     ///
     /// # Errors
-    /// [`ProviderError`]: also where nothing can be asked, since an empty answer would take Applications away.
+    /// Fails if no result is available. Never return an empty result instead, because that would delete Applications.
     fn provider(&self, request: &provider::Request) -> Result<provider::Answer, ProviderError> {
         let _ = request;
         Err(ProviderError::NoNetwork)
     }
 
-    /// Asks whether the run may continue with this many bytes of memory. Called for every set of parameters and every Application.
+    /// Checks whether the run may continue while using `memory` bytes. It is called for every parameter set and
+    /// Application.
     ///
     /// # Errors
-    /// [`Interruption`] ends the run.
+    /// An [`Interruption`] stops the run.
     fn reserve(&self, memory: usize) -> Result<(), Interruption> {
         let _ = memory;
         Ok(())
     }
 }
 
-/// A file of a tree.
+/// A file that was read from a Git repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {
-    /// Path from the root of the repository, without a leading slash.
+    /// The path relative to the repository root, without a leading slash.
     pub path: String,
     pub content: Arc<[u8]>,
 }
 
-/// An Application as the set wants it.
+/// An Application that an ApplicationSet generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Generated {
-    /// `metadata.name`, a valid name, distinct within the set.
+    /// The value of `metadata.name`, which is valid and unique within the ApplicationSet.
     pub name: String,
-    /// `metadata.namespace`: always the set's own.
+    /// The value of `metadata.namespace`, which is always the ApplicationSet's namespace.
     pub namespace: String,
-    /// `metadata.labels`.
     pub labels: BTreeMap<String, String>,
-    /// `metadata.annotations`.
     pub annotations: BTreeMap<String, String>,
-    /// `metadata.finalizers`: the template's, or the cascading one unless resources are preserved.
+    /// The template's finalizers. If it has none, the resources finalizer is added unless `preserveResourcesOnDeletion`
+    /// is set.
     pub finalizers: Vec<String>,
-    /// `spec`, readable as an `ApplicationSpec`.
+    /// The Application's `spec`, which is known to parse as an `ApplicationSpec`.
     pub spec: Value,
-    /// `spec.project`, or `default`.
+    /// The value of `spec.project`, or `default` if it is unset.
     pub project: String,
-    /// What was accepted, but its author should know: unknown fields, a missing project.
+    /// Non-fatal problems to show to the author, such as unknown fields or a missing project.
     pub warnings: Vec<String>,
-    /// Of its generator and its parameters: as long as the set stays, equal ones give equal Applications.
+    /// A digest of the generator's position and the parameters. While the ApplicationSet is unchanged, equal digests
+    /// mean equal Applications.
     pub made_of: Digest,
 }
 
 impl Generated {
-    /// Returns the JSON bytes of the spec, the labels and the annotations. The same can be measured on a stored Application.
+    /// Returns the JSON size of the spec, labels and annotations. A stored Application can be measured in the same way.
     #[must_use]
     pub fn stored_bytes(&self) -> usize {
         self.content_size().json
@@ -159,14 +168,14 @@ impl Generated {
         Size::of(&self.spec) + Size::of_strings(&self.labels) + Size::of_strings(&self.annotations)
     }
 
-    /// Returns the size of everything that a run keeps of this Application.
+    /// Returns the size of all fields, for the run's memory budget.
     fn size(&self) -> Size {
         let strings = [&self.name, &self.project].into_iter().chain(&self.finalizers).chain(&self.warnings);
         let fixed = Size { json: 0, memory: size_of::<Self>() };
         self.content_size() + strings.map(|text| Size::of_string(text)).sum() + fixed
     }
 
-    /// The object, as `kubectl apply` takes it.
+    /// Returns the Application as a complete Kubernetes manifest.
     #[must_use]
     pub fn to_application(&self) -> Value {
         json!({
@@ -181,22 +190,23 @@ impl Generated {
     }
 }
 
-/// Bounds on one run of the generators.
+/// The resource limits of one generator run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GenerateLimits {
-    /// Applications of one set. A whole hub is made for 100,000.
+    /// The maximum number of Applications per ApplicationSet. The default of 100,000 is also the design limit of a
+    /// whole hub.
     pub applications: usize,
-    /// Files or directories that one git generator may select.
+    /// The maximum number of files or directories that one Git generator may select.
     pub paths: usize,
-    /// Bytes of one parameter file: parameters are small, a larger file was selected by mistake.
+    /// The maximum size of one parameter file. A larger file was probably selected by mistake.
     pub file_bytes: usize,
-    /// JSON bytes of all Applications of one set, and of all its parameters: `limits.applicationset_bytes` of the hub. The default
-    /// fits 100,000 Applications of 2 KB.
+    /// The maximum JSON size of an ApplicationSet's Applications, and separately of its parameters. The hub sets it
+    /// from `limits.applicationset_bytes`. The default fits 100,000 Applications of 2 KB.
     pub bytes: usize,
-    /// Bounds on the rendering of each Application.
+    /// The limits for rendering each Application's template.
     pub template: Limits,
-    /// Steps that all of a set's Go templates may take together, counted as in [`Limits::steps`]: a usual Application takes a
-    /// hundred, one with a certificate of its own a hundred thousand.
+    /// The maximum total of Go template steps ([`Limits::steps`]) for one ApplicationSet. A typical Application takes
+    /// about 100, and one that generates a certificate about 100,000.
     pub steps: usize,
 }
 
@@ -222,18 +232,19 @@ impl GenerateLimits {
     }
 }
 
-/// How Argo CD reads parameters and patches: of several equal keys the last one counts. It takes the first document of a stream, as
-/// [`yaml::first_value`] does.
+/// YAML options that match how Argo CD reads parameter files and patches: the last duplicate key wins. Use them with
+/// [`yaml::first_value`], because Argo CD reads only the first document.
 const GO_YAML: yaml::Options =
     yaml::Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::LastWins, limits: YAML_LIMITS };
 
-/// Limits on one parameter file, `elementsYaml` or `templatePatch`. Each has at most 1 MiB, but aliases can multiply it.
+/// The parser limits for a parameter file, `elementsYaml` or `templatePatch`. Each has at most 1 MiB, but YAML aliases
+/// can expand it.
 const YAML_LIMITS: yaml::Limits = yaml::Limits { nodes: 300_000, copied_bytes: 16 << 20, ..yaml::Limits::DEFAULT };
 
-/// Warnings of one run: enough to see what is wrong.
+/// The maximum number of warnings that one run collects.
 const WARNINGS_MAX: usize = 20;
 
-/// Everything the generators read.
+/// The inputs and shared state that all generators of one run use.
 struct Inputs<'a> {
     counts: RefCell<Counts>,
     warnings: RefCell<Vec<String>>,
@@ -245,7 +256,7 @@ struct Inputs<'a> {
     budget: &'a Budget<'a>,
 }
 
-/// How many sets of parameters each generator gave, and which one runs now.
+/// The number of parameter sets that each generator has produced, and the path of the generator that is running.
 #[derive(Debug, Default)]
 struct Counts {
     place: String,
@@ -253,7 +264,7 @@ struct Counts {
 }
 
 impl Inputs<'_> {
-    /// Runs something at a place inside of the current one.
+    /// Calls `run` with `place` appended to the current generator path.
     fn inside<T>(&self, place: &str, run: impl FnOnce() -> T) -> T {
         let outer = self.counts.borrow().place.clone();
         self.counts.borrow_mut().place = if outer.is_empty() { place.to_owned() } else { format!("{outer}.{place}") };
@@ -262,7 +273,7 @@ impl Inputs<'_> {
         result
     }
 
-    /// Says something that is no error; not the same twice, and not without end.
+    /// Records a warning, unless it is a duplicate or `WARNINGS_MAX` is reached.
     fn warn(&self, warning: String) {
         let mut warnings = self.warnings.borrow_mut();
         if warnings.len() < WARNINGS_MAX && !warnings.contains(&warning) {
@@ -278,10 +289,10 @@ impl Inputs<'_> {
     }
 }
 
-/// Makes the Applications of a set, in the order of its generators.
+/// Generates all Applications of an ApplicationSet, in the order of its generators.
 ///
 /// # Errors
-/// [`GenerateError`] with the generator and the cause of the first failure, that of a single Application included.
+/// Returns the first failure, even if it affects only one Application.
 pub fn generate(
     name: &NamespacedName,
     spec: &ApplicationSetSpec,
@@ -292,8 +303,10 @@ pub fn generate(
     generate_again(name, spec, clusters, sources, limits, &BTreeMap::new()).complete()
 }
 
-/// Makes those Applications that can be, unless none can; what is `settled` (names of Applications by [`Generated::made_of`], all of this very spec) is
-/// not made again.
+/// Generates the Applications of an ApplicationSet, skipping unchanged ones and reporting invalid ones separately.
+///
+/// `settled` maps [`Generated::made_of`] to the names of Applications that were already generated from this exact spec.
+/// Those are not rendered again. The run fails if all Applications are invalid.
 pub fn generate_again(
     name: &NamespacedName,
     spec: &ApplicationSetSpec,
@@ -318,7 +331,7 @@ pub fn generate_again(
     let mut made = Made::default();
     let mut result = generate_from(spec, &inputs, settled, &mut made);
     if result.is_ok() && made.names.is_empty() && !made.refused.is_empty() {
-        // With no Application at all the template is at fault: nothing is deleted for it.
+        // If every Application is invalid, the template is broken. Fail the run, so that nothing is deleted.
         result = Err(made.refused.swap_remove(0));
     }
     let given = inputs.counts.into_inner().given.into_iter();
@@ -331,7 +344,7 @@ pub fn generate_again(
     }
 }
 
-/// What one run has made so far.
+/// The Applications and per-Application errors that a run has collected so far.
 #[derive(Default)]
 struct Made {
     names: BTreeSet<String>,
@@ -396,7 +409,7 @@ fn generate_from(
     Ok(())
 }
 
-/// The shortest `requeueAfterSeconds` of the git generators of a set, nested ones included; `None` when none names any.
+/// Returns the smallest positive `requeueAfterSeconds` of an ApplicationSet's Git generators, including nested ones.
 #[must_use]
 pub fn polling_seconds(spec: &ApplicationSetSpec) -> Option<u64> {
     fn shortest(generator: &Value) -> Option<u64> {
@@ -408,17 +421,18 @@ pub fn polling_seconds(spec: &ApplicationSetSpec) -> Option<u64> {
     spec.generators.iter().filter_map(|generator| shortest(&serde_json::to_value(generator).ok()?)).min()
 }
 
-/// What one kind of one entry of `spec.generators` gives.
+/// The output of one generator: its type, its template override and its parameter sets.
 struct Produced<'a, 'b> {
     kind: &'static str,
     template: Option<&'a Value>,
     sets: ParameterSets<'b>,
 }
 
-/// Generators that combine others may be nested once, as in Argo CD.
+/// The maximum nesting depth of matrix and merge generators, as in Argo CD.
 const COMBINED_DEPTH_MAX: usize = 1;
 
-/// Runs one entry. Like Argo CD, an entry with several kinds runs them all, in the order of the type's fields.
+/// Runs one entry of a `generators` list. As in Argo CD, an entry with several generator types runs all of them in a
+/// fixed order.
 fn produce<'a, 'b>(
     generator: &'a Generator,
     inputs: &Inputs<'b>,
@@ -465,6 +479,6 @@ fn produce<'a, 'b>(
         let request = provider::Request::plugin(&inputs.set.namespace, &inputs.set.name, one);
         add("plugin", &one.template, provider::sets(&request, &one.values, inputs))?;
     }
-    // A kind that this version does not know must not look like a generator that became empty.
+    // An unknown generator type must be an error, because an empty result would delete Applications.
     if produced.is_empty() { Err(("unknown", GenerateCause::NoKind)) } else { Ok(produced) }
 }

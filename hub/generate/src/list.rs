@@ -1,7 +1,8 @@
-//! The list generator: `elements`, then `elementsYaml`.
+//! The list generator, which produces the entries of `elements` followed by those of `elementsYaml`.
 //!
-//! For the default templating, Argo CD takes only texts in `elements`. `elementsYaml` is flattened here, so that its numbers can
-//! be used as well (Argo CD leaves their tags unreplaced). Go templates get every element as it is.
+//! With the default template syntax, `elements` may contain only strings, as in Argo CD. `elementsYaml` is flattened,
+//! so its numbers can be used too, although Argo CD does not substitute them. Go templates receive each element
+//! unchanged.
 
 use serde_json::{Map, Value};
 use windlass_protocol::{resource::ListGenerator, yaml};

@@ -1,10 +1,12 @@
-//! Names as Kubernetes accepts them, and Argo CD's way to make one of any text.
+//! Validates Kubernetes object names, and normalizes strings into names as Argo CD does.
 
-/// Longest name of an object (RFC 1123 subdomain, as Kubernetes checks it).
+/// The maximum length of a Kubernetes object name (an RFC 1123 subdomain).
 const NAME_BYTES_MAX: usize = 253;
 
-/// Argo CD's `normalize` (`utils.SanitizeName`): lower case, `-` for what no name may hold, at most 253 characters, and no `-` or
-/// `.` at either end.
+/// Converts a string to a valid name, like Argo CD's `normalize` (`utils.SanitizeName`).
+///
+/// It lowercases the string, replaces invalid characters with `-`, truncates it to 253 characters and trims `-` and `.`
+/// from both ends.
 #[must_use]
 pub fn normalize(text: &str) -> String {
     let replace = |c: char| if matches!(c, 'a'..='z' | '0'..='9' | '-' | '.') { c } else { '-' };
@@ -13,7 +15,7 @@ pub fn normalize(text: &str) -> String {
     name.trim_matches(['-', '.']).to_owned()
 }
 
-/// What is wrong with a name, in Kubernetes' words.
+/// Checks that `name` is a valid object name, and returns Kubernetes' error message if it is not.
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     if name.is_empty() {
         return Err("Required value: name is required".to_owned());
@@ -30,7 +32,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     if name.split('.').all(is_label) {
         return Ok(());
     }
-    let hint = if name.contains("{{") { " (a tag in it is no parameter of the generator)" } else { "" };
+    let hint = if name.contains("{{") { " (the name refers to a parameter that the generator does not provide)" } else { "" };
     Err(format!(
         "Invalid value: {name:?}: a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \
          and must start and end with an alphanumeric character{hint}"
@@ -50,11 +52,11 @@ mod tests {
     }
 
     #[test]
-    fn bad_names_say_why() {
+    fn invalid_names_are_rejected_with_a_hint_for_unknown_parameters() {
         assert_eq!(check_name("a-1.b"), Ok(()));
         for bad in ["", "A", "a_b", "-a", "a.", "a..b", &"a".repeat(254)] {
             assert!(check_name(bad).is_err(), "{bad}");
         }
-        assert!(check_name("app-{{x}}").unwrap_err().ends_with("is no parameter of the generator)"));
+        assert!(check_name("app-{{x}}").unwrap_err().contains("parameter"));
     }
 }

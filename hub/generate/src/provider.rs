@@ -1,14 +1,17 @@
-//! Generators that ask a network service, as dialogues without a network: [`Inquiry`] says which requests come next and reads
-//! the responses; a shell sends them, keeps the answers, and asks again after the generator's period.
+//! The SCM provider, pull request and plugin generators, implemented without network access.
+//!
+//! An [`Inquiry`] produces HTTP requests and parses their responses. The caller sends the requests, caches the result
+//! and repeats the query at the generator's interval.
 //!
 //! ```text
 //! generator ─► Request ─► Sources::provider ─► last Answer, or Pending, or an error
 //!                 │
-//!                 └─► shell: Inquiry::new ─► next_call ─► HTTP ─► handle ─► ... ─► finish ─► Answer
+//!                 └─► caller: Inquiry::new ─► next_call ─► HTTP ─► handle ─► ... ─► finish ─► Answer
 //! ```
 //!
-//! Parameters, filters and addresses are those of Argo CD 3.6 (`applicationset/services`). Different on purpose: every page of
-//! a listing is read, also of Gitea, and an answer that says nothing is an error, never an empty list.
+//! Parameters, filters and URLs follow Argo CD 3.6 (`applicationset/services`), with two deliberate differences. Every
+//! page of a list is read, even from Gitea, and a response that lacks the expected data is an error instead of an empty
+//! list.
 
 mod app;
 mod call;
@@ -40,84 +43,84 @@ pub use self::{
     error::{ProviderError, Reset, Said},
 };
 
-/// Seconds between two questions where the generator names none.
+/// The default value of `requeueAfterSeconds`.
 const PERIOD_SECONDS: u64 = 1_800;
-/// The longest period, 30 days: beyond it nobody could tell it from never.
+/// The upper bound for `requeueAfterSeconds`: 30 days.
 const PERIOD_SECONDS_MAX: u64 = 30 * 86_400;
-/// Bytes of all responses to one question: 10,000 repositories with their branches fit.
+/// The size limit for all HTTP responses of one query. It fits 10,000 repositories with their branches.
 const RESPONSES_BYTES_MAX: usize = 256 << 20;
 
-/// Sets of parameters as Argo CD gives them to Go templates, without `values`.
+/// The parameter sets that a provider returned, in Argo CD's format for Go templates and without `values`.
 pub type Answer = Arc<Vec<Map<String, Value>>>;
 
-/// What a generator asks.
+/// A generator's request for data from an SCM provider or plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Namespace of the set: where its Secrets and ConfigMaps are.
+    /// The namespace of the ApplicationSet, in which referenced Secrets and ConfigMaps are looked up.
     pub namespace: String,
     pub question: Question,
-    /// Seconds after which the answer is old.
+    /// The number of seconds after which the query is repeated.
     pub period_seconds: u64,
 }
 
-/// The three kinds of questions.
+/// The part of a generator's spec that determines which data is fetched from the provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// `scmProvider`.
+    /// The query of an `scmProvider` generator.
     Repositories(Box<ScmProviderGenerator>),
-    /// `pullRequest`.
+    /// The query of a `pullRequest` generator.
     PullRequests(Box<PullRequestGenerator>),
-    /// `plugin`, which is told the name of the set.
+    /// The query of a `plugin` generator, and the ApplicationSet name that is sent to the plugin.
     Plugin(Box<PluginGenerator>, String),
 }
 
-/// Where a shell looks up what generators refer to.
+/// Looks up the Secrets and ConfigMaps that a generator refers to.
 pub trait Objects {
-    /// The value of a key of a Secret, if it has the key.
+    /// Returns the value of a key in a Secret, or `None` if the Secret lacks that key.
     ///
     /// # Errors
-    /// [`ProviderError::Field`] when there is no such Secret, or it may not be used.
+    /// Returns [`ProviderError::Field`] if the Secret does not exist or may not be used.
     fn secret(&self, chosen: Chosen, namespace: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError>;
 
-    /// The data of a ConfigMap.
+    /// Returns the data of a ConfigMap.
     ///
     /// # Errors
-    /// [`ProviderError::Field`] naming what is missing.
+    /// Returns [`ProviderError::Field`] if the ConfigMap does not exist.
     fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, ProviderError>;
 }
 
-/// Who decided that a Secret goes to a provider.
+/// The role that selected a Secret to be sent to a provider, which determines whether it may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Chosen {
-    /// The author of the set named the Secret, and the server that gets it.
+    /// The ApplicationSet's author specified both the Secret and the server that receives it.
     ByAuthor,
-    /// An administrator did, in the control namespace.
+    /// An administrator configured the Secret in the control namespace.
     ByAdministrator,
 }
 
-/// How the service is reached.
+/// The TLS and timeout settings for connecting to a provider.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connection {
-    /// The URL that the generator chose itself; empty for a public server.
+    /// The API URL from the generator's spec. Empty for the provider's public service.
     pub api: String,
-    /// Certificates (PEM) that are trusted besides the system's.
+    /// CA certificates (PEM) to trust in addition to the system's.
     pub roots: Option<String>,
-    /// Any certificate is accepted.
+    /// Whether to skip verification of the server's certificate.
     pub insecure: bool,
-    /// Seconds that each response may take.
+    /// The timeout for each HTTP request.
     pub timeout_seconds: u64,
 }
 
-/// What is looked up for a question.
+/// The token and plugin URL for a query, as resolved from Secrets and ConfigMaps.
 #[derive(Clone, Default)]
 struct Access {
     token: Option<String>,
-    /// Of a plugin.
+    /// The base URL of a plugin. Empty for other generators.
     base_url: String,
 }
 
 impl Request {
-    /// Of `scmProvider`.
+    /// Returns the request for an `scmProvider` generator.
     #[must_use]
     pub fn repositories(namespace: &str, spec: &ScmProviderGenerator) -> Self {
         let question = ScmProviderGenerator {
@@ -129,7 +132,7 @@ impl Request {
         Self::new(namespace, Question::Repositories(Box::new(question)), spec.requeue_after_seconds)
     }
 
-    /// Of `pullRequest`.
+    /// Returns the request for a `pullRequest` generator.
     #[must_use]
     pub fn pull_requests(namespace: &str, spec: &PullRequestGenerator) -> Self {
         let question = PullRequestGenerator {
@@ -141,7 +144,7 @@ impl Request {
         Self::new(namespace, Question::PullRequests(Box::new(question)), spec.requeue_after_seconds)
     }
 
-    /// Of `plugin`, for the set `name`.
+    /// Returns the request for a `plugin` generator of the ApplicationSet `name`.
     #[must_use]
     pub fn plugin(namespace: &str, name: &str, spec: &PluginGenerator) -> Self {
         let question =
@@ -155,14 +158,14 @@ impl Request {
         Self { namespace: namespace.to_owned(), question, period_seconds }
     }
 
-    /// Equal for requests that one answer serves: the same question, asked again after the same time.
+    /// Returns the cache key. Requests with the same namespace, query and interval share one result.
     #[must_use]
     pub fn key(&self) -> String {
         let question = serde_json::to_string(&self.question).unwrap_or_default();
         format!("{} {} {question}", self.namespace, self.period_seconds)
     }
 
-    /// Name of the Secret of a GitHub App, if one asks.
+    /// Returns `github.appSecretName` if the generator authenticates as a GitHub App.
     fn app(&self) -> Option<&str> {
         let name = match &self.question {
             Question::Repositories(spec) => &spec.github.as_ref()?.app_secret_name,
@@ -194,7 +197,7 @@ impl Request {
         let secret = |reference| secret(Chosen::ByAuthor, &self.namespace, reference, objects);
         let token = token.map(secret).transpose()?;
         let roots = roots.as_ref().map(|reference| certificates(&self.namespace, reference, objects)).transpose()?;
-        // A line end at the end of a token is never part of it, and no header could carry it.
+        // A trailing newline is never part of a token, and is invalid in an HTTP header.
         let token = token.map(|token| token.trim().to_owned()).filter(|token| !token.is_empty());
         Ok((Access { token, base_url: String::new() }, Connection { roots, ..connection }))
     }
@@ -225,7 +228,8 @@ fn plugin_access(spec: &PluginGenerator, objects: &dyn Objects) -> Result<(Acces
     let name = &spec.config_map_ref.name;
     let settings = plugin::Settings::read(name, &objects.config_map(CONTROL_NAMESPACE, name)?)?;
     let token = secret(Chosen::ByAdministrator, CONTROL_NAMESPACE, &settings.token, objects)?.trim().to_owned();
-    // The administrator who wrote the ConfigMap chose the URL, not the author of the set.
+    // Leave `api` empty, because the URL comes from an administrator's ConfigMap and not from the ApplicationSet's
+    // author.
     let connection = Connection { timeout_seconds: settings.timeout_seconds, ..Connection::default() };
     Ok((Access { token: Some(token), base_url: settings.base_url }, connection))
 }
@@ -252,15 +256,15 @@ fn missing(others: &[(&'static str, bool)]) -> ProviderError {
     known.map_or(ProviderError::NoProvider, |(provider, _)| ProviderError::Unsupported { provider })
 }
 
-/// One dialogue, from the first request to the answer.
+/// A state machine that runs one provider query as a series of HTTP requests.
 ///
-/// Call [`Self::next_call`] until it gives nothing, send those requests in any order, pass each response to [`Self::handle`],
-/// and begin again until [`Self::is_done`]. An error ends the dialogue.
+/// Call [`Self::next_call`] until it returns `None`, send those requests in any order, and pass each response to
+/// [`Self::handle`]. Repeat until [`Self::is_done`] returns true. Any error ends the query.
 #[derive(Debug)]
 pub struct Inquiry {
     dialogue: Dialogue,
     connection: Connection,
-    /// Bytes of all responses so far.
+    /// The total size of the response bodies received so far.
     received: usize,
 }
 
@@ -283,10 +287,10 @@ impl Dialogue {
 }
 
 impl Inquiry {
-    /// Looks up what the request refers to, and prepares the first call.
+    /// Resolves the request's Secrets and ConfigMaps, and prepares the first HTTP request.
     ///
     /// # Errors
-    /// A field, a Secret or a ConfigMap that cannot be used, or a provider that is not supported.
+    /// Fails if the provider is unsupported, or if a field, Secret or ConfigMap is invalid.
     pub fn new(request: &Request, objects: &dyn Objects) -> Result<Self, ProviderError> {
         let (access, connection) = request.look_up(objects)?;
         let dialogue = match request.app() {
@@ -296,13 +300,13 @@ impl Inquiry {
         Ok(Self { dialogue, connection, received: 0 })
     }
 
-    /// How all of its requests are to be sent.
+    /// Returns the connection settings for all HTTP requests of this query.
     #[must_use]
     pub const fn connection(&self) -> &Connection {
         &self.connection
     }
 
-    /// The next request that can be sent now.
+    /// Returns the next HTTP request that is ready to be sent, if any.
     pub fn next_call(&mut self) -> Option<Call> {
         match &mut self.dialogue {
             Dialogue::Login(one) => one.next_call(),
@@ -312,14 +316,14 @@ impl Inquiry {
         }
     }
 
-    /// Takes the response to the call with this id.
+    /// Processes the response to the HTTP request with this ID.
     ///
     /// # Errors
-    /// What the server refuses, or what cannot be read.
+    /// Fails if the server returned an error, the response cannot be parsed, or a limit is exceeded.
     pub fn handle(&mut self, id: usize, response: &Response) -> Result<(), ProviderError> {
         self.received += response.body.len();
         if self.received > RESPONSES_BYTES_MAX {
-            return Err(ProviderError::Limit { name: "bytes in all responses together", limit: RESPONSES_BYTES_MAX });
+            return Err(ProviderError::Limit { name: "bytes of responses", limit: RESPONSES_BYTES_MAX });
         }
         match &mut self.dialogue {
             Dialogue::Login(one) => {
@@ -334,7 +338,7 @@ impl Inquiry {
         }
     }
 
-    /// Whether every call has its response.
+    /// Returns whether all HTTP requests have been answered and the result is complete.
     #[must_use]
     pub fn is_done(&self) -> bool {
         match &self.dialogue {
@@ -345,10 +349,10 @@ impl Inquiry {
         }
     }
 
-    /// The answer; [`ProviderError::Pending`] while a response is missing.
+    /// Returns the parameter sets that the query produced.
     ///
     /// # Errors
-    /// Only that one.
+    /// Returns [`ProviderError::Pending`] if a response is still outstanding.
     pub fn finish(self) -> Result<Answer, ProviderError> {
         if !self.is_done() {
             return Err(ProviderError::Pending);
@@ -362,18 +366,19 @@ impl Inquiry {
     }
 }
 
-/// The sets of parameters of a generator.
+/// Returns the parameter sets of a provider generator from its latest result, with `values` added.
 pub(super) fn sets<'a>(
     request: &Request,
     values: &BTreeMap<String, String>,
     inputs: &Inputs<'a>,
 ) -> Result<ParameterSets<'a>, GenerateCause> {
-    // The caller remembers every question that a run asks, so this is never released.
+    // The caller keeps every request that a run makes, so this charge is never released.
     inputs.budget.charge(Size::of_bytes(request.key().len()))?;
     let mut sets = ParameterSets::new(inputs.budget);
     for parameters in inputs.sources.provider(request)?.iter() {
         let mut set = inputs.engine.set_of(parameters, inputs.budget)?;
-        // Argo CD gives them to Go templates only; the `labels` of a repository are one text.
+        // Argo CD exposes pull request labels only to Go templates. Repository labels are a single string and are not
+        // affected.
         if !inputs.engine.is_go() && matches!(request.question, Question::PullRequests(_)) {
             set.retain(|name, _| !name.starts_with("labels."));
         }
@@ -383,7 +388,7 @@ pub(super) fn sets<'a>(
     Ok(sets)
 }
 
-/// The first characters of a commit id.
+/// Returns the first `length` characters of a commit SHA.
 fn short(sha: &str, length: usize) -> &str {
     sha.get(..length).unwrap_or(sha)
 }

@@ -1,5 +1,6 @@
-//! One run of the generators, and what need not be made again: with thousands of Applications in a set, a change of one cluster must
-//! not cost as much as a change of all.
+//! The result of a generator run, including the Applications that did not need rendering again.
+//!
+//! Skipping those keeps a change to one cluster cheap in an ApplicationSet with thousands of Applications.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,26 +10,28 @@ use windlass_protocol::{ids::Digest, resource::ApplicationSetSpec};
 
 use super::{GenerateError, Generated};
 
-/// What the generators of a set gave.
+/// The result of running an ApplicationSet's generators.
 #[derive(Clone, Debug)]
 pub struct GeneratorRun {
-    /// The Applications, but for those in `unchanged`; or why there are none.
+    /// The generated Applications, excluding those in `unchanged`, or the error that stopped the run.
     pub result: Result<Vec<Generated>, GenerateError>,
-    /// How many sets of parameters each generator gave until the end or the error; may be empty where nobody counted.
+    /// The number of parameter sets that each generator produced before the run ended. Empty if the run was built from
+    /// a plain result.
     pub counts: Vec<GeneratorCount>,
-    /// Names of Applications that would be made of what they were made of before, by [`Generated::made_of`].
+    /// The names of Applications that were not rendered because their parameters are unchanged, by
+    /// [`Generated::made_of`].
     pub unchanged: BTreeMap<Digest, String>,
-    /// Applications that cannot be, each with its reason: they stop none of the others.
+    /// The errors of individual invalid Applications, which do not affect the others.
     pub refused: Vec<GenerateError>,
-    /// What was taken, though its author may have meant something else.
+    /// Non-fatal problems that may indicate a mistake in the ApplicationSet.
     pub warnings: Vec<String>,
 }
 
 impl GeneratorRun {
-    /// What whoever wrote the set should know: which Applications are not made, and what was taken otherwise than it may be meant.
+    /// Returns the messages for the ApplicationSet's author: one per skipped Application, followed by all warnings.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
-        let refused = self.refused.iter().map(|error| format!("an Application is not made: {error}"));
+        let refused = self.refused.iter().map(|error| format!("skipped an invalid Application: {error}"));
         let made = self.result.iter().flatten().flat_map(|one| &one.warnings);
         let mut notes: Vec<String> = refused.collect();
         for warning in self.warnings.iter().chain(made.collect::<BTreeSet<_>>()) {
@@ -37,10 +40,10 @@ impl GeneratorRun {
         notes
     }
 
-    /// The Applications, if every one can be.
+    /// Returns the generated Applications if all of them are valid.
     ///
     /// # Errors
-    /// The first reason why one cannot.
+    /// Returns the run's error, or the error of the first invalid Application.
     pub fn complete(mut self) -> Result<Vec<Generated>, GenerateError> {
         if self.result.is_ok() && !self.refused.is_empty() { Err(self.refused.swap_remove(0)) } else { self.result }
     }
@@ -52,10 +55,11 @@ impl From<Result<Vec<Generated>, GenerateError>> for GeneratorRun {
     }
 }
 
-/// Functions whose result depends on the time.
+/// Parts of the names of template functions whose result depends on the current time.
 const TELL_TIME: [&str; 6] = ["now", "ago", "date", "Date", "genCA", "SignedCert"];
 
-/// Whether a template may give something else for the same parameters. May be wrong only by saying yes.
+/// Returns whether the ApplicationSet may use time-dependent template functions. It can return false positives, but no
+/// false negatives.
 pub(super) fn tells_time(spec: &ApplicationSetSpec) -> bool {
     fn any(value: &Value) -> bool {
         match value {
@@ -68,11 +72,11 @@ pub(super) fn tells_time(spec: &ApplicationSetSpec) -> bool {
     spec.go_template && serde_json::to_value(spec).map_or(true, |spec| any(&spec))
 }
 
-/// How many sets of parameters one generator gave. One that gave some and gives none now has turned empty.
+/// The number of parameter sets that one generator produced. It is used to detect a generator that has become empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GeneratorCount {
-    /// Its place in the spec: `generators[0].git`, a nested one `generators[1].merge[0].list`.
+    /// The generator's path in the spec, such as `generators[0].git` or `generators[1].merge[0].list`.
     pub generator: String,
-    /// The number, before any limit of the set.
+    /// The number of parameter sets, before the ApplicationSet's limits are applied.
     pub count: u64,
 }

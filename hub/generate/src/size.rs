@@ -1,4 +1,4 @@
-//! Sizes of parameters and generated Applications: as JSON, and in memory.
+//! Measures the JSON size and estimates the memory use of parameters and generated Applications.
 
 use std::{
     collections::BTreeMap,
@@ -9,21 +9,21 @@ use std::{
 
 use serde_json::{Map, Value};
 
-/// Memory of one node of a B-tree map. Even a map with a single entry allocates a whole node.
+/// The memory used by one B-tree node. Even a map with a single entry allocates a whole node.
 const MAP_NODE_BYTES: usize = 640;
-/// Entries that a node of a B-tree map contains at least, once the map has several nodes.
+/// The minimum number of entries per node in a B-tree map that has several nodes.
 const MAP_NODE_ENTRIES: usize = 6;
-/// Entries that fit into a map with a single node.
+/// The number of entries that fit in a B-tree map with a single node.
 const MAP_ROOT_ENTRIES: usize = 11;
-/// Memory of one element of a list, and the smallest allocation of a string.
+/// The memory used by one list element, and the smallest allocation of a string.
 const SLOT_BYTES: usize = 32;
 
 /// The size of a value. Both measures are needed: a long string is large as JSON, and many small maps are large only in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Bytes as compact JSON, escapes included.
+    /// The size in bytes as compact JSON, including escapes.
     pub json: usize,
-    /// Estimated bytes on the heap.
+    /// The estimated heap memory in bytes.
     pub memory: usize,
 }
 

@@ -1,4 +1,4 @@
-//! GitHub Apps: an app proves who it is with its key, and gets a token for one installation.
+//! Authenticates as a GitHub App, using its private key to obtain an installation token.
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ use super::{
     service::{Forge, Service, segment},
 };
 
-/// The credentials of an app, as Argo CD keeps them in a Secret of repository credentials.
+/// The credentials of a GitHub App, from an Argo CD repository credentials Secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GithubApp {
     pub id: String,
-    /// RSA key (PEM).
+    /// The RSA private key in PEM format.
     pub private_key: String,
 }
 
@@ -25,13 +25,13 @@ impl fmt::Debug for GithubApp {
     }
 }
 
-/// The steps before the question itself.
+/// The state machine that obtains a GitHub App installation token before the actual query runs.
 #[derive(Debug)]
 pub(super) struct Login {
     question: Question,
     service: Service,
     app: GithubApp,
-    /// The organisation or user, as a segment of a path.
+    /// The organization or user name, percent-encoded for use in a URL path.
     owner: String,
     calls: Calls<Step>,
 }
@@ -54,7 +54,7 @@ struct Token {
 }
 
 impl Login {
-    /// For a question whose `github.appSecretName` is `secret`.
+    /// Reads the GitHub App credentials from the Secret named `secret`, and prepares the first request.
     pub(super) fn new(mut question: Question, secret: &str, objects: &dyn Objects) -> Result<Self, ProviderError> {
         let entry = |key: &str| {
             let reference = SecretRef { secret_name: secret.to_owned(), key: key.to_owned() };
@@ -90,7 +90,7 @@ impl Login {
         self.calls.next()
     }
 
-    /// The question and the token for it, once there is one.
+    /// Processes a response. Returns the original query and the installation token once the token has been issued.
     pub(super) fn handle(
         &mut self,
         id: usize,
@@ -98,7 +98,7 @@ impl Login {
     ) -> Result<Option<(Question, String)>, ProviderError> {
         match self.calls.take(id) {
             None => Ok(None),
-            // A name does not tell whether it is a user's.
+            // The owner may be a user instead of an organization.
             Some((_, Step::OrganizationInstallation)) if response.status == 404 => self
                 .push(Method::Get, &format!("users/{}/installation", self.owner), Step::UserInstallation)
                 .map(|()| None),

@@ -1,4 +1,4 @@
-//! HTTP as values: the request that comes next, and what is read of its response.
+//! HTTP requests and responses as plain values, so that provider logic needs no network.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use super::{
     error::{Reset, Said},
 };
 
-/// Headers that a shell must pass on; all others may be dropped.
+/// The response headers that the caller must include in a [`Response`]. It may drop all others.
 pub const HEADERS: [&str; 7] = [
     "link",
     "x-next-page",
@@ -22,62 +22,62 @@ pub const HEADERS: [&str; 7] = [
     "ratelimit-reset",
 ];
 
-/// Requests of one question: 10,000 repositories with a branch and a path each fit.
+/// The maximum number of HTTP requests per query. It fits 10,000 repositories with one branch and one path check each.
 const CALLS_MAX: usize = 25_000;
-/// Characters of a server's message that are repeated.
+/// The maximum number of characters quoted from a server's error message.
 const SAID_MAX: usize = 200;
-/// What GitHub asks for after a secondary limit that names no time.
+/// The wait that GitHub recommends after a secondary rate limit without a reset time.
 const SECONDARY_WAIT: Millis = Millis::from_secs(60);
 
-/// A request to send. Several may be under way at a time.
+/// An HTTP request for the caller to send. Several may be in flight at once.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Call {
-    /// Names it among those of its question.
+    /// The ID that matches the response to this request. It is unique within one query.
     pub id: usize,
     pub method: Method,
-    /// Where; holds no secret.
+    /// The request URL, which contains no credentials.
     pub url: String,
-    /// Goes to the origin of `url` only.
+    /// The credentials, which must be sent only to the origin of `url`.
     pub authorization: Option<Authorization>,
-    /// JSON.
+    /// The JSON request body, if any.
     pub body: Option<String>,
-    /// What is wanted of the response.
+    /// The parts of the response that are needed.
     pub reads: Reads,
 }
 
-/// How a [`Call`] shows who asks.
+/// The credentials of a [`Call`].
 #[derive(Clone, PartialEq, Eq)]
 pub enum Authorization {
-    /// Name and value of a header.
+    /// The name and value of an HTTP header that carries a token.
     Header(&'static str, String),
-    /// `Authorization: Bearer` with a JWT (RS256) that the app's key signs: `iss` is its id, `iat` and `exp` are at most ten
-    /// minutes apart.
+    /// A GitHub App, for which the caller sends an RS256 JWT as a bearer token. `iss` is the app ID, and `iat` and
+    /// `exp` are at most ten minutes apart.
     App(GithubApp),
 }
 
-/// Method of a [`Call`].
+/// The HTTP method of a [`Call`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// GET; may be repeated.
+    /// A GET request, which is safe to retry.
     Get,
-    /// POST with a JSON body.
+    /// A POST request with a JSON body.
     Post,
 }
 
-/// What is wanted of a response.
+/// The parts of an HTTP response that the caller must read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reads {
-    /// Status, headers and body.
+    /// The status, headers and body.
     Everything,
-    /// The status: the body may be a large file and need not be read.
+    /// Only the status. The body may be a large file and can be skipped.
     Status,
 }
 
-/// A response, whatever its status.
+/// An HTTP response with any status code.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
     pub status: u16,
-    /// At least those of [`HEADERS`], names in lower case.
+    /// The response headers with lowercase names. It must include any that are listed in [`HEADERS`].
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
@@ -98,7 +98,7 @@ impl std::fmt::Debug for Call {
 }
 
 impl Call {
-    /// Method and URL, for messages.
+    /// Returns the method and URL, for error messages.
     #[must_use]
     pub fn name(&self) -> String {
         let method = match self.method {
@@ -118,8 +118,9 @@ impl Response {
         self.header(name)?.parse().ok()
     }
 
-    /// The number of the page that follows, as the server gives it: in GitLab's own header, or in the `Link` with `rel="next"`.
-    /// Only the number is taken: a link may name another host, which must never get the token.
+    /// Returns the next page number from GitLab's `x-next-page` header or from the `Link` with `rel="next"`.
+    ///
+    /// The link itself is not followed, because it could point to another host, which must not receive the token.
     pub(super) fn next_page(&self) -> Option<u64> {
         if let Some(page) = self.number("x-next-page") {
             return Some(page);
@@ -131,19 +132,19 @@ impl Response {
         query.split('&').find_map(|pair| pair.strip_prefix("page="))?.parse().ok()
     }
 
-    /// How many entries there are on all pages, if the server says so.
+    /// Returns the total number of entries on all pages, if the server reports it.
     pub(super) fn total(&self) -> Option<u64> {
         self.number("x-total-count")
     }
 
-    /// The content of a success.
+    /// Checks the status, then parses the JSON body.
     pub(super) fn read<T: DeserializeOwned>(&self, call: &str) -> Result<T, ProviderError> {
         self.check(call)?;
         serde_json::from_slice(&self.body)
             .map_err(|error| ProviderError::Unreadable { call: call.to_owned(), message: error.to_string() })
     }
 
-    /// Whether it is a success.
+    /// Returns the matching error unless the status is 2xx.
     pub(super) fn check(&self, call: &str) -> Result<(), ProviderError> {
         let (call, status) = (call.to_owned(), self.status);
         if (200..300).contains(&status) {
@@ -162,11 +163,14 @@ impl Response {
         })
     }
 
-    /// GitHub answers 403 or 429 with `x-ratelimit-remaining: 0`, or `retry-after` for its secondary limits; GitLab 429 with
-    /// `retry-after` and `ratelimit-reset`.
+    /// Returns when the rate limit resets, or `None` if this response is not a rate limit error.
+    ///
+    /// GitHub responds with 403 or 429 and `x-ratelimit-remaining: 0`, or `retry-after` for secondary limits. GitLab
+    /// responds with 429, `retry-after` and `ratelimit-reset`.
     fn rate_limit(&self) -> Option<Reset> {
         let exhausted = self.number("x-ratelimit-remaining") == Some(0) || self.header("retry-after").is_some();
-        // A secondary limit may show in the message alone. `x-ratelimit-reset` beside it is about the primary one.
+        // A secondary limit may appear only in the message. Any `x-ratelimit-reset` header then refers to the primary
+        // limit.
         if !exhausted && matches!(self.status, 403 | 429) && self.said().0.contains("secondary rate limit") {
             return Some(Reset::After(SECONDARY_WAIT));
         }
@@ -179,7 +183,7 @@ impl Response {
         Some(after.or_else(|| at().map(|seconds| Reset::At(milliseconds(seconds)))).unwrap_or(Reset::Unknown))
     }
 
-    /// `message` or `error` of a JSON body; nothing else is repeated.
+    /// Returns the `message` or `error` field of a JSON body, truncated. No other part of a body is quoted in errors.
     fn said(&self) -> Said {
         let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
         let text = [json::text(&body, &["message"]), json::text(&body, &["error"])];
@@ -188,7 +192,8 @@ impl Response {
     }
 }
 
-/// The requests of one question: those that wait, and what each response means.
+/// The queued and in-flight HTTP requests of one query. Each has a value of type `S` that determines how its response
+/// is handled.
 #[derive(Debug)]
 pub(super) struct Calls<S> {
     asked: usize,
@@ -201,10 +206,10 @@ impl<S> Calls<S> {
         Self { asked: 0, waiting: VecDeque::new(), open: BTreeMap::new() }
     }
 
-    /// Adds a request whose response means `step`. Its id is set here.
+    /// Assigns an ID to a request and queues it. `take` returns `step` when the response arrives.
     pub(super) fn push(&mut self, mut call: Call, step: S) -> Result<(), ProviderError> {
         if self.asked == CALLS_MAX {
-            return Err(ProviderError::Limit { name: "requests to the provider for one answer", limit: CALLS_MAX });
+            return Err(ProviderError::Limit { name: "requests to the provider", limit: CALLS_MAX });
         }
         call.id = self.asked;
         self.asked += 1;
@@ -217,7 +222,7 @@ impl<S> Calls<S> {
         self.waiting.pop_front()
     }
 
-    /// The name of a request and what its response means; `None` for one that is not open.
+    /// Removes an outstanding request and returns its description and step, or `None` if the ID is unknown.
     pub(super) fn take(&mut self, id: usize) -> Option<(String, S)> {
         self.open.remove(&id)
     }

@@ -1,130 +1,132 @@
-//! Why a network service gives no parameters. None of these ever looks like an empty answer.
+//! Errors of the SCM provider, pull request and plugin generators. A failure is never reported as an empty result.
 
 use std::fmt;
 
 use windlass_protocol::time::Millis;
 
-/// A question to a network service has no answer; nothing of the set may be changed.
+/// A failure to get parameters from an SCM provider or plugin. The ApplicationSet's Applications must stay unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProviderError {
-    /// It was asked and has not answered yet.
-    #[error("the answer is not there yet")]
+    /// The query has been started but has no result yet.
+    #[error("waiting for a response from the SCM provider or plugin")]
     Pending,
-    /// Whoever generates cannot ask.
-    #[error("providers cannot be asked from here; nothing is changed")]
+    /// The caller has no network access to providers.
+    #[error("SCM provider, pull request and plugin generators need network access, which is not available here")]
     NoNetwork,
-    /// A provider of Argo CD that is not asked yet.
-    #[error("provider {provider} is not supported yet (github, gitlab and gitea are); nothing is changed")]
+    /// The provider exists in Argo CD, but Windlass does not support it.
+    #[error("provider {provider} is not supported yet (use github, gitlab or gitea); existing Applications are left \
+         unchanged")]
     Unsupported {
-        /// Its field, such as `bitbucketServer`.
+        /// The provider's field name, such as `bitbucketServer`.
         provider: &'static str,
     },
-    /// No provider is set.
+    /// The generator specifies no provider.
     #[error("no provider is configured: set one of github, gitlab and gitea")]
     NoProvider,
-    /// A field of the generator, or of what it refers to, cannot be used.
+    /// A field of the generator, or a Secret or ConfigMap that it refers to, is invalid.
     #[error("{field}: {message}")]
     Field {
-        /// Path of the field.
+        /// The path of the field, or the name of the object.
         field: String,
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
-    /// 401.
-    #[error("{call}: the credentials are refused (401{message}): check the token")]
+    /// The server rejected the credentials (HTTP 401).
+    #[error("{call}: authentication failed (401{message}): check the token")]
     Unauthorized {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
-        /// What the server said.
+        /// The server's error message.
         message: Said,
     },
-    /// 403 that is no rate limit.
-    #[error("{call}: forbidden (403{message}): the token lacks a right, or none is given")]
+    /// The server denied access for a reason other than a rate limit (HTTP 403).
+    #[error("{call}: forbidden (403{message}): the token is missing or lacks the required permission")]
     Forbidden {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
-        /// What the server said.
+        /// The server's error message.
         message: Said,
     },
-    /// 404: also the answer where a token may not see what is there.
-    #[error("{call}: not found (404{message}), or the token may not see it")]
+    /// The resource does not exist or is hidden from this token (HTTP 404).
+    #[error("{call}: not found (404{message}): check the name, and that the token has access")]
     NotFound {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
-        /// What the server said.
+        /// The server's error message.
         message: Said,
     },
-    /// The server takes no more questions for a while.
+    /// The server's rate limit has been reached.
     #[error("{call}: the rate limit is reached; {reset}")]
     RateLimited {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
-        /// When it takes some again.
+        /// When the server will accept requests again.
         reset: Reset,
     },
-    /// 5xx.
+    /// The server returned a 5xx status.
     #[error("{call}: the server failed ({status}{message})")]
     Failed {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
         status: u16,
-        /// What the server said.
+        /// The server's error message.
         message: Said,
     },
-    /// Any other status that is no success.
+    /// The server returned an unsuccessful status that no other variant covers.
     #[error("{call}: unexpected status {status}{message}")]
     Status {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
         status: u16,
-        /// What the server said.
+        /// The server's error message.
         message: Said,
     },
-    /// A success whose content is not what is documented.
-    #[error("{call}: the answer cannot be read: {message}")]
+    /// The request succeeded, but the body does not have the documented format.
+    #[error("{call}: cannot parse the response: {message}")]
     Unreadable {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
         message: String,
     },
-    /// No answer at all: no connection, no time, too large.
+    /// No usable response arrived: the connection failed or timed out, or the response was too large.
     #[error("{call}: {reason}")]
     Unreachable {
-        /// Method and URL.
+        /// The method and URL of the request.
         call: String,
         reason: String,
     },
-    /// A bound on one question.
-    #[error("more than {limit} {name}: narrow the generator down")]
+    /// The query exceeded a limit on the number or size of its requests or results.
+    #[error("the query needs more than {limit} {name}: narrow the generator's scope")]
     Limit {
-        /// What was counted.
+        /// A plural description of the counted items, such as `branches`.
         name: &'static str,
         limit: usize,
     },
 }
 
-/// When a rate limit ends.
+/// The time at which a provider's rate limit resets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reset {
-    /// Wall time.
+    /// At this wall-clock time.
     At(Millis),
-    /// From now.
+    /// After this delay.
     After(Millis),
-    /// The server does not say.
+    /// The server did not specify a time.
     Unknown,
 }
 
 impl fmt::Display for Reset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::At(time) => write!(f, "asked again at {}", time.rfc3339()),
-            Self::After(time) => write!(f, "asked again after {} s", time.0 / 1000),
-            Self::Unknown => f.write_str("asked again later"),
+            Self::At(time) => write!(f, "retrying at {}", time.rfc3339()),
+            Self::After(time) => write!(f, "retrying after {} s", time.0 / 1000),
+            Self::Unknown => f.write_str("retrying later"),
         }
     }
 }
 
-/// A server's own words, if it had some; bounded, since whoever writes an ApplicationSet chooses the server.
+/// An error message from a provider, which may be empty. It is truncated, because the ApplicationSet's author chooses
+/// the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Said(pub(super) String);
 

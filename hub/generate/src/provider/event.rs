@@ -1,12 +1,13 @@
-//! Which questions a webhook touches.
+//! Determines which provider queries a webhook event affects.
 
 use super::Question;
 
 impl Question {
-    /// Whether an event of a repository's pull requests may change the answer: one of `owner/name`, or of GitLab's project id.
+    /// Returns whether a pull request event for `repository` (`owner/name`) or the GitLab project ID `project` may
+    /// change this query's result.
     ///
-    /// The host is not compared: behind a proxy a forge calls itself otherwise than its API is called, and a question too many
-    /// costs one request. Plugins may read anything, so every event touches them, as in Argo CD.
+    /// The host is not compared, because a provider behind a proxy may report a different host name, and an extra query
+    /// is cheap. Every event affects plugin queries, as in Argo CD.
     #[must_use]
     pub fn is_touched(&self, repository: &str, project: Option<u64>) -> bool {
         let named = |owner: &str, name: &str| repository.eq_ignore_ascii_case(&format!("{owner}/{name}"));

@@ -1,4 +1,5 @@
-//! `filters` of both generators: one entry must hold, with all of its conditions.
+//! The `filters` of the SCM provider and pull request generators. An item passes if it meets all conditions of at least
+//! one filter.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use windlass_protocol::resource::{PullRequestFilter, ScmFilter};
 
 use super::ProviderError;
 
-/// Reads a regular expression. Go's syntax and Rust's are both RE2's.
+/// Compiles an optional regular expression. Go and Rust both use RE2 syntax.
 fn compile(expression: Option<&String>, index: usize, name: &str) -> Result<Option<Regex>, ProviderError> {
     let compiled = expression.map(|expression| Regex::new(expression)).transpose();
     compiled.map_err(|error| ProviderError::field(format!("filters[{index}].{name}"), error.to_string()))
@@ -17,10 +18,10 @@ fn holds(expression: Option<&Regex>, text: &str) -> bool {
     expression.is_none_or(|expression| expression.is_match(text))
 }
 
-/// `scmProvider.filters`.
+/// The compiled `scmProvider.filters`.
 ///
-/// As in Argo CD, entries that speak of branches or paths judge branches, the others judge repositories before any branch is
-/// asked for; where there are both, one of each must hold. Entries without a condition count for nothing.
+/// As in Argo CD, filters with branch or path conditions apply to branches. The others apply to repositories, before
+/// any branches are fetched. If both types exist, one of each must match. Filters without conditions are ignored.
 #[derive(Debug)]
 pub(super) struct ScmFilters {
     repositories: Vec<One>,
@@ -36,22 +37,22 @@ struct One {
     paths_do_not_exist: Vec<String>,
 }
 
-/// What the filters say of a branch.
+/// The result of applying the SCM provider filters to a branch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Kept,
     Dropped,
-    /// It depends on whether this path exists.
+    /// The result depends on whether this path exists, which must be requested first.
     Ask(String),
 }
 
-/// A branch as filters see it.
+/// The data about a branch that the filters are evaluated against.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subject<'a> {
     pub(super) repository: &'a str,
     pub(super) labels: &'a [String],
     pub(super) branch: &'a str,
-    /// Paths that were asked for, and whether they exist.
+    /// The paths that have been checked so far, and whether each exists.
     pub(super) paths: &'a BTreeMap<String, bool>,
 }
 
@@ -118,7 +119,7 @@ impl One {
     }
 }
 
-/// `pullRequest.filters`.
+/// The compiled `pullRequest.filters`: a branch, target branch and title pattern per filter.
 #[derive(Debug)]
 pub(super) struct PullFilters(Vec<[Option<Regex>; 3]>);
 

@@ -1,4 +1,5 @@
-//! `plugin`: one POST to a service that makes parameters, and how Argo CD's ConfigMap says where it is.
+//! The plugin generator, which gets its parameters with one POST request to the service named in an Argo CD plugin
+//! ConfigMap.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +14,16 @@ use super::{
 };
 use crate::Size;
 
-/// Secret of a token that names no other.
+/// The Secret that contains the plugin token, unless the ConfigMap names another.
 const DEFAULT_SECRET: &str = "argocd-secret";
-/// Seconds that a plugin has to answer, unless the ConfigMap says.
+/// The default value of the plugin ConfigMap's `requestTimeout`.
 const TIMEOUT_SECONDS: u64 = 30;
-/// The longest that a plugin may be waited for.
+/// The upper bound for `requestTimeout`.
 const TIMEOUT_SECONDS_MAX: u64 = 600;
-/// Memory of the copies of the input: every set of parameters in an answer gets one.
+/// The memory limit for copying the plugin's input into every parameter set that it returns.
 const INPUT_COPIES_BYTES_MAX: usize = 256 << 20;
 
-/// The ConfigMap of a plugin.
+/// The settings from a plugin's ConfigMap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) base_url: String,
@@ -53,7 +54,7 @@ impl Settings {
     }
 }
 
-/// The dialogue with a plugin.
+/// The state machine for the single request of a plugin generator.
 #[derive(Debug)]
 pub(super) struct Plugin {
     calls: Calls<()>,
@@ -94,7 +95,8 @@ impl Plugin {
         self.calls.next()
     }
 
-    /// An answer without `output.parameters` is an error here: Argo CD takes it for an empty list, which would delete everything.
+    /// Parses the plugin's response. A missing `output.parameters` is an error, because treating it as an empty list,
+    /// as Argo CD does, would delete all Applications.
     pub(super) fn handle(&mut self, id: usize, response: &Response) -> Result<(), ProviderError> {
         if let Some((call, ())) = self.calls.take(id) {
             self.parameters = response.read::<Answer>(&call)?.output.parameters;
@@ -110,7 +112,7 @@ impl Plugin {
         self.calls.is_done()
     }
 
-    /// What the plugin gave, each with its input under `generator.input.parameters`.
+    /// Returns the plugin's parameter sets, each with the plugin's input added as `generator.input.parameters`.
     pub(super) fn parameters(self) -> Vec<Map<String, Value>> {
         let generator = json!({ "input": self.input });
         let mut parameters = self.parameters;

@@ -1,4 +1,4 @@
-//! `pullRequest`: the pull requests of one repository.
+//! The pull request generator, which lists the pull requests of one repository.
 
 use std::collections::BTreeSet;
 
@@ -15,16 +15,16 @@ use super::{
     slug::slug,
 };
 
-/// Pull requests of one repository.
+/// The maximum number of pull requests that one generator can produce.
 const PULLS_MAX: usize = 100_000;
 
-/// The dialogue with one forge.
+/// The state machine that lists a repository's pull requests, page by page.
 #[derive(Debug)]
 pub(super) struct Pulls {
     service: Service,
     path: String,
     query: Vec<(&'static str, String)>,
-    /// What a pull request must have; GitLab looks itself.
+    /// The labels that a pull request must have. Empty for GitLab, which filters on the server.
     labels: Vec<String>,
     filters: PullFilters,
     absent_is_empty: bool,
@@ -33,7 +33,7 @@ pub(super) struct Pulls {
     calls: Calls<Page>,
 }
 
-/// A pull request of GitHub or Gitea.
+/// A pull request in the GitHub or Gitea API.
 #[derive(Debug, Deserialize)]
 struct PullBody {
     number: u64,
@@ -42,7 +42,7 @@ struct PullBody {
     base: End,
     #[serde(default)]
     labels: Option<Vec<Label>>,
-    /// Absent where the account is gone.
+    /// The author, or `None` if the account was deleted.
     #[serde(default)]
     user: Option<User>,
 }
@@ -64,14 +64,14 @@ struct User {
     login: String,
 }
 
-/// A merge request of GitLab.
+/// A merge request in the GitLab API.
 #[derive(Debug, Deserialize)]
 struct MergeBody {
     iid: u64,
     title: String,
     source_branch: String,
     target_branch: String,
-    /// Absent until GitLab has looked at the branch.
+    /// The head commit, or `None` until GitLab has processed the branch.
     #[serde(default)]
     sha: Option<String>,
     #[serde(default)]
@@ -85,7 +85,7 @@ struct Author {
     username: String,
 }
 
-/// What all three have.
+/// The fields of a pull request that GitHub, GitLab and Gitea have in common.
 struct Pull {
     number: u64,
     title: String,
@@ -200,7 +200,7 @@ impl Pulls {
         if self.parameters.len() == PULLS_MAX {
             return Err(ProviderError::Limit { name: "pull requests", limit: PULLS_MAX });
         }
-        // What moves while pages are read comes twice.
+        // A pull request can appear twice if the list changes between pages.
         if !self.numbers.insert(pull.number) {
             return Ok(());
         }

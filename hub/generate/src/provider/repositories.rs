@@ -1,4 +1,5 @@
-//! `scmProvider`: repositories of an organisation, then their branches, then the paths that filters ask for.
+//! The SCM provider generator, which lists an organization's repositories and their branches, and checks the paths that
+//! filters need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +16,14 @@ use super::{
 };
 use crate::normalize;
 
-/// Branches of all repositories together.
+/// The maximum total number of branches across all repositories.
 const BRANCHES_MAX: usize = 100_000;
 
-/// The dialogue with one forge.
+/// The state machine that lists repositories and branches from one SCM provider.
 #[derive(Debug)]
 pub(super) struct Repositories {
     service: Service,
-    /// Listing of the repositories, and its query.
+    /// The API path, query parameters and optional GitLab topic for listing the repositories.
     listing: (String, Vec<(&'static str, &'static str)>, Option<String>),
     owner: String,
     scope: Scope,
@@ -32,7 +33,7 @@ pub(super) struct Repositories {
     calls: Calls<Step>,
 }
 
-/// Which repositories and branches count, and how they are cloned.
+/// The options that select repositories and branches, and the clone protocol.
 #[derive(Clone, Copy, Debug)]
 struct Scope {
     all_branches: bool,
@@ -40,16 +41,16 @@ struct Scope {
     over_https: bool,
 }
 
-/// What a response means.
+/// The purpose of an outstanding request, which determines how its response is handled.
 #[derive(Clone, Debug)]
 enum Step {
     Repositories(Page),
-    /// Labels of a repository: Gitea does not list them with it.
+    /// Lists the labels of a Gitea repository, which the repository list omits.
     Labels(usize, Page),
-    /// The default branch of a repository.
+    /// Gets the default branch of a repository.
     Branch(usize),
     Branches(usize, Page),
-    /// Whether a path exists on a branch: as a file first, as a directory then.
+    /// Checks whether a path exists on a branch. On GitLab, a `Directory` request follows if it is not a file.
     File(usize, String),
     Directory(usize, String),
 }
@@ -67,7 +68,7 @@ struct Found {
 #[derive(Debug)]
 struct Branch {
     repository: usize,
-    /// Place among the branches of its repository.
+    /// The order in which the branch was received, used to sort the branches of its repository.
     index: usize,
     name: String,
     sha: String,
@@ -75,7 +76,7 @@ struct Branch {
     kept: bool,
 }
 
-/// A repository as any of the three describes it.
+/// A repository in the GitHub, GitLab or Gitea API, with the fields of all three.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct RepositoryBody {
@@ -109,7 +110,7 @@ struct BranchBody {
     commit: CommitBody,
 }
 
-/// GitHub says `sha`, the others `id`.
+/// A branch's head commit. GitHub names the field `sha`, and GitLab and Gitea name it `id`.
 #[derive(Debug, Deserialize)]
 struct CommitBody {
     #[serde(alias = "id")]
@@ -137,7 +138,7 @@ impl Repositories {
             let service = Service::new(Forge::Gitlab, &gitlab.api, "gitlab.api", token)?;
             let shared = gitlab.include_shared_projects.unwrap_or(true);
             let mut query = vec![("include_subgroups", flag(gitlab.include_subgroups)), ("with_shared", flag(shared))];
-            // `archived=true` means only those; without the word GitLab lists both.
+            // `archived=true` would list only archived projects, so omit the parameter to list both.
             query.extend((!gitlab.include_archived_repos).then_some(("archived", "false")));
             let topic = Some(gitlab.topic.clone()).filter(|topic| !topic.is_empty());
             (service, (path, query, topic), &gitlab.group, scope(gitlab.all_branches, false))
@@ -181,7 +182,8 @@ impl Repositories {
                 }
             }
             Step::Branch(repository) => {
-                // A repository without its default branch is empty. Gitea lists only what has one: there it is an error.
+                // A missing default branch means that the repository is empty. Gitea lists only existing default
+                // branches, so there it is an error.
                 if response.status == 404 && self.service.forge != Forge::Gitea {
                     return Ok(());
                 }
@@ -204,7 +206,8 @@ impl Repositories {
                 _ => response.check(&call).and_then(|()| self.learn(branch, path, true)),
             },
             Step::Directory(branch, path) => {
-                // Git has no empty directories: an old GitLab says `[]` where there is none.
+                // Old GitLab versions return `[]` for a missing directory. Git has no empty directories, so this is
+                // unambiguous.
                 let exists = response.status != 404 && !response.read::<Vec<Value>>(&call)?.is_empty();
                 self.learn(branch, path, exists)
             }
@@ -215,9 +218,9 @@ impl Repositories {
         self.calls.is_done()
     }
 
-    /// Argo CD's parameters, in the order of repositories and branches.
+    /// Returns Argo CD's parameters for each branch that passed the filters, in the provider's order.
     pub(super) fn parameters(mut self) -> Vec<Map<String, Value>> {
-        // Answers may have come in any order, and what moves while pages are read comes twice.
+        // Responses can arrive in any order, and a branch can appear twice if the list changes between pages.
         self.branches.sort_by_key(|branch| (branch.repository, branch.index));
         let mut seen = BTreeSet::new();
         let kept = self.branches.iter().filter(|branch| branch.kept && seen.insert((branch.repository, &branch.name)));
@@ -252,7 +255,7 @@ impl Repositories {
         if self.scope.skip_archived && body.archived == Some(true) {
             return Ok(());
         }
-        // A repository that moves while pages are read comes twice.
+        // A repository can appear twice if the list changes between pages.
         if self.found.iter().any(|found| found.id == body.id) {
             return Ok(());
         }
@@ -296,7 +299,7 @@ impl Repositories {
         }
     }
 
-    /// Path of a repository in the API.
+    /// Returns the API path of the repository at this index.
     fn path(&self, repository: usize) -> String {
         let Some(found) = self.found.get(repository) else { return String::new() };
         match self.service.forge {
@@ -312,7 +315,7 @@ impl Repositories {
         self.calls.push(call, Step::Labels(repository, page))
     }
 
-    /// Asks for the branches of a repository that the filters want.
+    /// Requests the default branch or all branches of a repository, unless the filters exclude the repository.
     fn look_into(&mut self, repository: usize) -> Result<(), ProviderError> {
         let Some(found) = self.found.get(repository) else { return Ok(()) };
         if !self.filters.wants_repository(&found.name, &found.labels) {
@@ -345,7 +348,7 @@ impl Repositories {
         if index == BRANCHES_MAX {
             return Err(ProviderError::Limit { name: "branches", limit: BRANCHES_MAX });
         }
-        // Pages of one repository come one after the other, so the place in the whole list orders them, too.
+        // The pages of one repository are fetched in order, so the overall index also orders its branches.
         let (name, sha, paths) = (body.name, body.commit.sha, BTreeMap::new());
         self.branches.push(Branch { repository, index, name, sha, paths, kept: false });
         self.judge(index)
@@ -358,7 +361,7 @@ impl Repositories {
         self.judge(branch)
     }
 
-    /// Applies the filters to a branch, as far as it is known.
+    /// Applies the filters to a branch, and requests a path check if the result depends on one.
     fn judge(&mut self, index: usize) -> Result<(), ProviderError> {
         let Some(branch) = self.branches.get_mut(index) else { return Ok(()) };
         let Some(found) = self.found.get(branch.repository) else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! The three forges: where their APIs are, how they take a token, how they page.
+//! The API URLs, token headers and pagination of GitHub, GitLab and Gitea.
 
 use windlass_protocol::percent;
 
@@ -7,13 +7,14 @@ use super::{
     call::{Authorization, Call, Method, Reads, Response},
 };
 
-/// Entries of a page that are asked for; Gitea gives 50 at most.
+/// The page size requested from GitHub and GitLab. Gitea allows at most 50.
 const PAGE_SIZE: &str = "100";
 const GITEA_PAGE_SIZE: u64 = 50;
-/// Empty pages after one another that are read through: an organisation of 10,000 repositories, of which the token sees the last.
+/// The maximum number of consecutive empty pages. It suffices for 10,000 Gitea repositories of which the token can see
+/// only the last.
 const EMPTY_PAGES_MAX: usize = 200;
 
-/// A forge's REST API.
+/// A supported SCM provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Forge {
     Github,
@@ -21,44 +22,45 @@ pub(super) enum Forge {
     Gitea,
 }
 
-/// One server, with the token for it.
+/// The API endpoint and token of one SCM provider.
 #[derive(Clone)]
 pub(super) struct Service {
     pub(super) forge: Forge,
-    /// Ends with a slash.
+    /// The base URL of the API, which ends with a slash.
     base: String,
     token: Option<String>,
 }
 
-/// Where a listing stands.
+/// The current position in a paginated list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Page {
     number: u64,
-    /// Entries of the pages before.
+    /// The number of entries on earlier pages.
     seen: u64,
-    /// Pages without any, just before.
+    /// The number of consecutive empty pages just before this one.
     empty: usize,
 }
 
 impl Page {
     pub(super) const FIRST: Self = Self { number: 1, seen: 0, empty: 0 };
 
-    /// The next page after a response with `count` entries.
+    /// Returns the next page after a response with `count` entries, or `None` at the end of the list.
     ///
-    /// Gitea cuts its pages first, and then drops what the token may not see: only `Link` and the total say where a listing ends.
+    /// Gitea paginates first and then removes entries that the token cannot see. An empty page therefore does not end
+    /// the list; only `Link` and the total do.
     pub(super) fn after(self, response: &Response, count: usize) -> Result<Option<Self>, ProviderError> {
         let seen = self.seen.saturating_add(u64::try_from(count).unwrap_or(u64::MAX));
-        // The total counts what was dropped, too; and a server may cut smaller pages than were asked for.
+        // The total includes hidden entries, and a server may use smaller pages than requested.
         let passed = if count == 0 { seen.max(self.number.saturating_mul(GITEA_PAGE_SIZE)) } else { seen };
         let counted = || response.total().filter(|total| *total > passed).map(|_| self.number.saturating_add(1));
-        // Pages only ever go up.
+        // Ignore a page number that does not increase, to prevent loops.
         let Some(number) = response.next_page().or_else(counted).filter(|number| *number > self.number) else {
             return Ok(None);
         };
         let empty = if count == 0 { self.empty + 1 } else { 0 };
         if empty > EMPTY_PAGES_MAX {
-            // A part of a listing would take Applications away.
-            return Err(ProviderError::Limit { name: "empty pages of a listing", limit: EMPTY_PAGES_MAX });
+            // Fail instead of stopping early, because an incomplete list would delete Applications.
+            return Err(ProviderError::Limit { name: "consecutive empty pages", limit: EMPTY_PAGES_MAX });
         }
         Ok(Some(Self { number, seen, empty }))
     }
@@ -71,7 +73,8 @@ impl std::fmt::Debug for Service {
 }
 
 impl Service {
-    /// `api` is what the generator says, empty for the public server; `field` names it in errors.
+    /// Builds the endpoint from the generator's `api` URL, which is empty for the public service. `field` is the name
+    /// of that field, for errors.
     pub(super) fn new(forge: Forge, api: &str, field: &str, token: Option<String>) -> Result<Self, ProviderError> {
         let api = match forge {
             Forge::Github if api.is_empty() => "https://api.github.com/",
@@ -81,7 +84,7 @@ impl Service {
         let host = check_url(api, field)?;
         let mut base = format!("{}/", api.trim_end_matches('/'));
         let path = match forge {
-            // As GitHub's own Go client tells github.com and its kin from GitHub Enterprise.
+            // This is how GitHub's Go client distinguishes github.com-style hosts from GitHub Enterprise.
             Forge::Github if host.starts_with("api.") || host.contains(".api.") => "",
             Forge::Github => "api/v3/",
             Forge::Gitlab => "api/v4/",
@@ -93,7 +96,7 @@ impl Service {
         Ok(Self { forge, base, token })
     }
 
-    /// A GET below the API; the parts of `path` must be escaped.
+    /// Returns a GET request for an API path, whose segments must already be percent-encoded.
     pub(super) fn get(&self, path: &str, query: &[(&str, &str)], reads: Reads) -> Call {
         let mut url = format!("{}{path}", self.base);
         for (index, (name, value)) in query.iter().enumerate() {
@@ -108,7 +111,7 @@ impl Service {
         Call { id: 0, method: Method::Get, url, authorization, body: None, reads }
     }
 
-    /// A GET of one page of a listing.
+    /// Returns a GET request for one page of a list.
     pub(super) fn list(&self, path: &str, query: &[(&str, &str)], page: Page) -> Call {
         let (number, limit) = (page.number.to_string(), GITEA_PAGE_SIZE.to_string());
         let size = if self.forge == Forge::Gitea { ("limit", limit.as_str()) } else { ("per_page", PAGE_SIZE) };
@@ -117,35 +120,36 @@ impl Service {
     }
 }
 
-/// Checks an HTTP URL and gives its host with the port.
+/// Validates an HTTP or HTTPS URL, and returns its host and port.
 pub(super) fn check_url<'a>(url: &'a str, field: &str) -> Result<&'a str, ProviderError> {
     let error = |message: &str| ProviderError::field(field, format!("{url:?} cannot be used: {message}"));
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
     let rest = rest.ok_or_else(|| error("it must begin with https:// or http://"))?;
     let host = rest.split('/').next().unwrap_or_default();
     if host.is_empty() {
-        return Err(error("it names no host"));
+        return Err(error("it has no host"));
     }
     if host.contains('@') {
-        return Err(ProviderError::field(field, "a URL must not hold a user or password: use a Secret"));
+        return Err(ProviderError::field(field, "the URL must not contain a user name or password: store credentials in a Secret"));
     }
     if rest.contains(['?', '#', '\\']) || rest.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err(error("it must have no query, fragment or blank"));
+        return Err(error("it must not contain a query, a fragment, a backslash or whitespace"));
     }
     Ok(host)
 }
 
-/// A name that the generator gives as a segment of a path.
+/// Validates a name from the generator's `field`, and percent-encodes it as one URL path segment.
 pub(super) fn segment(field: &str, name: &str) -> Result<String, ProviderError> {
-    // A URL would resolve the dots, however they are written.
+    // URL parsers resolve `.` and `..` even when they are percent-encoded.
     match name {
         "" => Err(ProviderError::field(field, "is required")),
-        "." | ".." => Err(ProviderError::field(field, format!("{name:?} names nothing"))),
+        "." | ".." => Err(ProviderError::field(field, format!("{name:?} is not a valid name"))),
         _ => Ok(percent::encode(name)),
     }
 }
 
-/// Percent-encodes a path, but for its slashes. `.` and `..` name nothing in a repository, and a URL would resolve them.
+/// Percent-encodes a file path and keeps its slashes. `.` and `..` segments are dropped, so that they cannot alter the
+/// API path.
 pub(super) fn escape_path(path: &str) -> String {
     let segments = path.split('/').filter(|segment| !matches!(*segment, "" | "." | ".."));
     percent::encode_path(&segments.collect::<Vec<_>>().join("/"))

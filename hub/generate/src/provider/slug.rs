@@ -1,9 +1,10 @@
-//! Branch names as parts of DNS labels, as Argo CD makes them with `gosimple/slug`.
+//! Converts branch names to slugs for DNS labels, as Argo CD does with `gosimple/slug`.
 
-/// Longest slug: leaves 13 characters of a DNS label for what stands beside it.
+/// The maximum length of a slug, which leaves 13 characters of a DNS label for a prefix or suffix.
 const SLUG_BYTES_MAX: usize = 50;
 
-/// Lower case letters, digits and single dashes, cut after a whole word where there is one.
+/// Converts `text` to lowercase letters, digits and single dashes. A long slug is truncated at a word boundary if
+/// possible.
 pub(super) fn slug(text: &str) -> String {
     let mut slug = String::with_capacity(text.len());
     let mut push = |c: char| match c {
@@ -16,13 +17,14 @@ pub(super) fn slug(text: &str) -> String {
     }
     let slug = slug.trim_matches('-');
     match (slug.get(..SLUG_BYTES_MAX), slug.get(..=SLUG_BYTES_MAX)) {
-        // One byte more than allowed: a word may end exactly at the limit.
+        // Search one byte past the limit, because a word may end exactly at it.
         (Some(cut), Some(longer)) => longer.rfind('-').and_then(|end| slug.get(..end)).unwrap_or(cut).to_owned(),
         _ => slug.to_owned(),
     }
 }
 
-/// A character in ASCII. Go's table and that of the crate have one origin, `Text::Unidecode`, in two versions.
+/// Transliterates a character to ASCII. The special cases cover the differences between `gosimple/slug` and the
+/// `unidecode` crate.
 fn ascii(c: char) -> &'static str {
     match c {
         '&' => "and",
@@ -33,7 +35,7 @@ fn ascii(c: char) -> &'static str {
         'し' | 'シ' => "shi",
         'ち' | 'チ' => "chi",
         'っ' | 'つ' | 'ッ' | 'ツ' => "tsu",
-        // These leave nothing in Go.
+        // The Go library drops these characters.
         '’' | '™' | '\u{80}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{10000}'.. => "",
         _ => unidecode::unidecode_char(c),
     }

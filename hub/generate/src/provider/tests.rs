@@ -1,4 +1,4 @@
-//! Dialogues with servers that are maps from request to response, in the documented shapes of each forge.
+//! Tests provider queries against fake servers, which map requests to responses in each provider's documented format.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,8 @@ fn status(status: u16) -> Response {
     Response { status, ..Response::default() }
 }
 
-/// Runs a dialogue; requests that the server does not know are 404. Responses come newest first, to prove that order is nothing.
+/// Runs a query, and responds with 404 to unknown requests. The newest request is answered first, to show that order
+/// does not matter.
 fn run(request: &Request, server: &[(&str, Response)]) -> Result<Vec<Map<String, Value>>, ProviderError> {
     let mut inquiry = Inquiry::new(request, &stored())?;
     let mut open: Vec<Call> = Vec::new();
@@ -85,7 +86,7 @@ fn run(request: &Request, server: &[(&str, Response)]) -> Result<Vec<Map<String,
     inquiry.finish().map(|answer| answer.to_vec())
 }
 
-/// Some parameters of each set, joined.
+/// Returns the named parameters of each parameter set, joined with spaces.
 fn column(answer: &[Map<String, Value>], names: &[&str]) -> Vec<String> {
     let text =
         |value: Option<&Value>| value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
@@ -158,7 +159,7 @@ fn filters_choose_repositories_branches_and_paths_as_argo_does() {
     check(json!([{"labelMatch": "core"}, {"repositoryMatch": "nothing"}]), &["ledger main", "ledger release/1"]);
     check(json!([{"repositoryMatch": "shop", "labelMatch": "core"}]), &[]);
     check(json!([{"branchMatch": "release"}]), &["shop release/1", "ledger release/1"]);
-    // One filter of each sort must hold, not one of all.
+    // One repository filter and one branch filter must both match.
     check(json!([{"repositoryMatch": "shop"}, {"branchMatch": "release"}]), &["shop release/1"]);
     check(json!([{"pathsExist": ["deploy/a b/"]}]), &["shop main", "shop release/1"]);
     check(json!([{"pathsExist": ["deploy/a b"], "pathsDoNotExist": ["retired"]}]), &["shop release/1"]);
@@ -221,7 +222,7 @@ fn gitea_is_read_to_its_last_page() {
     };
     let found = json!({"name": "main", "commit": {"id": SHA, "message": "m"}});
     let server = [
-        // The server gives fewer entries than were asked for, and no link.
+        // The server returns fewer entries than requested, and no `Link` header.
         (
             &*format!("{api}/orgs/acme/repos?limit=50&page=1"),
             with(ok(&json!([repository(1, "shop")])), "x-total-count", "2"),
@@ -239,7 +240,7 @@ fn gitea_is_read_to_its_last_page() {
     let answer = run(&request, &server).unwrap();
     let expect = ["http://gitea:3000/acme/shop web,eu", "http://gitea:3000/acme/ledger "];
     assert_eq!(column(&answer, &["url", "labels"]), expect);
-    // Its default branch is missing: Argo CD says so instead of taking the repository away.
+    // As in Argo CD, a missing default branch is an error and does not drop the repository.
     let error = run(&request, &server[..5]).unwrap_err();
     assert!(matches!(error, ProviderError::NotFound { .. }), "{error}");
 }
@@ -309,7 +310,7 @@ fn an_absent_repository_is_empty_only_on_request() {
 }
 
 #[test]
-fn tokens_come_from_secrets_and_go_where_each_forge_wants_them() {
+fn tokens_come_from_secrets_and_use_each_providers_header() {
     let token = json!({"secretName": "scm", "key": "token"});
     let check = |request: Request, expect: (&'static str, &str)| {
         let mut inquiry = Inquiry::new(&request, &stored()).unwrap();
@@ -355,7 +356,7 @@ fn a_github_app_gets_its_token_first() {
 }
 
 #[test]
-fn a_plugin_is_given_its_input_and_gives_it_back() {
+fn a_plugin_receives_its_input_and_each_result_includes_it() {
     let answer = json!({"output": {"parameters": [{"name": "a", "nested": {"replicas": 3}}]}});
     let server = [("POST http://plugin.svc/api/v1/getparams.execute", ok(&answer))];
     let spec = json!({"configMapRef": {"name": "plugin"}, "input": {"parameters": {"tier": "gold", "list": [1]}}});
@@ -370,7 +371,7 @@ fn a_plugin_is_given_its_input_and_gives_it_back() {
     assert_eq!(elsewhere.connection().timeout_seconds, 60);
     let expect = Authorization::Header("authorization", "Bearer stronger".to_owned());
     assert_eq!(elsewhere.next_call().unwrap().authorization, Some(expect));
-    // What says nothing is no empty list: that would delete every Application of the set.
+    // A response without parameters must not be treated as an empty list, which would delete every Application.
     for nothing in [json!({}), json!({"output": {}}), json!({"output": {"parameters": null}}), json!([])] {
         let server = [("POST http://plugin.svc/api/v1/getparams.execute", ok(&nothing))];
         let error = run(&plugin(json!({"configMapRef": {"name": "plugin"}})), &server).unwrap_err();
@@ -379,7 +380,7 @@ fn a_plugin_is_given_its_input_and_gives_it_back() {
 }
 
 #[test]
-fn refusals_are_told_apart() {
+fn http_errors_are_distinguished() {
     let check = |response: Response, expect: &str| {
         let server = [(&*format!("{GITHUB}/orgs/acme/repos?per_page=100&page=1"), response)];
         let error = run(&scm(json!({"github": {"organization": "acme"}})), &server).unwrap_err();
@@ -387,25 +388,25 @@ fn refusals_are_told_apart() {
         error
     };
     let said = |code: u16, message: &str| Response { status: code, ..ok(&json!({"message": message})) };
-    check(said(401, "Bad credentials"), "refused (401, \"Bad credentials\")");
+    check(said(401, "Bad credentials"), "(401, \"Bad credentials\")");
     check(said(403, "Resource not accessible"), "forbidden (403");
     check(status(404), "not found (404)");
     check(status(502), "the server failed (502)");
     check(status(302), "unexpected status 302");
-    check(Response { status: 200, body: b"<html>".to_vec(), ..Response::default() }, "cannot be read");
-    check(ok(&json!({"message": "no list"})), "cannot be read");
+    check(Response { status: 200, body: b"<html>".to_vec(), ..Response::default() }, "cannot parse");
+    check(ok(&json!({"message": "no list"})), "cannot parse");
     check(ok(&json!([{"id": 1}])), "no name");
     let exhausted =
         with(with(said(403, "API rate limit exceeded"), "x-ratelimit-remaining", "0"), "x-ratelimit-reset", "60");
-    let error = check(exhausted, "asked again at 1970-01-01T00:01:00Z");
+    let error = check(exhausted, "at 1970-01-01T00:01:00Z");
     assert!(matches!(error, ProviderError::RateLimited { reset: Reset::At(Millis(60_000)), .. }));
-    check(with(status(403), "retry-after", "30"), "asked again after 30 s");
-    check(with(status(429), "ratelimit-reset", "120"), "asked again at 1970-01-01T00:02:00Z");
-    check(status(429), "asked again later");
+    check(with(status(403), "retry-after", "30"), "after 30 s");
+    check(with(status(429), "ratelimit-reset", "120"), "at 1970-01-01T00:02:00Z");
+    assert!(matches!(check(status(429), "rate limit"), ProviderError::RateLimited { reset: Reset::Unknown, .. }));
 }
 
 #[test]
-fn specs_that_cannot_be_asked_name_their_field() {
+fn an_invalid_spec_names_its_field() {
     let check = |request: Request, expect: &str| {
         let error = Inquiry::new(&request, &stored()).unwrap_err().to_string();
         assert!(error.contains(expect), "{error}");
@@ -427,8 +428,8 @@ fn specs_that_cannot_be_asked_name_their_field() {
 }
 
 #[test]
-fn no_server_can_keep_an_inquiry_going() {
-    // Always another page, always the same.
+fn endless_pagination_is_stopped() {
+    // The server always returns the same page with a link to another one.
     let request = scm(json!({"github": {"organization": "acme"}}));
     let mut inquiry = Inquiry::new(&request, &stored()).unwrap();
     let page = json!([github_repository(1, "shop", &[])]);
@@ -455,7 +456,7 @@ fn no_server_can_keep_an_inquiry_going() {
 }
 
 #[test]
-fn equal_questions_are_one_whatever_is_made_of_the_answer() {
+fn the_cache_key_ignores_values_and_template() {
     let plain = json!({"github": {"organization": "a"}});
     let mut dressed = plain.clone();
     dressed["values"] = json!({"x": "y"});
@@ -516,7 +517,7 @@ fn an_empty_page_of_gitea_is_not_its_last() {
 }
 
 #[test]
-fn archived_projects_of_gitlab_come_beside_the_others() {
+fn gitlab_lists_archived_projects_in_addition_to_active_ones() {
     let request = scm(json!({"gitlab": {"group": "acme", "includeArchivedRepos": true}}));
     let call = Inquiry::new(&request, &stored()).unwrap().next_call().unwrap();
     assert!(!call.url.contains("archived"), "{}", call.url);
