@@ -1,4 +1,5 @@
-# The agent's image, around a program that was built on a Linux of the same age or older:
+# Builds the agent image from a prebuilt binary. Build the binary on a Linux distribution that is no newer than the base
+# image:
 #   cargo build --release -p windlass-agent
 #   docker build -f deploy/agent/Dockerfile -t windlass-agent:0.1.0 target/release
 FROM debian:stable-slim

@@ -1,13 +1,13 @@
-# The Windlass agent inside of the cluster that it applies to.
+# Runs the Windlass agent inside the cluster that it manages.
 #
 # `windlass cluster add NAME --manifest` prints this file with its placeholders filled in:
-#   ${CLUSTER}   name of the cluster, for people
-#   ${TOKEN}     join token: redeemed once, expires after an hour, worthless afterwards
-#   ${ROOT_PIN}  pin of the hub's root certificate (sha256:...)
-#   ${HUBS}      hubs to dial, host:port, separated by commas
-#   ${IMAGE}     image of the agent
+#   ${CLUSTER}   display name of the cluster
+#   ${TOKEN}     single-use join token, which expires after an hour
+#   ${ROOT_PIN}  fingerprint of the hub's root certificate (sha256:...)
+#   ${HUBS}      comma-separated hub addresses (host:port)
+#   ${IMAGE}     container image of the agent
 #
-# Nothing here listens: the agent dials out to the hubs over QUIC (UDP).
+# The agent needs no inbound connections. It connects to the hubs over QUIC (UDP).
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -22,17 +22,16 @@ metadata:
   name: windlass-agent
   namespace: windlass-system
 ---
-# What the agent may do. It applies whatever the projects of the hub admit for this cluster: any kind, also kinds that are not
-# installed yet, so that it may by default what Argo CD may. Nothing narrower can be right for every bundle. The hub's
-# AppProjects are the first fence, the agent enforces them once more; where the cluster itself should be a fence too, use
-# restricted.yaml in place of this ClusterRole and its binding.
+# The agent's permissions. Like Argo CD by default, it can manage every kind, including kinds that are not installed
+# yet. AppProjects restrict what it deploys, and both the hub and the agent enforce them. To enforce limits in the
+# cluster too, use restricted.yaml instead of this ClusterRole and its binding.
 #
-# What is deliberately absent:
-#   deletecollection: the agent deletes object by object, each bound to its uid.
-#   impersonate: only projects with destinationServiceAccounts need it. Add
+# These permissions are deliberately omitted:
+#   deletecollection: the agent deletes objects one at a time, each with a UID precondition.
+#   impersonate: only projects with destinationServiceAccounts need it. For those, add
 #     {apiGroups: [""], resources: [serviceaccounts], verbs: [impersonate]}
-#   nonResourceURLs: discovery is granted to every authenticated user by system:discovery.
-# RBAC cannot say "all resources but no subresource": `*` includes pods/exec. The agent never calls it.
+#   nonResourceURLs: system:discovery already lets every authenticated user run discovery.
+# RBAC cannot exclude subresources from `*`, so this role includes pods/exec. The agent never uses it.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -41,8 +40,8 @@ rules:
   - apiGroups: ["*"]
     resources: ["*"]
     verbs: [get, list, watch, create, update, patch, delete]
-  # Bundles hold Roles that grant more than the agent has (`*`, deletecollection, nonResourceURLs). Without this rule the API
-  # server refuses them. Leave it out where bundles hold no RBAC.
+  # Lets the agent create and bind Roles that grant more than it has (`*`, deletecollection, nonResourceURLs). Remove
+  # this rule if your Applications contain no RBAC objects.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles]
     verbs: [escalate, bind]
@@ -60,16 +59,16 @@ subjects:
     name: windlass-agent
     namespace: windlass-system
 ---
-# The agent keeps its own key and certificate in the Secret windlass-agent-identity of this namespace, which it writes before it
-# redeems the token, so that a Pod on another node is the same agent. This Role also holds with restricted.yaml.
-# The same Secret contains the key that encrypts the checkpoint.
+# The agent stores its key, its certificate and the checkpoint encryption key in the Secret windlass-agent-identity. It
+# writes the Secret before it redeems the join token, so a replacement Pod keeps the same identity. This Role is also
+# needed with restricted.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: windlass-agent-identity
   namespace: windlass-system
 rules:
-  # `create` cannot be bound to a name.
+  # RBAC cannot restrict `create` to a resource name.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -77,7 +76,7 @@ rules:
     resources: [secrets]
     resourceNames: [windlass-agent-identity]
     verbs: [get, patch, update]
-  # The Lease that admits one active agent. Its name depends on the hub and the Cluster, so the rule cannot name it.
+  # The Lease that elects the active agent. Its name depends on the hub and the Cluster, so this rule cannot name it.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, update]
@@ -96,7 +95,7 @@ subjects:
     name: windlass-agent
     namespace: windlass-system
 ---
-# May be deleted once the agent has joined.
+# You can delete this Secret once the agent has joined.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -117,8 +116,8 @@ metadata:
   annotations:
     windlass.io/cluster: "${CLUSTER}"
 spec:
-  # A Lease admits one active agent. Set 2 replicas for a standby that takes over when the active Pod fails.
-  # Recreate keeps an agent that is too old to use the Lease from running next to its successor.
+  # A Lease elects one active agent. Set 2 replicas to get a standby that takes over if the active Pod fails. The
+  # Recreate strategy keeps an older agent without Lease support from running at the same time as its replacement.
   replicas: 1
   strategy:
     type: Recreate
@@ -132,7 +131,7 @@ spec:
         app.kubernetes.io/part-of: windlass
     spec:
       serviceAccountName: windlass-agent
-      # The agent must come back first when the cluster is short of room.
+      # Schedule the agent first when the cluster is short of capacity.
       priorityClassName: system-cluster-critical
       securityContext:
         runAsNonRoot: true
@@ -152,14 +151,15 @@ spec:
               value: "${ROOT_PIN}"
             - name: WINDLASS_AGENT_LOG_FORMAT
               value: json
-            # Each further heap keeps the memory that the largest parsed object once took in it.
+            # Use one malloc arena, because each arena retains as much memory as the largest object that was parsed in
+            # it.
             - name: MALLOC_ARENA_MAX
               value: "1"
             - name: WINDLASS_AGENT_NAMESPACE
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # Agents of the last release know it by no other name than this.
+            # Older agent versions read the join token only from this variable.
             - name: WINDLASS_TOKEN
               valueFrom:
                 secretKeyRef:
@@ -175,24 +175,27 @@ spec:
             requests:
               cpu: 20m
               memory: 48Mi
-            # No CPU limit: it would slow a large sync down without helping anybody.
+            # There is no CPU limit, because it would only slow down large syncs.
             limits:
-              # Fits one Application of the maximum size. The agent reads this limit and refuses Applications that exceed it.
+              # Enough for one Application of the maximum size. The agent reads this limit and rejects Applications that
+              # would exceed it.
               memory: 1Gi
           volumeMounts:
             - name: data
               mountPath: /var/lib/windlass-agent
-          # Ready: the agent has reached a hub, or is active and works from its checkpoint. A revoked agent is not Ready.
+          # The agent is Ready once it has reached a hub, or is active and running from its checkpoint. A revoked agent
+          # is not Ready.
           readinessProbe:
             exec:
               command: [windlass-agent, --check-ready, --data, /var/lib/windlass-agent]
             periodSeconds: 5
             timeoutSeconds: 3
-          # No liveness probe: the agent ends by itself when it cannot work, and neither a hub nor an API server that is away is a
-          # reason to restart it, because it heals from its checkpoint.
+          # There is no liveness probe. The agent exits on fatal errors, and it must keep running while a hub or the API
+          # server is unreachable, because it self-heals from its checkpoint.
       volumes:
-        # The checkpoint. It survives restarts of the container; a Pod on another node asks the hub for everything again. Where
-        # the cluster has to heal while no hub can be reached *and* its nodes are replaced, use a PersistentVolumeClaim.
+        # The checkpoint, which is the agent's local copy of the desired state. It survives container restarts, but a
+        # new Pod downloads it from the hub again. Use a PersistentVolumeClaim if the cluster must self-heal when its
+        # nodes are replaced while no hub is reachable.
         - name: data
           emptyDir:
             sizeLimit: 2Gi

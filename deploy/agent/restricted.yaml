@@ -1,13 +1,14 @@
-# A narrower permission for the agent: reads what it has to compare, writes into named namespaces only.
+# Restricted RBAC for the agent: it can read the listed kinds, and write only to selected namespaces.
 #
-# Apply agent.yaml without its ClusterRole and ClusterRoleBinding `windlass-agent`, then this file. Copy the Role and its
-# binding (at the end) for each namespace that the agent may write to.
+# Apply agent.yaml without its ClusterRole and ClusterRoleBinding `windlass-agent`, then apply this file. Copy the Role
+# and RoleBinding at the end for each namespace that the agent may write to.
 #
-# What follows from it:
-#   - Kinds that are not listed here cannot be deployed: the agent reports the API server's refusal for exactly those objects.
-#   - `CreateNamespace=true` and every cluster-scoped object (CRDs, ClusterRoles, ...) are refused.
-#   - Watches are filtered by the label windlass.io/owner, but Kubernetes has no permission by label: `list` and `watch` reach
-#     all objects of a kind. Secrets are therefore not among the kinds; add them only if bundles contain Secrets.
+# Limitations:
+#   - Kinds that are not listed here cannot be deployed. The agent reports the API server's error for those objects.
+#   - `CreateNamespace=true` and cluster-scoped objects, such as CRDs and ClusterRoles, are rejected.
+#   - The agent watches only objects with the label windlass.io/owner, but RBAC cannot restrict by label, so `list` and
+#     `watch` allow reading all objects of a kind. Secrets are therefore omitted. Add them only if your Applications
+#     contain Secrets.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -16,7 +17,7 @@ rules:
   - apiGroups: [""]
     resources: [configmaps, services, serviceaccounts, persistentvolumeclaims, pods, namespaces, limitranges, resourcequotas]
     verbs: [get, list, watch]
-  # What a person may ask for on demand through the hub: logs of the pods and Events of managed objects.
+  # Lets users view the Pod logs and Events of managed resources through the hub.
   - apiGroups: [""]
     resources: [pods/log]
     verbs: [get]
@@ -52,7 +53,7 @@ subjects:
     name: windlass-agent
     namespace: windlass-system
 ---
-# One for each namespace that the agent may write to; here `default`.
+# Copy this Role and its RoleBinding for each namespace that the agent may write to. This example uses `default`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

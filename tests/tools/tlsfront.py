@@ -1,4 +1,4 @@
-"""tlsfront.py IDENTITY ROOT PORT: TLS that demands a client certificate, before a port on loopback. Prints its own port."""
+"""tlsfront.py IDENTITY ROOT PORT: a TLS proxy to a loopback port that requires a client certificate. Prints its own port."""
 
 import asyncio
 import ssl

@@ -185,10 +185,8 @@ impl Reader<'_> {
         };
         let text = |(key, value): (&String, &Value)| match value {
             Value::String(text) => Ok((key.clone(), text.clone())),
-            other => {
-                Err(self
-                    .error(format!("metadata.{field}.{key}"), format!("must be a string, not {other}: put it in quotes")))
-            }
+            other => Err(self
+                .error(format!("metadata.{field}.{key}"), format!("must be a string, not {other}: put it in quotes"))),
         };
         entries.iter().map(text).collect()
     }

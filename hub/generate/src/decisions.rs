@@ -95,7 +95,8 @@ fn set(
 fn own_kind(reference: &str, api_version: &str, plural: &str) -> Result<&'static KindInfo, GenerateCause> {
     let found = KINDS.iter().find(|info| info.api_version() == api_version && info.plural.eq_ignore_ascii_case(plural));
     found.filter(|info| info.kind != Kind::Secret).ok_or_else(|| {
-        let kinds = KINDS.iter().filter(|info| info.status || matches!(info.kind, Kind::ConfigMap | Kind::PlacementDecision));
+        let kinds =
+            KINDS.iter().filter(|info| info.status || matches!(info.kind, Kind::ConfigMap | Kind::PlacementDecision));
         let kinds: Vec<String> = kinds.map(|info| format!("{} {}", info.api_version(), info.plural)).collect();
         decision(format!(
             "ConfigMap {reference:?}: the hub has no kind {plural:?} of {api_version:?}. Use one of these kinds, \

@@ -114,10 +114,7 @@ pub enum GenerateCause {
     Decision(String),
     /// `templatePatch` cannot be rendered or applied.
     #[error("application {application:?}: templatePatch: {message}")]
-    Patch {
-        application: String,
-        message: String,
-    },
+    Patch { application: String, message: String },
     /// A Git generator has neither `files` nor `directories`.
     #[error("one of `files` and `directories` is required")]
     NoPaths,

@@ -259,8 +259,11 @@ fn file_sets(
     let Inputs { engine, limits, budget, .. } = inputs;
     let bad = |line: Option<u32>, message: String| GenerateCause::File { path: file.path.clone(), line, message };
     if file.content.len() > limits.file_bytes {
-        let message =
-            format!("the file has {} bytes, which exceeds the limit of {} for a parameter file", file.content.len(), limits.file_bytes);
+        let message = format!(
+            "the file has {} bytes, which exceeds the limit of {} for a parameter file",
+            file.content.len(),
+            limits.file_bytes
+        );
         return Err(bad(None, message));
     }
     let ValueDocument { value, line, warnings } = yaml::first_value(&file.content, &GO_YAML)
@@ -282,7 +285,12 @@ fn file_sets(
         let map = match object {
             Value::Object(map) => map,
             Value::Null => &empty,
-            _ => return Err(bad(Some(line), format!("unable to parse file: entry {index} of the list is not an object"))),
+            _ => {
+                return Err(bad(
+                    Some(line),
+                    format!("unable to parse file: entry {index} of the list is not an object"),
+                ));
+            }
         };
         if result.len() == limits.applications {
             return Err(GenerateCause::Limit { name: "Applications", limit: limits.applications });

@@ -32,7 +32,8 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     if name.split('.').all(is_label) {
         return Ok(());
     }
-    let hint = if name.contains("{{") { " (the name refers to a parameter that the generator does not provide)" } else { "" };
+    let hint =
+        if name.contains("{{") { " (the name refers to a parameter that the generator does not provide)" } else { "" };
     Err(format!(
         "Invalid value: {name:?}: a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \
          and must start and end with an alphanumeric character{hint}"

@@ -1,5 +1,5 @@
-// Command casbin answers questions about policies with casbin, by the model and the built-in roles
-// of Argo CD. It reads a JSON list of cases and writes a list of verdicts for each.
+// Command casbin evaluates RBAC policies with casbin, using Argo CD's model and built-in roles. It reads a JSON list of
+// test cases and writes a list of results for each case.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 type testCase struct {
 	Policy, Default string
 	Regex           bool
-	// Lines that the roles of each project add to the policy.
+	// The policy lines that each project's roles add, by project name.
 	Projects  map[string]string
 	Questions []question
 }
@@ -52,7 +52,7 @@ func main() {
 
 func (c testCase) enforcer(more string) *casbin.Enforcer {
 	lines, match := c.Policy+"\n"+more, util.RegexMatchFunc
-	// The built-in roles are globs, which are no regular expressions.
+	// The built-in roles use glob patterns, so they are loaded only in glob mode.
 	if !c.Regex {
 		lines += "\n" + assets.BuiltinPolicyCSV
 		match = func(pair ...any) (any, error) {
@@ -64,7 +64,7 @@ func (c testCase) enforcer(more string) *casbin.Enforcer {
 	return made
 }
 
-// verdict asks in the order of Argo CD's server: the default role, the subject, each group that a `g` line names.
+// verdict checks permissions in Argo CD's order: the default role, the subject, then each group named in a `g` line.
 func (q question) verdict(fallback string, enforcer *casbin.Enforcer, projects map[string]*casbin.Enforcer) bool {
 	may := func(who string) bool { return who != "" && must(enforcer.Enforce(who, q.Resource, q.Action, q.Object)) }
 	if may(fallback) {

@@ -1,6 +1,6 @@
-"""Follows the ConfigMaps of a namespace of a hub with Kubernetes' Python client, for the end-to-end tests.
+"""Watches the ConfigMaps in one namespace of a hub with the Kubernetes Python client, for the end-to-end tests.
 
-Speaks as main.go beside it: a line of JSON for each event, "dump" on standard input prints the cache, its end stops.
+Like main.go, it prints one JSON line per event, prints its cache when it reads "dump", and exits when stdin closes.
 """
 
 import json
@@ -29,7 +29,7 @@ def counter(item):
 def relist(core, namespace):
     listed = core.list_namespaced_config_map(namespace, limit=3)
     items = list(listed.items)
-    # A continued list is the list of one moment.
+    # All pages of a list come from the same snapshot.
     while listed.metadata._continue:
         listed = core.list_namespaced_config_map(namespace, limit=3, _continue=listed.metadata._continue)
         items += listed.items
@@ -62,7 +62,7 @@ def follow(core, namespace):
         except ApiException as error:
             if error.status == 410:
                 version = None
-            time.sleep(0.1)  # a hub that is not ready: ask again, as informers do
+            time.sleep(0.1)  # the hub may not be ready, so retry as informers do
         except (HTTPError, OSError):
             time.sleep(0.1)
 

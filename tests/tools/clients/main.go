@@ -1,8 +1,8 @@
-// Informers of client-go against a hub, for the end-to-end tests.
+// Runs client-go informers against a hub for the end-to-end tests.
 //
-// A typed informer follows the ConfigMaps of a namespace, a dynamic one its
-// Applications. Each event is a line of JSON on standard output; the line "dump" on
-// standard input prints both caches, its end stops the program.
+// A typed informer watches the ConfigMaps of a namespace, and a dynamic informer watches its Applications. Each event
+// is printed as one JSON line. The line "dump" on standard input prints both caches, and closing standard input stops
+// the process.
 package main
 
 import (
@@ -38,7 +38,7 @@ type line struct {
 	Cache    map[string]string `json:"cache,omitempty"`
 }
 
-// printer keeps lines whole.
+// printer serializes output, so that concurrent lines do not interleave.
 type printer struct {
 	mutex sync.Mutex
 	out   *json.Encoder

@@ -1,13 +1,14 @@
-// Gotemplate is the reference of the template tests: Go's text/template with the functions that Argo CD adds.
+// Gotemplate is the reference implementation for the template tests: Go's text/template with Argo CD's extra functions.
 //
-// It reads one JSON object a line from standard input and answers each with one line:
+// It reads one JSON request per line from standard input and writes one JSON response per line:
 //
 //	{"template": "{{ .a | upper }}", "data": {"a": "x"}, "options": ["missingkey=error"]}
 //	{"text": "X"}    or    {"error": "template: :1:3: executing ..."}
 //
-// With the argument "measure", the input is one object {"template": TREE, "data": [PARAMETERS, ...]}: every text and key of
-// the tree is rendered for each of the parameters, and the answer is the time in nanoseconds and the bytes rendered:
-// {"parsing_each_time": 1, "parsed_once": 1, "bytes": 1}. The first is extrapolated from a twentieth of the parameters.
+// With the argument "measure", the input is one object {"template": TREE, "data": [PARAMETERS, ...]}. Every string and
+// key of the tree is rendered for each parameter set. The output gives the times in nanoseconds and the bytes rendered:
+// {"parsing_each_time": 1, "parsed_once": 1, "bytes": 1}. The first time is extrapolated from a twentieth of the
+// parameter sets.
 package main
 
 import (
@@ -26,7 +27,7 @@ import (
 	"strings"
 	"text/template"
 	"time"
-	_ "time/tzdata" // The zones do not depend on the machine.
+	_ "time/tzdata" // Embed time zones, so that results do not depend on the host.
 
 	"github.com/Masterminds/sprig/v3"
 	"github.com/gosimple/slug"
@@ -46,7 +47,7 @@ type answer struct {
 
 var functions = functionsOfArgo()
 
-// Of so many rounds the quickest counts; of what takes long, one of so many parameters is measured, once.
+// The fastest of `rounds` runs is reported. The slow variant runs once, on one in `sampled` parameter sets.
 const rounds, sampled = 3, 20
 
 func main() {
@@ -68,12 +69,12 @@ func main() {
 		}
 		var asked question
 		if err := json.Unmarshal(line, &asked); err != nil {
-			log.Fatalf("a question is no JSON: %v", err)
+			log.Fatalf("the request is not valid JSON: %v", err)
 		}
 		if err := encoder.Encode(reply(asked)); err != nil {
 			log.Fatal(err)
 		}
-		// Whoever asks may wait for the answer before the next question.
+		// Flush, because the caller may wait for this response before sending the next request.
 		if err := output.Flush(); err != nil {
 			log.Fatal(err)
 		}
@@ -106,7 +107,8 @@ func render(text string, data any, options []string) (string, error) {
 	return rendered.String(), err
 }
 
-// functionsOfArgo is sprig without what reads the environment or the network, and five functions of Argo CD's own.
+// functionsOfArgo returns sprig's functions, except those that read the environment or network, plus Argo CD's five own
+// functions.
 func functionsOfArgo() template.FuncMap {
 	all := sprig.TxtFuncMap()
 	for _, worldly := range []string{"env", "expandenv", "getHostByName"} {
@@ -128,7 +130,8 @@ func functionsOfArgo() template.FuncMap {
 	return all
 }
 
-// inspect says what a certificate is, without what is random in it. The key has to be its own, and the parent to have signed it.
+// inspect describes a certificate without its random fields. It checks that the key matches and that the parent signed
+// it.
 func inspect(certificate, key, parent string) (string, error) {
 	pair, err := tls.X509KeyPair([]byte(certificate), []byte(key))
 	if err != nil {
@@ -169,13 +172,14 @@ func fromYaml[T any](text string, value T) (T, error) {
 
 var outsideOfNames = regexp.MustCompile(`[^-a-z0-9.]`)
 
-// normalize makes a DNS subdomain of at most 253 bytes.
+// normalize converts a string to a DNS subdomain of at most 253 bytes.
 func normalize(name string) string {
 	name = outsideOfNames.ReplaceAllString(strings.ToLower(name), "-")
 	return strings.Trim(name[:min(len(name), 253)], "-.")
 }
 
-// slugify takes a length and whether to cut at dashes before the name, both optional.
+// slugify converts its last argument to a slug. Optional earlier arguments set the maximum length and whether to cut at
+// a dash.
 func slugify(arguments ...any) string {
 	slug.MaxLength, slug.EnableSmartTruncate = 50, true
 	if len(arguments) == 0 {
@@ -227,7 +231,7 @@ func measure(input io.Reader, output *bufio.Writer) error {
 	}
 	parsedOnce := parsing + rendering
 
-	// This takes a hundred times as long.
+	// Parsing for every render is about a hundred times slower, so measure only a sample.
 	sample := asked.Data[:(len(asked.Data)+sampled-1)/sampled]
 	started = time.Now()
 	for _, data := range sample {
@@ -243,7 +247,7 @@ func measure(input io.Reader, output *bufio.Writer) error {
 	return output.Flush()
 }
 
-// textsOf gives the texts and keys of a JSON tree.
+// textsOf returns all strings and keys of a JSON tree.
 func textsOf(node any, texts []string) []string {
 	switch node := node.(type) {
 	case string:

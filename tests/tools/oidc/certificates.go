@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// Writes root.pem, its revocation list crl.pem, and for clients NAME.pem with the key inside; gives the server's certificate.
+// Writes root.pem, its revocation list crl.pem, and NAME.pem with certificate and key for each client. Returns the
+// server's certificate.
 func writeCertificates(folder string) tls.Certificate {
 	yesterday, tomorrow := time.Now().Add(-24*time.Hour), time.Now().Add(24*time.Hour)
 	write := func(name string, blocks ...*pem.Block) {

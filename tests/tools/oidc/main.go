@@ -1,9 +1,10 @@
-// An OpenID provider over TLS: the one of github.com/zitadel/oidc, with the storage and the users of its example.
+// An OpenID Connect provider over TLS, based on the example storage and users of github.com/zitadel/oidc.
 //
 //	oidc ADDRESS FOLDER CALLBACK
 //
-// It knows the clients "web" (secret "web secret", coming back to CALLBACK) and "cli" (public), and writes certificates to FOLDER.
-// For tests, POST /test/groups sets everybody's groups (null locks everybody out), and POST /test/sign signs any claims.
+// It has the clients "web" (secret "web secret", redirecting to CALLBACK) and "cli" (public), and writes certificates
+// to FOLDER. For tests, POST /test/groups sets the groups of all users (null locks them out), and POST /test/sign signs
+// arbitrary claims.
 package main
 
 import (
@@ -33,7 +34,7 @@ type directory struct {
 
 type client struct{ op.Client }
 
-// So short that a hub refreshes at every renewal.
+// The ID token lifetime is so short that a hub refreshes the token at every session renewal.
 func (client) IDTokenLifetime() time.Duration       { return 50 * time.Second }
 func (client) IDTokenUserinfoClaimsAssertion() bool { return true }
 func (client) IsScopeAllowed(scope string) bool     { return scope == "groups" }

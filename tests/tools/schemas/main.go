@@ -2,12 +2,12 @@
 //
 //	cd tests/tools/schemas && go run . > ../../../protocol/src/schema/argo.json
 //
-// It reads the pinned release of Argo CD (Apache-2.0, https://github.com/argoproj/argo-cd) from the
-// module proxy: the CRDs say what is accepted, generated.proto names the types and says what each field
-// means (the CRD of ApplicationSet has no descriptions at all). Equal sub-schemas become one definition,
-// because ApplicationSet repeats the template of an Application dozens of times.
+// It downloads the pinned release of Argo CD (Apache-2.0, https://github.com/argoproj/argo-cd) from the module proxy.
+// The CRDs define the accepted fields. generated.proto supplies type names and descriptions, which the ApplicationSet
+// CRD lacks. Identical sub-schemas become one definition, because ApplicationSet repeats the Application template
+// dozens of times.
 //
-// It writes nothing but standard output, and takes nothing from the machine but that release.
+// It writes only to standard output, and its only input is that release.
 package main
 
 import (
@@ -31,7 +31,7 @@ import (
 const (
 	module = "github.com/argoproj/argo-cd/v3"
 	pinned = "v3.6.1"
-	// Sum of the module, as go.sum would hold it.
+	// The module's checksum, in go.sum format.
 	sum = "h1:OmhqeKiR3C//awbFrhQqFdtRI+Qiv17j8vqm3UkMj/g="
 )
 
@@ -53,7 +53,7 @@ type definition struct {
 
 type writer struct {
 	messages map[string]message
-	// By the text of the body.
+	// The definitions, keyed by their serialized body.
 	known map[string]*definition
 	taken map[string]int
 }
@@ -87,7 +87,7 @@ func run() error {
 		}
 		version := crd["spec"].(object)["versions"].([]any)[0].(object)
 		schema := version["schema"].(object)["openAPIV3Schema"].(object)
-		// Here the CRD leaves metadata to the server.
+		// The CRD has no schema for metadata, so use the standard one.
 		schema["properties"].(object)["metadata"] = object{
 			"$ref": "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", "description": "Standard object metadata.",
 		}
@@ -96,7 +96,8 @@ func run() error {
 	return w.print()
 }
 
-// download fetches the pinned release as its archive, which needs no Go of the release's own version.
+// download fetches the pinned release as a zip archive, which works regardless of the Go version that the release
+// requires.
 func download() (*zip.ReadCloser, error) {
 	empty, err := os.MkdirTemp("", "schemas")
 	if err != nil {
@@ -214,7 +215,7 @@ func (w *writer) child(node object, comment, kind string) object {
 		text, _ = node["description"].(string)
 	}
 	if message, ok := w.messages[kind]; ok && text == message.comment {
-		text = "" // the type says it itself
+		text = "" // the type's definition already has this description
 	}
 	if text != "" {
 		out["description"] = text
@@ -222,7 +223,7 @@ func (w *writer) child(node object, comment, kind string) object {
 	return out
 }
 
-// field finds what generated.proto says of a field; types from elsewhere are known by their fields' names.
+// field looks up a field's description and type in generated.proto. Fields of other types are matched by name.
 func (w *writer) field(kind, name string) field {
 	if message, ok := w.messages[kind]; ok {
 		if found, ok := message.fields[name]; ok {
@@ -238,7 +239,7 @@ func (w *writer) field(kind, name string) field {
 	return foreign[kind[strings.LastIndex(kind, ".")+1:]][name]
 }
 
-// foreign holds types of Kubernetes that Argo CD uses.
+// foreign describes the Kubernetes types that Argo CD uses.
 var foreign = map[string]map[string]field{
 	"LabelSelector": {
 		"matchLabels":      {"matchLabels is a map of {key,value} pairs; all of them must be equal.", ""},
@@ -259,7 +260,7 @@ var foreign = map[string]map[string]field{
 	},
 }
 
-// undocumented fields of Argo CD, in words of its documentation.
+// undocumented describes the fields that generated.proto does not, based on Argo CD's documentation.
 var undocumented = map[string]map[string]string{
 	"ApplicationSetSpec": {
 		"goTemplate":        "GoTemplate renders the template with Go's text/template and the functions of sprig instead of fasttemplate.",
@@ -318,7 +319,7 @@ func (w *writer) extend(out, properties object, kind string) {
 				"Windlass accepts it, and a condition says which flags were ignored.",
 		}
 	case "ApplicationSpec":
-		// A missing project becomes `default`, with a condition that says so.
+		// The project is optional: it defaults to `default`, and a condition reports that.
 		required := []any{}
 		for _, name := range out["required"].([]any) {
 			if name != "project" {
@@ -329,7 +330,7 @@ func (w *writer) extend(out, properties object, kind string) {
 	}
 }
 
-// define makes an object type a definition of its own, once, and gives a reference to it.
+// define adds an object type as a named definition, unless it already exists, and returns a reference to it.
 func (w *writer) define(body object, kind string) object {
 	text, err := json.Marshal(body)
 	if err != nil {

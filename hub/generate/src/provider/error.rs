@@ -14,8 +14,10 @@ pub enum ProviderError {
     #[error("SCM provider, pull request and plugin generators need network access, which is not available here")]
     NoNetwork,
     /// The provider exists in Argo CD, but Windlass does not support it.
-    #[error("provider {provider} is not supported yet (use github, gitlab or gitea); existing Applications are left \
-         unchanged")]
+    #[error(
+        "provider {provider} is not supported yet (use github, gitlab or gitea); existing Applications are left \
+         unchanged"
+    )]
     Unsupported {
         /// The provider's field name, such as `bitbucketServer`.
         provider: &'static str,

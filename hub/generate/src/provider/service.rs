@@ -130,7 +130,10 @@ pub(super) fn check_url<'a>(url: &'a str, field: &str) -> Result<&'a str, Provid
         return Err(error("it has no host"));
     }
     if host.contains('@') {
-        return Err(ProviderError::field(field, "the URL must not contain a user name or password: store credentials in a Secret"));
+        return Err(ProviderError::field(
+            field,
+            "the URL must not contain a user name or password: store credentials in a Secret",
+        ));
     }
     if rest.contains(['?', '#', '\\']) || rest.contains(|c: char| c.is_whitespace() || c.is_control()) {
         return Err(error("it must not contain a query, a fragment, a backslash or whitespace"));

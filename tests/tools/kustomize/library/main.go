@@ -1,10 +1,10 @@
-// Command library builds one kustomization again and again with kustomize as a library, so that a benchmark can tell
-// the work of kustomize from the start of its process.
+// Command library builds one kustomization repeatedly with kustomize as a library, so that a benchmark can measure
+// kustomize without its process start-up time.
 //
 //	library DIRECTORY TARGET FILE TEXT COUNT
 //
-// Each round reads the files below DIRECTORY from memory, with TEXT in FILE replaced by the number of the round, and
-// builds TARGET to YAML. Standard output is the nanoseconds of each round, one a line.
+// Each round reads the files below DIRECTORY from memory, replaces TEXT in FILE with the round number, and builds
+// TARGET to YAML. It prints the duration of each round in nanoseconds, one per line.
 package main
 
 import (

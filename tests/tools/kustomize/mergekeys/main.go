@@ -1,16 +1,16 @@
-// Command mergekeys writes the table of lists that a strategic merge merges, as Rust:
+// Command mergekeys generates the Rust table of list merge keys for strategic merge patches:
 //
 //	cd tests/tools/kustomize && go run ./mergekeys > ../../../hub/render/src/kustomize/schema/generated.rs && cargo fmt
 //
-// It is made from what an API server answers at /openapi/v2. Without an argument that is the answer of Kubernetes
-// 1.21.2 that the pinned kustomize carries inside, together with its own schema of kustomizations: kustomize merges by
-// that release, whatever the cluster runs, and so must whoever wants its bytes. With a URL or a file it is that
-// document, to see what another release would change:
+// The input is an API server's /openapi/v2 document. By default it is the Kubernetes 1.21.2 schema embedded in the
+// pinned kustomize, plus the schema of kustomizations. kustomize uses that version regardless of the cluster, so
+// Windlass must too in order to produce the same output. Pass a URL or a file to see what another Kubernetes version
+// would change:
 //
 //	kubectl proxy & go run ./mergekeys http://127.0.0.1:8001/openapi/v2
 //
-// Types of equal content become one; types and fields below which nothing merges are left out, because a list
-// without merge keys and a list of an unknown type are both replaced.
+// Identical types are deduplicated. Types and fields that contain no mergeable list are omitted, because lists without
+// merge keys and lists of unknown types are both replaced.
 package main
 
 import (
@@ -28,13 +28,13 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/openapi"
 )
 
-// field is a field of a type of which something below merges, or which merges itself.
+// field is a field that is a mergeable list or contains one.
 type field struct {
 	name  string
 	merge bool
 	list  bool
 	keys  []string
-	// of names the type of the object or of the list's items; empty where nothing below merges.
+	// of is the type of the object or of the list's items. It is empty if that type contains no mergeable list.
 	of string
 }
 
@@ -112,7 +112,7 @@ func (t *table) read(definitions spec.Definitions) error {
 			known, _ := one.(map[string]any)
 			text := func(name string) string { value, _ := known[name].(string); return value }
 			apiVersion := strings.TrimPrefix(text("group")+"/"+text("version"), "/")
-			// Lists are opened before anything is merged. What several groups share is the body of a request.
+			// Skip List kinds, which are unwrapped before merging, and types shared by several groups, which are request bodies.
 			if !(isList && strings.HasSuffix(text("kind"), "List")) && len(kinds) == 1 {
 				t.kinds = append(t.kinds, kind{apiVersion, text("kind"), name})
 			}
@@ -139,9 +139,9 @@ func target(schema spec.Schema) string {
 	return strings.TrimPrefix(schema.Ref.String(), "#/definitions/")
 }
 
-// prune drops fields below which nothing merges, until no more can go.
+// prune drops the fields that contain no mergeable list.
 func (t *table) prune() {
-	// Grows from the lists that merge, so that types which contain themselves do not keep each other.
+	// Start from the mergeable lists and work outwards, so that recursive types do not keep each other alive.
 	useful := map[string]bool{}
 	for grown := true; grown; {
 		grown = false
@@ -170,7 +170,7 @@ func (t *table) prune() {
 	})
 }
 
-// join finds types of equal content: all are one at first, and are told apart until nothing differs inside of a class.
+// join groups identical types. It starts with one class and splits classes until all members of each are equal.
 func (t *table) join() {
 	names := t.names()
 	for _, name := range names {
@@ -210,7 +210,7 @@ func (t *table) names() []string {
 	return names
 }
 
-// print writes the types that kinds lead to, by number.
+// print writes the numbered table of all types that are reachable from a kind.
 func (t *table) print(source string) {
 	reached := map[string]bool{}
 	var reach func(name string)
