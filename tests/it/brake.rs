@@ -153,7 +153,10 @@ async fn losing_most(setting: &Setting) -> Result<()> {
     setting.commit_tenants(3)?;
     let set = setting.says(&format!("{SETS}/tenants"), "ApprovalRequired").await?;
     let message = set.pointer("/status/conditions/0/message").and_then(Value::as_str).context("no message")?;
-    ensure!(message.contains("would delete 7 t3, t4") && message.contains("the budget is 1"), "{message}");
+    ensure!(
+        message.contains("would delete 7 Applications (t3, t4") && message.contains("the budget is 1"),
+        "{message}"
+    );
     setting.keeps(TENANTS, 3).await?;
 
     let said = setting.windlass(&["appset", "approve", "tenants", "--yes"]).await?;

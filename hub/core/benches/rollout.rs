@@ -1,12 +1,13 @@
-//! What one event of a Rollout with steps costs, by the size of its fleet:
+//! Measures the cost of each event in a Rollout with steps, for several fleet sizes:
 //!
 //! ```text
 //! cargo bench -p windlass-hub-core --bench rollout
 //! cargo bench -p windlass-hub-core --bench rollout -- 100 1000     members
 //! ```
 //!
-//! One Application on each cluster; a tenth of them has the newest commit, and the others wait. Each event concerns one member, but for
-//! the release of a part. Times are medians, and behind them is how many times as long as with the fewest members.
+//! Each cluster has one Application. A tenth of them have the newest commit, and the others are waiting. Each event
+//! concerns one member, except for rolling out a batch. The output shows median times, each with its ratio to the
+//! smallest fleet.
 
 #![allow(
     clippy::unwrap_used,
@@ -35,9 +36,9 @@ use windlass_protocol::{
     time::Millis,
 };
 
-/// Members of the smallest fleet, of one ten times as large, and of the largest that one Rollout may have.
+/// The default fleet sizes. The last is the maximum number of members in a Rollout.
 const SIZES: [usize; 3] = [100, 1_000, 10_000];
-/// Events of each kind; the median counts.
+/// The number of events of each kind from which the median is taken.
 const EVENTS: usize = 9;
 const SET: &str = "set";
 
@@ -84,7 +85,7 @@ fn uid(member: usize) -> String {
 }
 
 impl Fleet {
-    /// Everybody is healthy with the first commit, and the next one is with a tenth of them.
+    /// Creates a fleet that is healthy at the first commit, with a second commit rolled out to a tenth of it.
     fn new(size: usize) -> Self {
         let mut fleet = Self { state: State::default(), requests: 0, size };
         let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
@@ -166,7 +167,7 @@ impl Fleet {
         planner::news(&self.state, record, change)
     }
 
-    /// Plans a commit for these members and lets it begin; gives the time of the planner and of the state together.
+    /// Plans a commit for these members and starts its Rollout. Returns the total time for planning and applying.
     fn commit(&mut self, members: impl Iterator<Item = usize>, content: &str) -> Duration {
         let begun = Instant::now();
         let mut plans = Plans::new(&self.state, RolloutCause::Commit, PlanLimits::default());
@@ -184,7 +185,7 @@ impl Fleet {
         begun.elapsed()
     }
 
-    /// What is next, if anything.
+    /// Returns the planner's next command, if any.
     fn look(&self) -> Option<Command> {
         let rollout = format!("r-{}", self.requests);
         let name = |_: &ObjectKey| (NamespacedName::new("argocd", rollout.clone()), rollout.clone());
@@ -203,7 +204,7 @@ impl Fleet {
         self.apply(Command::Tick { elapsed: Millis::from_secs(10) })
     }
 
-    /// Agents say how they do with what is released to them.
+    /// Applies a status report with this health for each member, and returns the time taken.
     fn report(&mut self, members: impl Iterator<Item = usize>, health: HealthStatus) -> Duration {
         let up_to = ReceiptSeq(self.requests + 1);
         let word = |member: usize| {
@@ -227,7 +228,7 @@ impl Fleet {
             Some(ReceiptBatch { cluster, incarnation, up_to, receipts: vec![Receipt::V1(receipt)] })
         };
         let receipts: Vec<ReceiptBatch> = members.filter_map(word).collect();
-        // As many as one entry takes.
+        // Split the reports into batches that fit in one log entry.
         receipts
             .chunks(500)
             .map(|part| self.apply(Command::Batch { hub: 1, sessions: Vec::new(), receipts: part.to_vec() }))
@@ -236,7 +237,7 @@ impl Fleet {
 
     fn measure(mut self) -> Vec<(&'static str, Duration)> {
         let canaries: Vec<usize> = (0..self.size).filter(|member| self.has(*member, "v2")).collect();
-        assert_eq!(canaries.len(), self.size / 10, "a tenth has it");
+        assert_eq!(canaries.len(), self.size / 10, "the canary step has a tenth of the fleet");
         let word = |fleet: &mut Self, health| {
             let members = canaries.iter().take(EVENTS);
             median(members.map(|member| fleet.report(std::iter::once(*member), health)).collect())
@@ -253,7 +254,7 @@ impl Fleet {
         let last = self.size - 1;
         let commit =
             median((0..EVENTS).map(|number| self.commit(std::iter::once(last), &format!("w{number}"))).collect());
-        // Everybody else gets it: one part after the other.
+        // Roll out to the remaining members in batches.
         self.report(canaries.into_iter(), HealthStatus::Healthy);
         (0..361).for_each(|_| _ = self.tick());
         let parts = self.proceed();

@@ -1,8 +1,8 @@
-//! Withholds work from an agent that lacks a feature that the work needs, and explains that in a condition.
+//! Keeps assignments from an agent that lacks a feature that they need, and reports this in a condition.
 //!
-//! Invariant: an agent never receives an assignment or a tombstone whose restrictions it would ignore, and the generation that it
-//! acknowledges never passes withheld work. The second half makes the work arrive as soon as the agent is upgraded or the restriction
-//! is removed, through any hub, without a record of what was withheld.
+//! An agent never receives an assignment or a tombstone whose restrictions it would ignore. The generation that it
+//! acknowledges also stays below the withheld work. Any hub can therefore deliver that work once the agent is upgraded
+//! or the restriction is removed, without a record of what was withheld.
 
 use serde_json::Value;
 use windlass_protocol::{
@@ -48,7 +48,8 @@ fn restriction(
     }
 }
 
-/// Removes the work that needs a missing feature from the parts of a delta for `cluster` (a uid). Returns whether any was removed.
+/// Removes the assignments and tombstones that need a `missing` agent feature from a delta for the cluster with this
+/// UID. Returns whether any were removed.
 ///
 /// A withheld Application stays in [`Delta::known`], so the agent keeps the version that it has.
 pub fn withhold(state: &State, cluster: &str, missing: &[AgentFeature], parts: &mut [Delta]) -> bool {

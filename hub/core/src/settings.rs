@@ -31,12 +31,12 @@ use crate::{
 };
 pub use windlass_protocol::suggest::{closest, shorten};
 
-/// Most warnings that become conditions of one object. Every read of the object carries them.
+/// The maximum number of warnings that become conditions of one object. They are included in every read of the object.
 const CONDITIONS_MAX: usize = 10;
-/// Deepest nesting of generators that is searched for templates. Argo CD allows two levels.
+/// The maximum nesting depth of generators that is searched for templates. Argo CD allows two levels.
 const GENERATOR_DEPTH_MAX: usize = 4;
-const NO_STEPS: &str = "spec.steps: there is no step, so that everybody gets a change at once, but for ApplicationSets with steps of their \
-                        own";
+const NO_STEPS: &str = "spec.steps: the policy has no steps, so all Applications are updated at once, except in ApplicationSets with \
+     their own RollingSync steps";
 
 /// The category of a [`SettingWarning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,8 +127,8 @@ pub fn conditions(key: &ObjectKey, object: &Value) -> Vec<Condition> {
     messages.map(|message| Condition::new(conditions::UNSUPPORTED_WARNING, message)).collect()
 }
 
-/// Returns whether [`conditions`] finds anything in the stored JSON of an object. It skips the status and the sources, which are most
-/// of the text, because lists call it for every Application.
+/// Returns whether [`conditions`] would return any warning for an object's stored JSON. It skips the status and the
+/// sources, which are most of the JSON, because lists call it for every Application.
 #[must_use]
 pub fn has_conditions(key: &ObjectKey, body: &str) -> bool {
     #[derive(Default, Deserialize)]
@@ -216,13 +216,14 @@ fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
         Kind::AppProject | Kind::Application => slips::sentences(object),
         Kind::ApplicationSet => {
             let problem = Rolling::read(json::at(object, &["spec", "strategy"]).unwrap_or(&Value::Null)).err();
-            let problem = problem.map(|problem| format!("{problem}: changes of this set are held"));
+            let problem =
+                problem.map(|problem| format!("{problem}: changes to this ApplicationSet's Applications are blocked"));
             problem.into_iter().chain(slips::sentences(object)).collect()
         }
         Kind::RolloutPolicy => {
             let spec = object.get("spec").unwrap_or(&Value::Null);
             let problems = Policy::problems(spec).into_iter();
-            let problems = problems.map(|problem| format!("{problem}: changes that follow this policy are held"));
+            let problems = problems.map(|problem| format!("{problem}: changes that use this policy are blocked"));
             let advice = Policy::advice(spec).into_iter().map(|advice| advice.at.to_string());
             let steps = json::at(object, &["spec", "steps"]).and_then(Value::as_array);
             let no_steps = steps.filter(|steps| steps.is_empty()).map(|_| NO_STEPS.to_owned());

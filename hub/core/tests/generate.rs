@@ -1,4 +1,4 @@
-//! ApplicationSets as people write them, and what generation says about bad ones.
+//! Tests of ApplicationSet generation and its error messages.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -17,7 +17,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-/// A repository in memory; every URL but `gone` is this one.
+/// An in-memory repository that serves every URL except `gone`.
 #[derive(Default)]
 struct Repository(BTreeMap<&'static str, &'static str>);
 
@@ -63,7 +63,7 @@ fn clusters() -> Vec<ClusterView> {
     vec![cluster("West_1", "prod"), cluster("east", "prod"), cluster("lab", "dev")]
 }
 
-/// A set with these generators and a template that names what they give.
+/// Generates Applications from these generators, with `name` as the template for their names.
 fn run(generators: Value, name: &str, repository: &Repository) -> Result<Vec<Generated>, GenerateError> {
     run_spec(json!({ "generators": generators, "template": template(name, "{{x}}") }), repository)
 }
@@ -191,7 +191,7 @@ fn unknown_fields_and_a_missing_project_are_warnings() {
 }
 
 #[test]
-fn what_no_application_has_is_left_out() {
+fn unknown_application_fields_are_dropped() {
     let mut spec = json!({"generators": [{"list": {"elements": [{"x": "1"}]}}], "template": template("n", "p")});
     spec["template"]["spec"]["syncPolicy"] =
         json!({"preserveResourcesOnDeletion": true, "automated": {"enabeld": true}});
@@ -222,7 +222,7 @@ fn one_bad_application_stops_no_other() {
     assert!(run.notes()[0].starts_with("an Application is not made: "), "{:?}", run.notes());
     assert_eq!(names(run.result), ["one", "two"]);
 
-    // What cannot be rendered at all may be any of them.
+    // A template that fails to render could be for any Application, so the whole run fails.
     let spec = json!({
         "goTemplate": true, "goTemplateOptions": ["missingkey=error"],
         "generators": [{"list": {"elements": [{"x": "one"}, {}]}}], "template": template("{{.x}}", "p"),
@@ -231,7 +231,7 @@ fn one_bad_application_stops_no_other() {
 }
 
 #[test]
-fn what_may_be_meant_otherwise_is_said() {
+fn ambiguous_input_gets_a_warning() {
     let files = BTreeMap::from([("a/b.yaml", "x: 1\nx: 2\nd: &d {y: 1}\ne: {y: 2, <<: *d}\n")]);
     let file = json!({"git": {"repoURL": "r", "files": [{"path": "a/*"}]}});
     let directory = json!({"git": {"repoURL": "r", "directories": [{"path": "a"}, {"path": "./b", "exclude": true}]}});
@@ -247,7 +247,7 @@ fn what_may_be_meant_otherwise_is_said() {
 }
 
 #[test]
-fn parameters_are_read_as_windows_saves_them() {
+fn parameter_files_saved_on_windows_are_parsed() {
     struct Wide;
     impl Sources for Wide {
         fn files(&self, _: &str, _: &str, _: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable> {
@@ -309,7 +309,7 @@ fn errors_name_the_generator_the_file_and_the_line() {
 }
 
 #[test]
-fn what_is_not_run_yet_changes_nothing_and_says_so() {
+fn unsupported_generators_are_reported_and_change_nothing() {
     let nothing = Repository::default();
     let text = error(json!([{"pullRequest": {}}]), "n", &nothing);
     assert_eq!(text, "generators[0] (pullRequest): providers cannot be asked from here; nothing is changed");
@@ -326,7 +326,7 @@ fn what_is_not_run_yet_changes_nothing_and_says_so() {
 }
 
 #[test]
-fn templates_have_a_time_and_the_same_chance_each_time() {
+fn templates_get_the_time_and_stable_random_values() {
     let spec = json!({
         "goTemplate": true,
         "generators": [{"list": {"elements": [{"x": "a"}, {"x": "b"}]}}],
@@ -338,7 +338,7 @@ fn templates_have_a_time_and_the_same_chance_each_time() {
 }
 
 #[test]
-fn nobody_learns_random_values_from_a_set_of_his_own() {
+fn random_values_cannot_be_reproduced_by_another_application_set() {
     struct Secret(u8);
     impl Sources for Secret {
         fn files(&self, _: &str, _: &str, _: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable> {
@@ -420,7 +420,7 @@ fn bad_applications_are_errors_with_the_field() {
 }
 
 #[test]
-fn conditions_of_a_good_set_are_argos() {
+fn conditions_of_a_valid_set_match_argo_cd() {
     let result = run(json!([{"list": {"elements": []}}]), "n", &Repository::default());
     assert_eq!(result, Ok(vec![]));
     let text = serde_json::to_value(conditions(&result.into())).unwrap();

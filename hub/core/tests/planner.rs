@@ -1,4 +1,4 @@
-//! From generated Applications and Argo CD's Secrets to writes, over a state that they are applied to.
+//! Tests of the planner against a real state: ApplicationSets, destinations and Argo CD's cluster Secrets.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -66,7 +66,7 @@ impl Hub {
         self.apply(Command::Write { writes: vec![write] });
     }
 
-    /// Generates a set and applies what follows; gives the number of writes of Applications.
+    /// Runs an ApplicationSet's generators, applies the writes, and returns their number.
     fn generate(&mut self, key: &ObjectKey) -> usize {
         let record = self.state.object(key).unwrap().clone();
         let spec = parse::<ApplicationSetSpec>("spec", &record.value()["spec"]).unwrap().value;
@@ -85,7 +85,8 @@ impl Hub {
 }
 
 impl Hub {
-    /// How many Applications are made where some are settled, and what is settled then.
+    /// Runs the generators again, skipping the `settled` Applications. Returns the number rendered and the new settled
+    /// map.
     fn generate_again(&self, key: &ObjectKey, settled: &BTreeMap<Digest, String>) -> (usize, BTreeMap<Digest, String>) {
         let record = self.state.object(key).unwrap();
         let spec = parse::<ApplicationSetSpec>("spec", &record.value()["spec"]).unwrap().value;
@@ -115,7 +116,7 @@ impl Sources for NoSources {
 }
 
 #[test]
-fn what_others_may_keep_on_a_generated_application_stays() {
+fn preserved_fields_of_a_generated_application_are_kept() {
     let mut hub = Hub::new();
     let spec = json!({
         "generators": [{"list": {"elements": [{"x": "a"}]}}],
@@ -145,7 +146,7 @@ fn what_others_may_keep_on_a_generated_application_stays() {
 }
 
 #[test]
-fn an_application_that_comes_out_wrong_stays_as_it_is_and_holds_up_no_other() {
+fn an_invalid_application_is_kept_and_does_not_block_others() {
     let mut hub = Hub::new();
     let spec = |elements: Value| {
         json!({
@@ -162,7 +163,7 @@ fn an_application_that_comes_out_wrong_stays_as_it_is_and_holds_up_no_other() {
     let set = hub.create(Kind::ApplicationSet, "argocd", &set);
     assert_eq!(hub.generate(&set), 3);
 
-    // `b` comes twice, `C` is no name, and `c` is gone.
+    // `b` is duplicated, `C` is an invalid name, and `c` is no longer generated.
     let next = spec(json!([element("a", "2"), element("b", "1"), element("b", "2"), element("C", "2")]));
     hub.change(&set, &["spec"], next);
     let record = hub.state.object(&set).unwrap().clone();
@@ -186,13 +187,13 @@ fn an_application_that_comes_out_wrong_stays_as_it_is_and_holds_up_no_other() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(withdrawn, ["c"], "what is refused is still wanted");
+    assert_eq!(withdrawn, ["c"], "an invalid Application is not deleted");
     let Some(Write::Replace { body, .. }) = plan.report.last() else { panic!("{:?}", plan.report) };
     assert!(body.contains("contains applications with duplicate name: b (and 1 more)"), "{body}");
 }
 
 #[test]
-fn only_those_are_made_again_whose_parameters_changed() {
+fn only_applications_with_changed_parameters_are_rendered_again() {
     let mut hub = Hub::new();
     let template = |name: &str| {
         json!({
@@ -224,7 +225,7 @@ fn only_those_are_made_again_whose_parameters_changed() {
 }
 
 #[test]
-fn applications_that_steps_sync_are_shown_without_automation_and_heal_all_the_same() {
+fn rolling_sync_disables_automation_in_the_spec_but_keeps_self_heal() {
     let mut hub = Hub::new();
     hub.create(
         Kind::Cluster,
@@ -250,13 +251,13 @@ fn applications_that_steps_sync_are_shown_without_automation_and_heal_all_the_sa
         render.finish(Err(Vec::new())).policy.automated.map(|automated| (automated.prune, automated.self_heal))
     };
     hub.generate(&set);
-    assert_eq!((shown(&hub), heals(&hub)), (on, Some((true, true))), "while older hubs are there");
+    assert_eq!((shown(&hub), heals(&hub)), (on, Some((true, true))), "before every hub is upgraded");
     hub.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION });
     assert_eq!(hub.generate(&set), 1);
     let off = json!({"prune": true, "selfHeal": true, "enabled": false});
     assert_eq!((shown(&hub), heals(&hub)), (off, Some((true, true))));
     assert_eq!(hub.generate(&set), 0);
-    // What the template switches off is not switched on by steps.
+    // RollingSync must not enable automated sync that the template disables.
     hub.change(&set, &["spec", "template", "spec", "syncPolicy", "automated", "enabled"], json!(false));
     hub.generate(&set);
     assert_eq!((shown(&hub), heals(&hub)), (json!({"enabled": false}), None));
@@ -288,7 +289,7 @@ fn a_cluster_secret_gives_a_cluster_its_metadata() {
     assert_eq!(plan(&hub, "a"), []);
     let cluster = ObjectKey::new(Kind::Cluster, "", "arn-aws-eks-eu-1-1-cluster-prod");
     assert_eq!(hub.value(&cluster)["spec"]["servers"], json!(["https://prod"]));
-    // Applications go on naming it as they did.
+    // Applications can keep using the cluster's Argo CD name.
     let views = Applications::cluster_views(&hub.state);
     assert_eq!(views[0].name, "arn:aws:eks:eu-1:1:cluster/Prod");
     let app = json!({
@@ -304,7 +305,7 @@ fn a_cluster_secret_gives_a_cluster_its_metadata() {
     assert_eq!(writes.len(), 1);
     hub.apply(Command::Write { writes });
     assert_eq!(hub.value(&cluster)["metadata"]["labels"]["env"], "b");
-    // A Cluster that somebody took away does not come back.
+    // A deleted Cluster is not recreated.
     hub.apply(Command::Write { writes: vec![Write::Delete { key: cluster }] });
     assert_eq!(plan(&hub, "c"), []);
 }

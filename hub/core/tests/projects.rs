@@ -1,4 +1,4 @@
-//! AppProjects: every rule that denies, in Argo CD's words.
+//! Tests of the AppProject rules and their Argo CD error messages.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -80,7 +80,7 @@ fn incomplete_sources_are_named() {
 }
 
 #[test]
-fn destinations_match_by_server_or_name_and_deny_with_a_mark() {
+fn destinations_match_by_server_or_name_and_support_negation() {
     let check_one = |destinations: Value, destination: &ResolvedDestination, namespace: &str| {
         let rules = project(json!({"sourceRepos": ["*"], "destinations": destinations}));
         let allowed = check(Some(&rules), "argocd/app", app("r", namespace), destination).is_empty();
@@ -115,9 +115,9 @@ fn a_clusters_project_makes_it_a_destination() {
     assert!(permitted("p", &only, &to("https://a", "a")).namespaces.is_empty());
 }
 
-/// The verdicts on single objects, from the hub, which asks when it renders, and from the agent, which asks before it applies.
+/// The hub checks each resource after rendering and the agent checks it before applying; both must agree.
 #[test]
-fn hub_and_agent_judge_objects_alike() {
+fn hub_and_agent_permit_the_same_resources() {
     let rules = project(json!({
         "destinations": [{"name": "a", "namespace": "*"}, {"name": "a", "namespace": "!{kube-system,argocd}"},
                          {"name": "a", "namespace": "!tmp-[0-9]"}],
@@ -166,16 +166,16 @@ fn hub_and_agent_judge_objects_alike() {
     }
 }
 
-/// A pattern of `destinations`: a text, a glob, a denial, or nothing.
+/// Generates a `destinations` pattern: a literal, a glob, a negation or an empty string.
 fn pattern() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec!["", "*", "a", "b", "a*", "!a", "!b", "!*"])
 }
 
 proptest! {
-    /// What the agent is told permits a namespace exactly where the hub does; it may be stricter for an entry that contradicts
-    /// itself, never more lenient.
+    /// The namespace rules sent to the agent match the hub's decision. They may be stricter for a contradictory entry,
+    /// but never more lenient.
     #[test]
-    fn hub_and_agent_judge_alike(
+    fn hub_and_agent_permit_the_same_namespaces(
         items in prop::collection::vec((pattern(), pattern(), pattern()), 0..4),
         only_scoped: bool,
         scoped: bool,

@@ -1,5 +1,5 @@
-//! ApplicationSets and projects of a whole repository, together: what the sets make, and what the projects say to it. The
-//! repository is `tests/data/bakery`; `guide.rs` asks the same of the reference guide's, where that is at hand.
+//! Tests a whole repository: the Applications that its ApplicationSets generate, and whether its projects permit them.
+//! The repository is `tests/data/bakery`; `guide.rs` does the same for the reference guide, if it is available.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -18,13 +18,13 @@ fn bakery() -> Folder {
     Folder(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/bakery"))
 }
 
-/// The data that the first patch of an Application gives to a ConfigMap.
+/// Returns the ConfigMap data in an Application's first Kustomize patch.
 fn patched_data(spec: &Value) -> Value {
     yaml::value(spec["source"]["kustomize"]["patches"][0]["patch"].as_str().unwrap()).unwrap()["data"].clone()
 }
 
 #[test]
-fn a_list_becomes_applications_with_what_their_conditions_choose() {
+fn a_list_generates_applications_from_conditional_templates() {
     let made = bakery().generate("applicationsets/ovens.yaml");
     let expect = [
         ("oven-north", "live", json!({"loaves": "900", "flour": "sacks"})),
@@ -36,7 +36,7 @@ fn a_list_becomes_applications_with_what_their_conditions_choose() {
         assert_eq!((one.name.as_str(), one.project.as_str(), &one.labels["stage"]), (name, "ovens", &stage.to_owned()));
         assert_eq!(one.spec["source"]["path"], format!("oven/{stage}"));
         assert_eq!(patched_data(&one.spec), data, "{name}");
-        // The file has `syncPolicy` twice: both parts count, and both lists.
+        // The file has `syncPolicy` twice; the two maps and their lists are merged.
         let policy =
             json!({"automated": {"prune": true}, "syncOptions": ["CreateNamespace=true", "ApplyOutOfSyncOnly=true"]});
         assert_eq!(one.spec["syncPolicy"], policy, "{name}");
@@ -44,7 +44,7 @@ fn a_list_becomes_applications_with_what_their_conditions_choose() {
 }
 
 #[test]
-fn files_become_applications_and_large_numbers_stay_whole() {
+fn files_generate_applications_and_large_numbers_stay_integers() {
     let made = bakery().generate("applicationsets/branches.yaml");
     let seats = |one: &Value| {
         let patch = yaml::value(one["source"]["kustomize"]["patches"][0]["patch"].as_str().unwrap()).unwrap();

@@ -1,8 +1,9 @@
-//! ApplicationSets as fixtures (`sets/*.yaml`): the generators of Argo CD's documentation and its corner cases, each with the
-//! Applications that Argo CD 3.6 makes of it, or the error.
+//! Runs the ApplicationSet fixtures in `sets/*.yaml`. They cover the generators in Argo CD's documentation and their
+//! corner cases, each with the Applications or the error that Argo CD 3.6 produces.
 //!
-//! A fixture has `spec` (its `template` may be left out: `name` and `path` then say what to render), `clusters`, `files`,
-//! `objects`, `responses`, and `expect`: lines of name and path, or parts of the Applications as maps, or the text that the error contains.
+//! A fixture has `spec`, `clusters`, `files`, `objects`, `responses` and `expect`. If `spec` has no `template`, then
+//! `name` and `path` are rendered. `expect` is a list of name and path lines, a list of partial Applications, or a
+//! substring of the error.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -31,12 +32,12 @@ struct Fixture {
     path: String,
     #[serde(default)]
     clusters: Vec<Value>,
-    /// By path; a path that begins with `URL@REVISION#` is of that repository only.
+    /// File contents by path. A path with the prefix `URL@REVISION#` exists only in that repository.
     #[serde(default)]
     files: BTreeMap<String, String>,
     #[serde(default)]
     objects: Vec<Value>,
-    /// What providers answer, by method and URL; anything else is 404.
+    /// The responses of SCM providers, by method and URL. Any other request gets 404.
     #[serde(default)]
     responses: BTreeMap<String, Value>,
     expect: Value,
@@ -115,7 +116,7 @@ fn run(fixture: &Fixture) -> Result<Vec<Generated>, String> {
     generate(&set, &parsed.value, &clusters, fixture, &GenerateLimits::default()).map_err(|error| error.to_string())
 }
 
-/// Whether every field of `part` is in `whole`.
+/// Returns whether every field of `part` has the same value in `whole`.
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Object(whole), Value::Object(part)) => {

@@ -199,7 +199,7 @@ async fn each_change_of_an_application_needs_its_own_action() {
         &json!({"metadata": {"annotations": {"windlass.io/rollout-policy": "careful"}}}),
     )
     .await;
-    hub.refuses("POST", "/api/v1/applications/shop/sync", &json!({}), "passes the gates").await;
+    hub.refuses("POST", "/api/v1/applications/shop/sync", &json!({}), "bypasses RolloutPolicy").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

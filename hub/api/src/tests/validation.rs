@@ -75,7 +75,7 @@ async fn a_policy_that_makes_no_sense_is_taken_and_says_so() {
             "spec.steps[1].window: Invalid value: its schedule: ",
         ),
         (json!({"window": hours("0 9 * * *", "Mars")}), "spec.window: Invalid value: there is no time zone \"Mars\""),
-        (json!({"window": hours("0 9 30 2 *", "")}), "spec.window: Invalid value: it never opens"),
+        (json!({"window": hours("0 9 30 2 *", "")}), "spec.window: Invalid value: the window never opens"),
         // What labels that are misspelt leave of a selector.
         (json!({"steps": [{"clusters": {}}]}), "spec.steps[0].clusters: Invalid value: {}: takes everything"),
         (json!({"checks": [{"name": "errors"}]}), "spec.checks[0].query: Required value"),
@@ -100,7 +100,7 @@ async fn a_policy_that_makes_no_sense_is_taken_and_says_so() {
     assert_eq!(hub.post(POLICIES, &policy(good)).await.code, CREATED);
     let empty = hub.merge(&format!("{POLICIES}/p"), &json!({"spec": {"steps": []}})).await;
     let warning = empty.headers.get(header::WARNING).unwrap().to_str().unwrap();
-    assert!(empty.code == 200 && warning.contains("spec.steps: there is no step"), "{warning}");
+    assert!(empty.code == 200 && warning.contains("spec.steps: the policy has no steps"), "{warning}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,5 @@
-//! Reading policies. What they allow is compared with casbin end to end, and what requests need is tried through the API.
+//! Tests of RBAC policy parsing. End-to-end tests compare decisions with Casbin, and API tests cover the permissions of
+//! requests.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ fn may(lines: &str, who: &Identity, question: &str) -> bool {
 }
 
 #[test]
-fn a_denial_that_cannot_be_read_is_named_and_widens_nothing() {
+fn an_invalid_deny_line_is_reported_and_grants_nothing() {
     let ann = Identity::account("ann");
     assert!(may("g, ann, role:admin", &ann, "app delete a/x"));
     for bad in [
@@ -44,11 +45,11 @@ fn a_denial_that_cannot_be_read_is_named_and_widens_nothing() {
 }
 
 #[test]
-fn lines_are_read_as_people_save_them() {
+fn common_formatting_variants_are_parsed() {
     let lines = "\u{feff}# ours\r\n\r\n  p,role:x,\tapplications, list, \"{a,b}/*\", allow \r\ng, \"CN=Ops, O=\"\"X\"\"\", role:x\r\n";
     assert_eq!(policy(lines).problems(), []);
     assert!(may(lines, &Identity::named("ann", vec!["CN=Ops, O=\"X\"".to_owned()]), "app get b/x"));
-    assert!(policy("g, ann, role:admn").problems()[0].1.starts_with("role:admn is given"));
+    assert!(policy("g, ann, role:admn").problems()[0].1.starts_with("role:admn is assigned"));
     for idle in
         ["application, get, */*", "applications, snyc, */*", "applications, get, shop", "applications, get, 'shop/*'"]
     {
@@ -57,18 +58,18 @@ fn lines_are_read_as_people_save_them() {
 }
 
 #[test]
-fn settings_and_roles_that_do_nothing_are_named() {
+fn ineffective_settings_and_roles_are_reported() {
     for (key, text, said) in [
-        ("policy.default", "role:read-only", "role:read-only is given"),
-        ("scopes", "[groups, email", "scopes: write a list"),
-        ("policy.csv", "p, role:devs, applications, delete, */*, deny", "role:devs only denies"),
+        ("policy.default", "role:read-only", "role:read-only is assigned"),
+        ("scopes", "[groups, email", "scopes: must be a list"),
+        ("policy.csv", "p, role:devs, applications, delete, */*, deny", "role:devs has only deny rules"),
     ] {
         assert!(Policy::new(&json!({"data": {key: text}}), []).problems()[0].1.starts_with(said), "{text}");
     }
 }
 
 #[test]
-fn nobody_becomes_an_administrator_by_a_name_or_a_star() {
+fn a_name_or_a_wildcard_does_not_grant_admin_access() {
     for (origin, name) in
         [(Origin::Provider, "admin"), (Origin::Provider, "role:admin"), (Origin::Certificate, "role:admin")]
     {
@@ -86,7 +87,7 @@ fn nobody_becomes_an_administrator_by_a_name_or_a_star() {
 
 proptest! {
     #[test]
-    fn lists_show_exactly_what_may_be_got(
+    fn lists_show_exactly_the_readable_applications(
         rules in prop::collection::vec(("[ab/*?]{1,5}", "allow|allow|deny"), 1..5),
         (project, namespace, name) in ("a|ab|b", "argocd|a|b", "[ab]{1,2}"),
     ) {

@@ -1,4 +1,4 @@
-//! Policies as people write them.
+//! Tests of RolloutPolicy parsing, validation and step assignment.
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ fn changes<'a>(cluster: &'a Labels, application: &'a Labels, is_healthy: bool) -
     Member { cluster, application, is_healthy, role: Role::Changes }
 }
 
-/// The steps of a fleet: name and members of each.
+/// Returns the name and the members of each step for a fleet.
 fn steps(spec: &Value, fleet: &[(Labels, bool)]) -> Vec<(String, Vec<usize>)> {
     let nothing = Labels::new();
     let members = fleet.iter().map(|(cluster, is_healthy)| changes(cluster, &nothing, *is_healthy));
@@ -28,13 +28,13 @@ fn a_canary_then_a_tenth_then_all() {
     let spec = json!({"steps": [{"name": "canary", "take": 1}, {"name": "tenth", "take": "10%"}, {"name": "fleet"}]});
     let fleet: Vec<_> = (0..20).map(|index| (labels("eu", ""), index != 0)).collect();
     let steps = steps(&spec, &fleet);
-    assert_eq!(steps[0], ("canary".to_owned(), vec![1]), "one that can prove something");
+    assert_eq!(steps[0], ("canary".to_owned(), vec![1]), "a healthy member is preferred");
     assert_eq!(steps[1], ("tenth".to_owned(), vec![2, 3]));
     assert_eq!((steps[2].0.as_str(), steps[2].1.len(), steps.len()), ("fleet", 17, 3));
 }
 
 #[test]
-fn regions_in_their_order_and_nobody_is_left_out() {
+fn regions_follow_their_order_and_cover_every_member() {
     let spec = json!({"soak": "1h", "steps": [
         {"name": "dev", "clusters": {"matchLabels": {"ring": "dev"}}},
         {"name": "region", "clusters": {"matchLabels": {"ring": "prod"}}, "groupBy": "region", "order": ["us", "eu"]},
@@ -46,7 +46,7 @@ fn regions_in_their_order_and_nobody_is_left_out() {
 }
 
 #[test]
-fn steps_inherit_what_stands_at_the_top() {
+fn steps_inherit_the_top_level_defaults() {
     let spec = json!({"approval": true, "deadline": "5m", "maxUpdate": "50%", "steps": [
         {"name": "a", "take": 4, "approval": false, "soak": "90s", "onFailure": "pause"}, {"name": "b"},
     ]});
@@ -61,7 +61,7 @@ fn steps_inherit_what_stands_at_the_top() {
 }
 
 #[test]
-fn what_would_not_hold_is_refused_by_name() {
+fn invalid_settings_are_rejected_with_their_field() {
     let cases = [
         (json!({"steps": [{"soack": "1h"}]}), "spec.steps[0].soack: Invalid value: a RolloutPolicy has no such field"),
         (
@@ -93,7 +93,7 @@ fn what_would_not_hold_is_refused_by_name() {
 }
 
 #[test]
-fn a_step_whose_labels_no_cluster_has_holds_the_others() {
+fn a_step_that_matches_no_cluster_blocks_later_steps() {
     let spec =
         json!({"steps": [{"name": "canary", "clusters": {"matchLabels": {"ring": "canarry"}}}, {"name": "fleet"}]});
     let (prod, nothing) = (labels("eu", "prod"), Labels::new());
@@ -103,11 +103,15 @@ fn a_step_whose_labels_no_cluster_has_holds_the_others() {
         |exists: bool| policy.cohorts(&members, |_| exists).into_iter().map(|(rules, taken)| (rules.blocked_by, taken));
     let held = "no cluster has the labels that it selects".to_owned();
     assert_eq!(steps(false).collect::<Vec<_>>(), [(held, vec![]), (String::new(), vec![0])]);
-    assert_eq!(steps(true).collect::<Vec<_>>(), [(String::new(), vec![0])], "this set has none there");
+    assert_eq!(
+        steps(true).collect::<Vec<_>>(),
+        [(String::new(), vec![0])],
+        "the ApplicationSet has no member in that step"
+    );
 }
 
 #[test]
-fn a_slip_in_groups_or_their_order_holds_them() {
+fn a_typo_in_group_by_or_order_blocks_the_rollout() {
     let (eu, us, nothing) = (labels("eu", "prod"), labels("us", "prod"), Labels::new());
     let members = [changes(&eu, &nothing, true), changes(&us, &nothing, true)];
     let exists =
@@ -123,13 +127,13 @@ fn a_slip_in_groups_or_their_order_holds_them() {
     }
 }
 
-/// The fields that a policy is told of.
+/// Returns the paths of the fields that validation reports for a policy.
 fn fields(spec: &Value) -> Vec<String> {
     Policy::problems(spec).into_iter().map(|problem| problem.path).collect()
 }
 
 #[test]
-fn every_mistake_is_named_once() {
+fn every_error_is_reported_once() {
     let check = |spec: Value, expected: &[&str]| {
         let problems = fields(&spec);
         assert_eq!(problems, expected, "{spec}");
@@ -137,9 +141,9 @@ fn every_mistake_is_named_once() {
     };
     let three = json!({"steps": [{"take": "many"}, {"soak": "an hour", "name": "b"}, {"window": {"duration": "8h"}}]});
     check(three, &["spec.steps[0].take", "spec.steps[1].soak", "spec.steps[2].window.schedule"]);
-    // What all steps inherit is written once.
+    // An invalid default is reported once, not once per step.
     check(json!({"soak": "long", "maxUpdate": "all", "steps": [{}, {}]}), &["spec.soak", "spec.maxUpdate"]);
-    // Several in one step, of every sort.
+    // Several kinds of error in one step.
     let step = json!({"soack": "1h", "onFailure": "explode", "maxFailures": -1, "deadline": "soon", "clusters": {}});
     let all =
         ["maxFailures", "onFailure", "soack", "clusters", "deadline"].map(|field| format!("spec.steps[0].{field}"));
@@ -160,7 +164,7 @@ fn every_mistake_is_named_once() {
 }
 
 #[test]
-fn what_does_something_else_than_it_seems_is_told() {
+fn misleading_settings_get_a_warning() {
     let check = |spec: Value, expected: &[(Topic, &str)]| {
         let advice = Policy::advice(&spec);
         let found: Vec<_> = advice.iter().map(|advice| (advice.topic, advice.at.path.as_str())).collect();
@@ -204,7 +208,7 @@ fn what_does_something_else_than_it_seems_is_told() {
     check(json!({"steps": [{"take": "many"}, {}, {}]}), &[]);
 }
 
-/// What each step lets through: its name, its members, and who has a commit that is never healthy, or only at first.
+/// Formats each step's name, size and blast radius for both kinds of bad commit.
 fn reached(steps: Vec<Reach>) -> Vec<String> {
     let line = |Reach { step, members, never_healthy, healthy_at_first }| {
         format!("{step}: {members}, {never_healthy}, {healthy_at_first}")
@@ -213,7 +217,7 @@ fn reached(steps: Vec<Reach>) -> Vec<String> {
 }
 
 #[test]
-fn what_a_policy_can_cost_is_counted() {
+fn the_blast_radius_is_counted_for_a_known_fleet() {
     let nothing = Labels::new();
     let clusters: Vec<Labels> = (0..20).map(|index| labels(if index < 5 { "eu" } else { "us" }, "")).collect();
     let members: Vec<_> = clusters.iter().map(|cluster| changes(cluster, &nothing, true)).collect();
@@ -238,7 +242,7 @@ fn what_a_policy_can_cost_is_counted() {
 }
 
 #[test]
-fn without_a_fleet_the_cost_is_told_in_shares() {
+fn the_blast_radius_is_a_percentage_for_an_unknown_fleet() {
     let check = |spec: Value, expected: &[&str]| {
         assert_eq!(reached(Policy::read(&spec).unwrap().reach()), expected, "{spec}");
     };

@@ -67,7 +67,7 @@ const UNNECESSARY: &[(&str, &str)] = &[
     ("ignore-resource-updates", "Windlass reacts only to changes that affect the comparison or the health"),
 ];
 
-/// One of the two maps of `metadata`.
+/// The rules for either `metadata.annotations` or `metadata.labels`.
 struct Section {
     field: &'static str,
     noun: &'static str,

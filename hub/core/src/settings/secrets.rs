@@ -9,7 +9,7 @@ use super::{GO_BOOLEANS, SettingWarning, alternatives, closest, entries, is_temp
 /// A field, and the values that have an effect. An empty list allows any value.
 type Field = (&'static str, &'static [&'static str]);
 
-/// The fields that `hub/src/repositories.rs` reads.
+/// The fields of a repository Secret that the hub reads.
 pub(super) const REPOSITORY_FIELDS: &[Field] = &[
     ("bearerToken", &[]),
     ("enableLfs", GO_BOOLEANS),

@@ -210,7 +210,7 @@ fn invalid_steps_are_reported() {
     let three = json!({"spec": {"soak": "long", "steps": [{"takes": 1}, {"take": "many"}]}});
     expect(Kind::RolloutPolicy, &three, &["spec.soak: ", "spec.steps[0].takes: ", "spec.steps[1].take: "]);
     expect(Kind::RolloutPolicy, &json!({"spec": {"steps": [{}, {}]}}), &["spec.steps[1]: is always empty"]);
-    expect(Kind::RolloutPolicy, &json!({"spec": {"steps": []}}), &["spec.steps: there is no step"]);
+    expect(Kind::RolloutPolicy, &json!({"spec": {"steps": []}}), &["spec.steps: the policy has no steps"]);
 }
 
 /// Returns `name` with one character doubled.

@@ -1,4 +1,4 @@
-//! Bad objects and what they are told; good ones and what is left of them.
+//! Tests of validation errors, pruning and defaulting.
 
 use serde_json::json;
 
@@ -65,7 +65,7 @@ fn names_and_labels_follow_kubernetes() {
 }
 
 #[test]
-fn applications_are_checked_to_the_last_field() {
+fn all_application_fields_are_validated() {
     use Kind::Application as App;
     check(App, json!({}), &["spec: Required value"]);
     check(App, json!({"spec": null}), &["spec: Required value"]);
@@ -117,7 +117,7 @@ fn applications_are_checked_to_the_last_field() {
 }
 
 #[test]
-fn sets_and_projects_are_checked_to_the_last_field() {
+fn all_application_set_and_project_fields_are_validated() {
     use Kind::{AppProject as Project, ApplicationSet as Set};
     let template = json!({"metadata": {"name": "x"}, "spec": {"destination": {}, "project": "p"}});
     check_spec(Set, json!({"generators": []}), &["spec.template: Required value"]);
@@ -159,7 +159,7 @@ fn sets_and_projects_are_checked_to_the_last_field() {
 }
 
 #[test]
-fn core_kinds_and_ours_are_checked() {
+fn core_and_windlass_kinds_are_validated() {
     check(
         Kind::ConfigMap,
         json!({"data": {"a": 1}}),
@@ -181,12 +181,12 @@ fn core_kinds_and_ours_are_checked() {
         ],
     );
     check(Kind::RolloutPolicy, json!({"spec": {"steps": [{"take": "10%", "window": {}}]}}), &[]);
-    // It is taken, and holds changes.
+    // An invalid policy is stored; it blocks rollouts instead.
     check(Kind::RolloutPolicy, json!({"spec": {"steps": [{"anything": 1}]}}), &[]);
 }
 
 #[test]
-fn status_is_judged_only_where_it_is_written() {
+fn status_is_validated_only_when_it_is_written() {
     let key = ObjectKey::new(Kind::Application, "argocd", "a");
     let value = whole(Kind::Application, json!({"status": {"sync": {"status": 1}}}));
     let errors = |scope| validate(&key, scope, &value).unwrap_err().iter().map(ToString::to_string).collect::<Vec<_>>();
@@ -198,7 +198,7 @@ fn status_is_judged_only_where_it_is_written() {
 }
 
 #[test]
-fn what_a_kind_does_not_have_is_pruned_and_named() {
+fn unknown_fields_are_pruned_and_reported() {
     let mut value = whole(
         Kind::Application,
         json!({

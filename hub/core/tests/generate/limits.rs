@@ -1,4 +1,4 @@
-//! Counts and sizes that are each within their limits, but multiply.
+//! Tests of inputs whose counts and sizes are each within their limits, but whose product is too large.
 
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
@@ -159,7 +159,7 @@ fn a_matrix_of_any_shape_is_complete_or_refused() {
     assert!(outcomes.iter().all(|count| *count > 5), "{outcomes:?}");
 }
 
-/// Every limit is linear, so a hundredth of the Applications stands for all of them.
+/// Every limit is linear, so the test scales the number of Applications down by a factor of 100.
 #[test]
 fn ordinary_applications_fit_up_to_the_limit_of_their_number() {
     let defaults = GenerateLimits::default();

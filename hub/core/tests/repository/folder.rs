@@ -1,4 +1,4 @@
-//! A directory that stands in for the Git repository of its ApplicationSets.
+//! A test directory that acts as the Git repository for the ApplicationSets in it.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ use windlass_protocol::{
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {
-    /// The one object of a file.
+    /// Returns the single object in a YAML file.
     pub(crate) fn object(&self, file: &str) -> Value {
         let options = yaml::Options { duplicates: yaml::DuplicateKeys::MergeInArgo, ..yaml::Options::default() };
         let mut documents = yaml::values(&fs::read(self.0.join(file)).unwrap(), &options).unwrap();
@@ -32,14 +32,14 @@ impl Folder {
         documents.remove(0).value
     }
 
-    /// Its `spec`, in which every field is known.
+    /// Parses the `spec` in a file, and asserts that it has no unknown fields.
     pub(crate) fn spec<T: DeserializeOwned>(&self, file: &str) -> T {
         let parsed = parse::<T>("spec", &self.object(file)["spec"]).unwrap();
         assert_eq!(parsed.unknown, Vec::<String>::new(), "{file}");
         parsed.value
     }
 
-    /// What the ApplicationSet of a file makes, without a warning.
+    /// Generates the Applications of the ApplicationSet in a file, and asserts that there are no warnings.
     pub(crate) fn generate(&self, file: &str) -> Vec<Generated> {
         let name = json::text(&self.object(file), &["metadata", "name"]).to_owned();
         let set: ApplicationSetSpec = self.spec(file);
@@ -48,7 +48,7 @@ impl Folder {
         made
     }
 
-    /// The Applications of a set that a project denies, each with the reason.
+    /// Returns the generated Applications that a project denies, each with the reason.
     pub(crate) fn denied(&self, set: &str, project: &str) -> Vec<(String, String)> {
         let name = json::text(&self.object(project), &["metadata", "name"]).to_owned();
         let project: AppProjectSpec = self.spec(project);
@@ -63,7 +63,7 @@ impl Folder {
         denied
     }
 
-    /// Holds each YAML file of some directories against the schema of its kind, and returns how many there were.
+    /// Validates each YAML file in `folders` against the schema of its kind, and returns the number of files.
     pub(crate) fn check_schemas(&self, folders: &[&str]) -> usize {
         let mut seen = 0;
         for folder in folders {

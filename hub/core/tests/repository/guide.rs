@@ -26,7 +26,7 @@ fn limits_of(one: &Generated) -> Value {
 #[test]
 fn the_multi_cluster_set_makes_four_applications_with_their_profiles() {
     let Some(showcase) = showcase() else { return };
-    // The guide's own file repeats `syncPolicy`: both are merged, so both files give the same.
+    // The guide's file has `syncPolicy` twice. The two are merged, so both files generate the same Applications.
     let made = showcase.generate("applicationsets/chatgpt-mcp-multi-cluster.yaml");
     let as_in_guide = showcase.generate("applicationsets/chatgpt-mcp-multi-cluster.as-in-guide.yaml");
     assert_eq!(made, as_in_guide);

@@ -1,4 +1,4 @@
-# A selector leaves out the local cluster, unless somebody has labelled it; Argo CD's own annotations are no parameters.
+# A selector excludes the local cluster unless it has matching labels. Argo CD's own annotations are not parameters.
 spec:
   generators:
   - clusters: {selector: {matchExpressions: [{key: env, operator: NotIn, values: [dev]}]}}
@@ -24,7 +24,7 @@ path: '{{clusters.0.name}}{{clusters.1.name}}'
 clusters: [{metadata: {name: a, labels: {env: prod}}}, {metadata: {name: b, labels: {env: prod}}}, {metadata: {name: c}}]
 expect: [all ab]
 ---
-# templatePatch without Go templates: tags are replaced in it, too; the project stays, and null takes away.
+# templatePatch without Go templates: tags are replaced in it too, the project is kept, and null removes a field.
 spec:
   generators: [{list: {elements: [{x: "1", prune: "true"}]}}]
   templatePatch: |
@@ -52,7 +52,7 @@ spec:
 name: a
 expect: 'ignoreApplicationDifferences: ".spec | length" cannot be read'
 ---
-# Of two clusters with one name that are selected, the last one counts.
+# If two selected clusters have the same name, the last one is used.
 spec: {generators: [{clusters: {selector: {matchLabels: {env: prod}}}}]}
 name: '{{name}}'
 path: '{{server}}'

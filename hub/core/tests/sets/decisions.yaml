@@ -1,4 +1,4 @@
-# A status list of one of the hub's kinds; clusters that are not registered are left out.
+# The decisions come from a status list of one of the hub's kinds. Unregistered clusters are skipped.
 spec:
   generators:
   - clusterDecisionResource:
@@ -16,7 +16,7 @@ objects:
 - {kind: Rollout, metadata: {name: b}, status: {decisions: [{clusterName: one, weight: 1}]}}
 expect: ['two-two-3 {{name}}']
 ---
-# A ConfigMap may hold the decisions itself.
+# A ConfigMap may contain the decisions itself.
 spec:
   generators:
   - clusterDecisionResource: {configMapRef: placement, name: today}
@@ -45,7 +45,7 @@ spec:
 name: a
 expect: exactly one of `name` and `labelSelector` is required
 ---
-# Of two clusters with one name the first one is found.
+# If two clusters have the same name, the first one is used.
 spec: {generators: [{clusterDecisionResource: {configMapRef: placement, name: today}}]}
 name: '{{name}}'
 path: '{{server}}'

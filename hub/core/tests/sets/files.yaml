@@ -1,4 +1,4 @@
-# Git cleans the paths of files, also of those that are left out.
+# File paths are normalized, including excluded ones.
 spec:
   generators:
   - git:
@@ -22,7 +22,7 @@ files:
   else.yaml: ''
 expect: ['on.json envs/deep', 'any envs/more', 'on.yaml envs', 'root.yaml .']
 ---
-# All files, but for one directory.
+# All files except those in one directory.
 spec: {generators: [{git: {repoURL: r, files: [{path: ./}, {path: ./a/, exclude: true}]}}]}
 name: '{{path.filenameNormalized}}'
 files: {a/one: '', a/two: '', b/three: '', four: ''}
@@ -40,7 +40,7 @@ spec: {generators: [{git: {repoURL: r, files: [{path: ':!a'}]}}]}
 name: a
 expect: 'the glob ":!a" begins with git''s `:`, of which only `:/` can be read'
 ---
-# Nobody cleans the paths of directories.
+# Directory paths are not normalized.
 spec:
   generators:
   - git: {repoURL: r, directories: [{path: 'apps/*'}, {path: ./more/*}, {path: ./apps/b, exclude: true}, {path: apps/c/, exclude: true}]}
@@ -48,7 +48,7 @@ name: '{{path.basename}}'
 files: {apps/a/x: '', apps/b/x: '', apps/c/x: '', more/d/x: ''}
 expect: [a, b, c]
 ---
-# Of equal keys the last one counts, at any depth and in JSON, too.
+# With duplicate keys the last value is used, at any depth and in JSON too.
 spec: {goTemplate: true, generators: [{git: {repoURL: r, files: [{path: '*'}]}}]}
 name: '{{.name}}-{{.app.size}}'
 files:
@@ -56,14 +56,14 @@ files:
   b.json: '{"name": "b", "app": {"size": 1}, "app": {"size": 3}}'
 expect: [a-2, b-3]
 ---
-# What a merge key brings replaces what stands before it, not what stands behind it.
+# A merge key overrides the keys before it, but not those after it.
 spec: {goTemplate: true, generators: [{git: {repoURL: r, files: [{path: '*'}]}}]}
 name: '{{.name}}-{{.app.size}}-{{.app.kind}}'
 files:
   a.yaml: "name: a\nd: &d {size: 1, kind: x}\napp:\n  size: 3\n  <<: *d\n  kind: z\n"
 expect: [a-1-z]
 ---
-# Only the first document is read, be it empty, and whatever follows.
+# Only the first document is read, even if it is empty.
 spec: {goTemplate: true, generators: [{git: {repoURL: r, files: [{path: '*'}]}}]}
 name: '{{default "none" .name}}'
 files:
@@ -71,7 +71,7 @@ files:
   b.yaml: "---\n# nothing\n---\nname: b\n"
 expect: [a, none]
 ---
-# An empty entry of a list is an empty map; an empty list has none.
+# An empty list entry is an empty map; an empty list yields no parameters.
 spec: {goTemplate: true, generators: [{git: {repoURL: r, files: [{path: '*'}]}}]}
 name: '{{default "rest" .name}}'
 files:
@@ -79,7 +79,7 @@ files:
   b: '[]'
 expect: [one, rest]
 ---
-# The same in `elementsYaml` and `templatePatch`.
+# The same YAML rules apply to `elementsYaml` and `templatePatch`.
 spec:
   goTemplate: true
   generators: [{list: {elementsYaml: "- {name: one, name: two}\n-\n---\n- {"}}]

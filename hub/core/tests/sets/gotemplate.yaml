@@ -1,4 +1,4 @@
-# Nested parameters, functions, and a patch that is one text.
+# Nested parameters, functions, and a patch that is a single string.
 spec:
   goTemplate: true
   goTemplateOptions: [missingkey=error]
@@ -34,7 +34,7 @@ expect:
 - metadata: {name: prod-1-deployment}
   spec: {source: {path: guestbook/Prod_1, helm: {valueFiles: null}}, syncPolicy: null}
 ---
-# A key that is missing is an error that names the text, or nothing, as the options say.
+# Depending on goTemplateOptions, a missing key is an error that names the template, or is tolerated.
 spec:
   goTemplate: true
   goTemplateOptions: [missingkey=error]
@@ -42,7 +42,7 @@ spec:
 name: 'n-{{.y}}'
 expect: 'template.metadata.name: template: :1:4: executing "" at <.y>: map has no entry for key "y"'
 ---
-# Labels that a cluster lacks are empty texts.
+# Labels that a cluster lacks are empty strings.
 spec:
   goTemplate: true
   generators: [{clusters: {values: {tier: '{{ index .metadata.labels "tier" | default "none" }}'}}}]
@@ -53,7 +53,7 @@ clusters:
 - {metadata: {name: b, labels: {x: "y"}}}
 expect: [a-prod gold/gold//, b none///]
 ---
-# The second child's own values may name its own parameters, whatever missingkey says.
+# The second child's values may refer to its own parameters, regardless of missingkey.
 spec:
   goTemplate: true
   goTemplateOptions: [missingkey=error]
@@ -91,7 +91,7 @@ files:
   clusters/eng/dev/config.json: '{"owner": {"name": "ann"}}'
 expect: [one-ann one dev clusters/eng/dev eng config.json]
 ---
-# With Go templates the first child of a matrix overrides the second, so that stages override what is global.
+# With Go templates the first child of a matrix overrides the second, so that stages override global values.
 spec:
   goTemplate: true
   generators:
@@ -107,7 +107,7 @@ files:
   x/test/stage.yaml: "stage: test\ncpu: 100m\n"
 expect: [prod 200m 512Mi false 92 stage.yaml, test 100m 256Mi true 12 stage.yaml]
 ---
-# Merge keys may name a place in the tree.
+# Merge keys may be nested paths.
 spec:
   goTemplate: true
   generators:
@@ -124,7 +124,7 @@ clusters:
 files: {Germany/a: '', France/a: '', Spain/a: ''}
 expect: [france01 France, germany01 Germany]
 ---
-# Clusters as one list; selectors see the parameters flat.
+# Clusters as a single list. Selectors see flattened parameters.
 spec:
   goTemplate: true
   generators:
@@ -135,7 +135,7 @@ name: 'n{{ with .clusters }}{{ range . }}-{{ .name }}{{ end }}{{ end }}{{ with .
 clusters: [{metadata: {name: x}}, {metadata: {name: "y"}}]
 expect: [n-x-y, n2]
 ---
-# Keys are templates, too; numbers of files are numbers.
+# Map keys are templates too, and numbers in files stay numbers.
 spec:
   goTemplate: true
   generators: [{git: {repoURL: r, revision: HEAD, files: [{path: a.yaml}], pathParamPrefix: my}}]

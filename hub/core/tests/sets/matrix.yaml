@@ -29,7 +29,7 @@ expect:
 - three-bob prod/three/{{unknown}}
 - two-bob prod/two/{{unknown}}
 ---
-# Two git generators keep apart by prefixes; the second reads what the first names.
+# Two git generators are kept apart by prefixes; the second reads the paths from the first.
 spec:
   generators:
   - matrix:
@@ -49,7 +49,7 @@ expect:
 - one-b apps/one.json-one
 - two-a apps/two.json-two
 ---
-# Repositories and revisions that only the first child knows.
+# The second child gets its repositories and revisions from the first.
 spec:
   generators:
   - matrix:
@@ -63,7 +63,7 @@ files:
   'https://git/v2@v2#apps/y/a': ''
 expect: [x-v1 apps/x, y-v2 apps/y]
 ---
-# A parameter of both children must have one value.
+# A parameter that both children define must have the same value.
 spec:
   generators:
   - matrix:
@@ -91,7 +91,7 @@ spec:
 name: a
 expect: 'matrix.generators[0]: found more than one generator in one entry'
 ---
-# Combined generators nest once; selectors of nested ones apply whatever applyNestedSelectors says.
+# Matrix and merge generators nest one level. Nested selectors apply regardless of applyNestedSelectors.
 spec:
   applyNestedSelectors: false
   generators:
@@ -119,7 +119,7 @@ spec:
 name: a
 expect: generators that combine others can be nested only once
 ---
-# What cannot be generated names its place.
+# An error names the generator that failed.
 spec:
   generators:
   - matrix:
@@ -129,7 +129,7 @@ spec:
 name: a
 expect: 'matrix.generators[1]: merge.generators[0]: elements[0].a: error parsing value as string'
 ---
-# Elements that a parameter of the first child holds as YAML.
+# The list elements come from a YAML parameter of the first child.
 spec:
   generators:
   - matrix:

@@ -1,4 +1,4 @@
-# Later children override the sets of the first that have the same keys; what only they have is left out.
+# Later children override the first child's parameter sets with the same merge keys. Their other sets are dropped.
 spec:
   generators:
   - merge:
@@ -38,7 +38,7 @@ spec:
 name: a
 expect: found less than two generators, Merge requires two or more
 ---
-# The template of the merge counts, those of its children do not.
+# The merge generator's template is used; those of its children are ignored.
 spec:
   generators:
   - merge:

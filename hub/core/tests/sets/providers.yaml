@@ -1,4 +1,4 @@
-# Values see the parameters of the provider, and a selector chooses by them.
+# Values can use the provider's parameters, and a selector can filter by them.
 spec:
   generators:
   - scmProvider:
@@ -16,8 +16,8 @@ responses:
   'GET https://api.github.com/repos/acme/docs/branches/main': {name: main, commit: {sha: 0123456789ab}}
 expect: ['acme-shop https://github.com/acme/shop.git main 0123456 1']
 ---
-# A preview of every pull request in every repository: the second child asks with what the first one found. Both have a `branch`:
-# with Go templates that of the first one wins, without them it is an error.
+# A preview of every pull request in every repository: the second child uses the first one's results. Both define `branch`:
+# with Go templates the first child's value wins, and without them it is an error.
 spec:
   goTemplate: true
   generators:
@@ -40,7 +40,7 @@ responses:
   - {number: 7, title: t, head: {ref: feature/New_Login, sha: abc}, base: {ref: main, sha: d}, user: {login: ann}, labels: [{name: x}]}
 expect: ['shop-7 feature-new-login.preview ann main abc']
 ---
-# A plugin's answer is nested, as is its input.
+# A plugin's input and output are nested.
 spec:
   generators:
   - merge:
@@ -66,7 +66,7 @@ spec:
 name: x
 expect: 'generators[0] (pullRequest): provider bitbucketServer is not supported yet'
 ---
-# Go templates see lists and trees as they are.
+# Go templates see lists and maps unflattened.
 spec:
   goTemplate: true
   goTemplateOptions: [missingkey=error]

@@ -29,7 +29,7 @@ async fn a_role_does_not_raise_itself() {
         "PATCH",
         &project,
         &json!({"spec": {"destinations": [{"server": "*", "namespace": "*"}]}}),
-        "the hub itself",
+        "destination in-cluster",
     )
     .await;
     let policies =
@@ -103,14 +103,14 @@ async fn generators_read_only_what_their_author_could() {
         json!({"pullRequest": {"gitlab": {"project": "p", "caRef": {"configMapName": "argocd-rbac-cm", "key": "k"}}}});
     for (project, generator, words) in [
         ("{{p}}", list.clone(), "applicationsets, create"),
-        ("shop/{{p}}", list.clone(), "is a template"),
+        ("shop/{{p}}", list.clone(), "project is templated"),
         (
             "shop",
             json!({"list": {"elements": [], "template": {"metadata": {}, "spec": app("", "bank")["spec"]}}}),
             "bank/set",
         ),
         ("shop", token("bank"), "Secret argocd/bank"),
-        ("shop", nested(token("{{name}}")), "a generator names"),
+        ("shop", nested(token("{{name}}")), "a generator refers to"),
         ("shop", forge("appSecretName", json!("bank")), "Secret argocd/bank"),
         ("shop", roots, "administrators"),
         ("shop", json!({"plugin": {"configMapRef": {"name": "p"}}}), "generator plugin"),

@@ -155,7 +155,8 @@ fn a_run_beyond_the_budget_changes_nothing_until_it_is_approved() {
     let set = fleet.set();
     let message = at(&set, "/status/conditions/0/message");
     assert!(
-        message.contains("would delete 3 app-17, app-18, app-19 (3 of 20 Applications, the budget is 2)"),
+        message.contains("would delete 3 Applications (app-17, app-18, app-19)")
+            && message.contains("3 of 20 Applications, the budget is 2"),
         "{message}"
     );
     assert_eq!(at(&set, "/status/conditions/0/status"), "True");
@@ -241,7 +242,8 @@ fn changing_the_destination_uses_the_budget() {
     assert!(plan.first.is_empty() && plan.writes.is_empty());
     fleet.carry_out(plan);
     assert!(
-        at(&fleet.set(), "/status/conditions/0/message").contains("another destination or project to 2 app-00, app-01")
+        at(&fleet.set(), "/status/conditions/0/message")
+            .contains("destination or project of 2 Applications (app-00, app-01)")
     );
     let plan = fleet.plan(&to(1), &[]);
     fleet.carry_out(plan);
@@ -263,9 +265,7 @@ fn a_generator_that_turned_empty_changes_nothing() {
     let plan = fleet.plan(&changed, &count(0));
     assert!(plan.writes.is_empty() && plan.first.is_empty());
     fleet.carry_out(plan);
-    assert!(
-        at(&fleet.set(), "/status/conditions/0/message").contains("merge[1].git gives nothing where it gave something")
-    );
+    assert!(at(&fleet.set(), "/status/conditions/0/message").contains("merge[1].git no longer returns any results"));
     let approval = fleet.annotation(WITHHELD_ANNOTATION);
     fleet.annotate(APPROVED_ANNOTATION, &approval);
     let plan = fleet.plan(&changed, &count(0));

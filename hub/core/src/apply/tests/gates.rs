@@ -340,7 +340,7 @@ fn a_bad_commit_reaches_only_the_canary_and_is_rolled_back() {
     let said =
         "went back to what ran before: step canary failed on argocd/a (Degraded): windlass rollout retry argocd/r";
     assert!(hub.newest().2.starts_with(said), "{}", hub.newest().2);
-    assert!(hub.condition("a", "Quarantined").unwrap().contains("went back from commit commit-of-bad"));
+    assert!(hub.condition("a", "Quarantined").unwrap().contains("commit-of-bad was rolled back"));
     assert!(hub.condition("d", "Quarantined").is_some(), "the commit is quarantined for all Applications");
     hub.wait(600);
     hub.commit("bad");

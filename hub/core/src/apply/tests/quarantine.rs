@@ -37,7 +37,7 @@ fn self_heal_restores_the_bundle_that_a_user_rolled_back_to() {
     hub.go_back("v1", json!([]));
     assert_eq!(hub.released(), (Ordinal(3), Some(bundle("v1"))));
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("OutOfSync"), json!("commit-of-v2")));
-    assert!(hub.quarantined().unwrap().starts_with("ann went back from commit commit-of-v2:"));
+    assert!(hub.quarantined().unwrap().starts_with("Revision commit-of-v2 was rolled back by ann"));
     // The same bundle from a later commit stays quarantined.
     hub.target("web", "u1", "v2", true).unwrap();
     hub.go_back("v1", json!([]));
@@ -97,7 +97,7 @@ fn a_commit_that_arrives_during_a_rollback_request_is_not_deployed() {
     assert_eq!(hub.released(), (Ordinal(1), Some(bundle("v1"))), "the newest commit waits");
     hub.go_back("v0", json!([]));
     assert_eq!(hub.released(), (Ordinal(2), Some(bundle("v0"))));
-    assert!(hub.quarantined().unwrap().starts_with("ann went back from commit commit-of-v2:"));
+    assert!(hub.quarantined().unwrap().starts_with("Revision commit-of-v2 was rolled back by ann"));
 
     // If the rollback is rejected, the new commit is deployed as usual.
     let mut hub = asking("gone");

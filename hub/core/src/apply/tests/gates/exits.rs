@@ -96,7 +96,7 @@ fn abort_ends_a_rollout_without_a_rollback() {
     let (name, _, message) = hub.newest();
     assert!(message.starts_with("test ended it") && message.contains("with the next commit"), "{message}");
     let said = hub.condition("b", "Quarantined").unwrap();
-    assert!(said.contains(&format!("rollout {name} ended before commit commit-of-v2 came here")), "{said}");
+    assert!(said.contains("commit-of-v2") && said.contains(&format!("rollout {name} ended before")), "{said}");
     let object = hub.state.object(&ObjectKey { kind: Kind::Rollout, name }).unwrap().value();
     assert_eq!(at(&object, "/status/phase"), "Aborted");
     assert_eq!(
