@@ -258,5 +258,5 @@ async fn who_may_only_look_gets_no_secret_value() {
     }
     assert!(!listed.to_string().contains("aHVudGVyMg"));
     hub.refuses("PATCH", &format!("{HUB_SECRETS}/bank"), &json!({}), "repositories, update").await;
-    hub.refuses("GET", "/apis/windlass.io/v1alpha1/hubbackup", &Value::Null, "administrators").await;
+    hub.refuses("GET", "/apis/windlass.io/v1alpha1/hubbackup", &Value::Null, "administrator access").await;
 }

@@ -19,7 +19,7 @@ async fn a_role_does_not_raise_itself() {
     )
     .await;
     hub.refuses("POST", SETTINGS, &config_map("argocd-cm"), "denied").await;
-    hub.refuses("POST", HUB_SECRETS, &repository("argocd-secret", "shop"), "administrators").await;
+    hub.refuses("POST", HUB_SECRETS, &repository("argocd-secret", "shop"), "administrator access").await;
     hub.refuses("PATCH", &format!("{HUB_SECRETS}/windlass-accounts"), &json!({}), "denied").await;
     for annotation in ["windlass.io/hub-objects", "windlass.io/child-projects"] {
         hub.refuses("PATCH", &project, &json!({"metadata": {"annotations": {annotation: "*"}}}), annotation).await;
@@ -112,7 +112,7 @@ async fn generators_read_only_what_their_author_could() {
         ("shop", token("bank"), "Secret argocd/bank"),
         ("shop", nested(token("{{name}}")), "a generator refers to"),
         ("shop", forge("appSecretName", json!("bank")), "Secret argocd/bank"),
-        ("shop", roots, "administrators"),
+        ("shop", roots, "administrator access"),
         ("shop", json!({"plugin": {"configMapRef": {"name": "p"}}}), "generator plugin"),
         (
             "shop",
